@@ -1,4 +1,5 @@
-//! The parts of the API server that the jobs use, and their writes to the store.
+//! Gives volume jobs access to the rest of the API server: node state, transactional PVC updates, events, and the names
+//! of the locks that keep jobs apart.
 
 use std::{
     path::Path,
@@ -34,22 +35,22 @@ use crate::{
     slots::JobSlots,
 };
 
-/// Pause between two looks at something that only the cache or another job changes.
+/// Poll interval for state that only the cache or another job changes.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
-/// Pause between two checks whether the nodes of a running copy are still there.
+/// How often to check that the nodes of a running copy are still reachable.
 const NODE_POLL: Duration = Duration::from_millis(250);
-/// Two sorts for [`request_lock_name`].
+/// Request categories for [`request_lock_name`].
 pub(crate) const MOVE: &str = "move";
 pub(crate) const PROMOTION: &str = "promotion";
 
-/// The API server's parts.
+/// The API server components that volume jobs share.
 pub struct Cluster {
     pub(crate) chain: Arc<WriteChain>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) key_manager: Arc<KeyManager>,
     pub(crate) image_replicas: ImageReplicas,
-    /// How long a node may be silent.
+    /// How long a node may go without a heartbeat.
     pub(crate) node_grace: Duration,
     pub(crate) slots: JobSlots,
     pub(crate) locks: NamedLocks,
@@ -65,7 +66,7 @@ pub(crate) struct NodeState {
 }
 
 impl Cluster {
-    /// `node_grace` is how long a node may be silent.
+    /// `node_grace` is how long a node may go without a heartbeat.
     #[must_use]
     pub fn new(
         chain: &Arc<WriteChain>,
@@ -105,7 +106,7 @@ impl Cluster {
         entry.and_then(|entry| entry.object.as_claim().cloned()).ok_or_else(missing)
     }
 
-    /// The user whose rights a plan or a restore has.
+    /// The user with whose permissions a plan or restore runs.
     pub(crate) fn author(&self, meta: &ObjectMeta) -> JobResult<User> {
         // A server that has just started may not have read the roles yet.
         self.chain.access.roles.refresh();
@@ -117,7 +118,7 @@ impl Cluster {
         let lease = self.cache().lease_of(name);
         let has_lease_ended = match &lease {
             Some(lease) => lease.rest().is_zero(),
-            // The store may be restored from a snapshot that lacks the lease.
+            // The datastore may be restored from a snapshot that lacks the lease.
             None => {
                 entry.is_none() || self.sessions.silence(name, Instant::now()) >= self.node_grace + MOVE_AFTER_GRACE
             }
@@ -130,7 +131,7 @@ impl Cluster {
         NodeState { node: entry.and_then(|entry| entry.object.as_node().cloned()), has_lease_ended, guards }
     }
 
-    /// Checks that a node exists and is heard.
+    /// Checks that a node exists and is reachable.
     pub(crate) fn check_node(&self, name: &str) -> JobResult<()> {
         match self.cache().get(Kind::Node, name) {
             None => Err(JobError::Wait(format!("node {name} does not exist"))),
@@ -141,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// Does `work`, unless one of these nodes is lost first. Their connections might take longer to break.
+    /// Runs `work`, and fails as soon as one of these nodes is lost. Their connections might take longer to break.
     pub(crate) async fn while_reachable<T>(
         &self,
         nodes: &[&str],
@@ -154,7 +155,7 @@ impl Cluster {
             }
         };
 
-        // A job may end at any moment.
+        // Jobs can be cancelled at any point.
         tokio::select! {
             biased;
             lost = loss => lost,
@@ -167,7 +168,7 @@ impl Cluster {
         self.while_reachable(&[node], NodeTask::inspect(&self.tunnels, node, copies, measure_ms)).await
     }
 
-    /// As [`Cluster::change_claims`], for the same change in the record of each claim.
+    /// As [`Cluster::change_claims`], for the same change in the record of each PVC.
     pub(crate) async fn change_records(&self, claims: &[Claim], change: impl Fn(&mut DataRecord)) -> JobResult<()> {
         let change_claim = |_, claim: &mut Claim| {
             claim.change_data(&change);
@@ -176,13 +177,14 @@ impl Cluster {
         self.change_claims(claims, &[], change_claim).await
     }
 
-    /// Fails if a claim is gone, or has got another uid, node or epoch than in `claims`. Writes nothing.
+    /// Fails if a PVC was deleted, or if its uid, node or epoch (directory generation) differs from `claims`. Writes
+    /// nothing.
     pub(crate) async fn check_same_copies(&self, claims: &[Claim]) -> JobResult<()> {
         self.change_claims(claims, &[], |_, _| Ok(())).await
     }
 
-    /// Changes claims in one transaction, and waits until the cache has the change. The transaction fails if a claim
-    /// has got another uid, node or epoch than in `claims`, or if the key of a guard has changed.
+    /// Updates PVCs in one transaction, and waits for the cache. Fails if a PVC's uid, node or epoch differs from
+    /// `claims`, or if a guarded key has changed.
     pub(crate) async fn change_claims(
         &self,
         claims: &[Claim],
@@ -256,23 +258,24 @@ impl Cluster {
     }
 }
 
-/// These are also the turns of a standby round, of a promotion, and of another change from its hold to its commit. A
-/// promotion needs no others.
+/// The uids also serve as lock names. A standby sync round holds these locks, as does a promotion (which needs no
+/// others), and any other change from setting its `Hold` until its commit.
 pub(crate) fn uids(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| claim.uid().to_owned()).collect()
 }
 
-/// The turns that a move or a restore has during a whole attempt. Nobody else deletes spare copies meanwhile.
+/// The locks that a move or restore holds for a whole attempt. Nobody else deletes spare copies meanwhile.
 pub(crate) fn change_lock_names(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("change {}", claim.uid())).collect()
 }
 
-/// The turn that the first of the requests of one sort has during all its attempts. The others then cost nothing.
+/// The lock that the first request of a category holds across all its attempts, so that those behind it cost nothing.
 pub(crate) fn request_lock_name(category: &str, namespace: &str, claim: &str) -> String {
     format!("{category} of {namespace}/{claim}")
 }
 
-/// The turns that a backup has while it reads claims. A change has them from its hold on, unless its pods end slowly.
+/// The locks that a backup holds while it reads PVCs. A change holds them during its cutover, unless its pods terminate
+/// slowly.
 pub(crate) fn backup_lock_names(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
 }

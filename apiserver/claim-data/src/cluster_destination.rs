@@ -1,4 +1,5 @@
-//! A real destination as a [`Destination`]. It has no connection and no place while a job waits.
+//! Implements [`Destination`] for a real BackupDestination. It holds no connection and no concurrency slot while a job
+//! waits.
 
 use std::{
     collections::BTreeMap,
@@ -34,12 +35,12 @@ const BUSY: &str = "another backup, check or prune uses the repository";
 pub struct ClusterDestination {
     cluster: Arc<Cluster>,
     name: String,
-    /// The job's step in each repository. An entry ends with its step.
+    /// The job's current step in each repository. An entry expires when its step finishes.
     steps: Mutex<BTreeMap<String, Weak<str>>>,
 }
 
 impl ClusterDestination {
-    /// If the destination does not exist, each call says so.
+    /// If the destination does not exist, every call fails with that error.
     pub fn new(cluster: &Arc<Cluster>, name: &str) -> ClusterDestination {
         let name = DestinationClient::find(cluster, name).map_or_else(|_| name.to_owned(), |found| found.metadata.name);
         ClusterDestination { cluster: Arc::clone(cluster), name, steps: Mutex::default() }
@@ -127,7 +128,7 @@ impl Destination for ClusterDestination {
                 self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.clone());
             }
             let note = |data: &mut DataRecord| (data.backup, data.backup_problem) = (backup.clone(), problem.clone());
-            // The claim may have moved or gone since. The next backup or care writes the record again.
+            // The PVC may have moved or gone since. The next backup or maintenance run writes the record again.
             let _ = self.cluster.change_records(std::slice::from_ref(claim), note).await;
         })
     }
@@ -148,7 +149,7 @@ impl Destination for ClusterDestination {
                 record
             });
 
-            // The repository has the damage too, so the next backup or care writes the record again.
+            // The repository records the corruption too, so the next backup or maintenance run writes the record again.
             let _ = changed.await;
         })
     }

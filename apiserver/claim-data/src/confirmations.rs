@@ -1,11 +1,12 @@
-//! Remembers when each standby copy was last current, so that the checks of idle volumes need no write.
+//! Remembers when each standby copy (a PVC's replica on a second node) was last confirmed to be current, so that
+//! checking an idle volume needs no datastore write.
 
 use std::{collections::HashMap, sync::Mutex};
 
 use minipod_component_base::lock;
 use minipod_proto::{Resource, claim_data::Standby, v1::PersistentVolumeClaim as Claim};
 
-/// When this server last found each volume equal to its recorded snapshot, by the key of the claim.
+/// When this server last found each volume equal to its recorded snapshot, by the key of the PVC.
 #[derive(Default)]
 pub struct Confirmations(Mutex<HashMap<String, Confirmation>>);
 
@@ -16,7 +17,7 @@ struct Confirmation {
 }
 
 impl Confirmations {
-    /// `exists` tells whether the claim with a key is still stored. The entries of other claims are dropped.
+    /// `exists` tells whether the PVC with a key is still stored. The entries of other PVCs are dropped.
     pub fn remember(&self, claim: &Claim, snapshot: u64, time_ms: i64, exists: impl Fn(&str) -> bool) {
         let mut all = lock(&self.0);
         if all.insert(claim.key(), Confirmation { copy_id: claim.copy_id(), snapshot, time_ms }).is_none() {

@@ -1,7 +1,7 @@
 //! Opens the repositories of a BackupDestination.
 //!
 //! A destination has one secret, the password of the cluster's repository. The password of each namespace is derived
-//! from it, and does not lead back to it.
+//! from it, and does not reveal it.
 //!
 //! A user who has lost the cluster may have saved only the passwords of some namespaces. Such a destination is
 //! read-only: it restores those namespaces, and nothing can change its files.
@@ -39,7 +39,7 @@ use crate::{
     node_task::NodeTask,
 };
 
-/// The key files of the repositories are cheap to open, so a password must be too long to guess.
+/// The repositories use a cheap key derivation, so a password must be too long to guess.
 const MIN_PASSWORD_CHARS: usize = 32;
 
 /// The passwords that the cluster has for a destination.
@@ -50,13 +50,13 @@ enum Passwords {
     Namespaces(Vec<String>),
 }
 
-/// An open destination. In all functions the empty namespace stands for the cluster's repository.
+/// An open destination. In all functions the empty namespace means the cluster's repository.
 pub struct DestinationClient {
     pub name: String,
     pub spec: DestinationSpec,
     files: SharedStorage,
     passwords: Passwords,
-    /// The work on the node that has the directory.
+    /// The task that serves the directory from its node.
     _server: Option<NodeTask>,
 }
 
@@ -155,7 +155,7 @@ impl DestinationClient {
         matches!(self.passwords, Passwords::Namespaces(_))
     }
 
-    /// A password without a connection to the destination, which may be away when a user needs the password.
+    /// Returns a password without connecting to the destination, which may be unavailable when a user needs it.
     pub async fn stored_password(cluster: &Cluster, name: &str, namespace: &str) -> JobResult<Option<Password>> {
         cluster.registry().catch_up().await?;
         Ok(stored(cluster, name).map(|password| derive(&password, namespace)))
@@ -192,7 +192,7 @@ impl DestinationClient {
         let listed = blocking(move || Ok(files.directories(namespace_repository("").trim_end_matches('/')))).await?;
         let names: BTreeSet<String> = match listed {
             Ok(names) => names.into_iter().collect(),
-            // An agent of an earlier release lists no directories.
+            // An older agent lists no directories.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let saved = self.backups("").await?.into_iter().flat_map(|whole| whole.namespaces);
                 saved.chain(cluster.cache().all(Kind::Namespace).iter().map(|entry| entry.key.clone())).collect()
@@ -215,7 +215,7 @@ impl DestinationClient {
         bytes_of(&self.spec.namespace_limit).filter(|_| !namespace.is_empty())
     }
 
-    /// Slows files down to the destination's rate, which all jobs of this API server share.
+    /// Applies the destination's rate limit, which all jobs of this API server share.
     pub fn paced(&self, files: SharedStorage) -> SharedStorage {
         static RATE_LIMITERS: Mutex<BTreeMap<(String, u64), Arc<RateLimiter>>> = Mutex::new(BTreeMap::new());
         let Some(rate) = bytes_of(&self.spec.bytes_per_second) else { return files };
@@ -243,7 +243,7 @@ impl DestinationClient {
         repository.await.map(Arc::new)
     }
 
-    /// Records that this cluster makes backups at a [`location::location`] of a destination.
+    /// Records that this cluster writes backups to this location ([`location::to_json`]) of a destination.
     pub async fn mark_used(cluster: &Cluster, name: &str, location: &str) -> JobResult<()> {
         let note = |stored: &Object| {
             let mut next = stored.clone();
@@ -349,7 +349,7 @@ async fn has_keys(files: SharedStorage) -> JobResult<bool> {
     Ok(!keys.map_err(|error| JobError::Retry(error.to_string()))?.is_empty())
 }
 
-/// Reads the destination's password. Makes one if the destination has neither a password nor backups.
+/// Reads the destination's password. Creates one if the destination has neither a password nor backups.
 async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> JobResult<String> {
     let name = password_secret(destination);
     if secret(cluster, &name).is_none() {

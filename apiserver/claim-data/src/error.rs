@@ -1,16 +1,16 @@
-//! Why an attempt has not succeeded, and whether another one follows.
+//! The error type of volume and backup jobs, which also determines whether they are retried.
 
 use minipod_apiserver_storage::error::ApiError;
 use tonic::{Code, Status};
 
-/// A failed attempt, with the reason for users.
+/// Why a job attempt failed, with a message for users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobError {
-    /// Something is away or busy. Attempts go on for any time.
+    /// Something is unavailable or busy. The job is retried indefinitely.
     Wait(String),
-    /// Something has failed that may work the next time. A few more attempts follow.
+    /// A failure that may be transient. The job is retried a few times.
     Retry(String),
-    /// Only a user can help.
+    /// A permanent failure that needs user action.
     Fail(String),
 }
 
@@ -18,18 +18,18 @@ pub enum JobError {
 pub type JobResult<T> = Result<T, JobError>;
 
 impl JobError {
-    /// The reason.
+    /// The message for users.
     pub fn message(&self) -> &str {
         let (JobError::Wait(message) | JobError::Retry(message) | JobError::Fail(message)) = self;
         message
     }
 
-    /// The same reason, as one that another attempt may get past.
+    /// Turns a permanent failure into a retryable one with the same message.
     pub(crate) fn into_retryable(self) -> JobError {
         if let JobError::Fail(message) = self { JobError::Retry(message) } else { self }
     }
 
-    /// Puts the subject before the reason.
+    /// Prefixes the message with `subject`.
     #[must_use]
     pub fn context(mut self, subject: &str) -> JobError {
         let (JobError::Wait(message) | JobError::Retry(message) | JobError::Fail(message)) = &mut self;

@@ -1,5 +1,5 @@
-//! Finds the pods that claims will get while they have none: their workload sleeps, is scaled down, or is just being
-//! restored. The node for the data has to fit these pods.
+//! Finds the pods that PersistentVolumeClaims (PVCs) will get while they have none: their workload sleeps, is scaled
+//! down, or is just being restored. The node for the data has to fit these pods.
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::consumers;
@@ -13,11 +13,11 @@ use crate::{
     decide::group::{ClaimGroup, is_template},
 };
 
-/// So many pods of a group pass admission, and with it the webhooks.
+/// Maximum number of a group's pods that are run through admission, including webhooks.
 const MAX_PODS: usize = 8;
 
-/// The group for the choice of a node. Its pods without a uid have passed admission, or have the refusal as their
-/// status.
+/// The group to use for node selection. Its placeholder pods (without a uid) have passed admission, or carry the
+/// rejection in their status.
 pub async fn add_to(cluster: &Cluster, group: &ClaimGroup) -> ClaimGroup {
     let mut group = group.clone();
     if group.pods.is_empty() {
@@ -35,13 +35,13 @@ pub async fn add_to(cluster: &Cluster, group: &ClaimGroup) -> ClaimGroup {
     group
 }
 
-/// Admission adds pull secrets and helpers. It also decides about tolerations: a team can write any toleration into a
-/// template, although a policy forbids it in pods.
+/// Admission adds pull secrets and injected sidecars. It also decides about tolerations: a tenant can write any
+/// toleration into a template, although a policy forbids it in pods.
 async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
     let name = std::mem::take(&mut template.meta_mut().name);
     template.meta_mut().generate_name = format!("{name}-");
 
-    // With a node, admission would refuse the pod for the present place of its claims.
+    // With `nodeName` set, admission would reject the pod because of where its PVCs currently are.
     let node = std::mem::take(&mut template.spec_mut().node_name);
     let mut object = Object::from(template);
     minipod_proto::defaults::apply(&mut object);

@@ -1,5 +1,5 @@
-//! The small jobs: ends holds that nobody needs, deletes spare copies and finished objects, and creates the moves that
-//! the cluster makes by itself.
+//! Small volume jobs: releases stale PVC locks (`Hold`), deletes spare (partial or replaced) copies and finished
+//! objects, and creates the automatic VolumeMoves for drains and failovers.
 
 use std::time::Duration;
 
@@ -37,17 +37,17 @@ use crate::{
     node_task::{NodeTask, sealed_path},
 };
 
-/// Pause between two looks at a claim that waits for a pod, a lease or another job.
+/// Poll interval for a PVC that waits for a pod, a lease or another job.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Pause between two looks at a claim on a cordoned node, or at one that cannot fail over.
+/// Poll interval for a PVC that is on a cordoned node or cannot fail over.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause between two looks at a claim whose move or restore may wait for long.
+/// Poll interval for a PVC whose move or restore may wait for a long time.
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reason of the event about a promotion.
 pub(crate) const PROMOTED: &str = "Promoted";
 
-/// Writes the event about each loss, and only then removes the loss from the claim's record.
+/// Records an event for each promotion that lost writes, and only then removes that entry from the PVC's record.
 pub(crate) async fn report_lost_writes(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let losses = claim.data().untold_losses;
     for message in &losses {
@@ -70,7 +70,7 @@ pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> 
     Ok(cluster.registry().catch_up().await?)
 }
 
-/// Returns the pause until the next try.
+/// Returns the delay until the next try.
 pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Duration> {
     let Some(_guard) = cluster.locks.try_take(vec![seen.uid().to_owned()]) else { return Ok(POLL_INTERVAL) };
     cluster.registry().catch_up().await?;
@@ -78,7 +78,7 @@ pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Durat
     let data = claim.data();
     let own = std::slice::from_ref(&claim);
     if let Some(hold) = data.hold {
-        // Ending a hold is always safe: the transaction that changes the claim's directory needs it.
+        // Removing a `Hold` is always safe: without it, the transaction that switches the PVC's directory fails.
         cluster.change_records(own, |data| drop(data.hold.take_if(|present| *present == hold))).await?;
         return Ok(Duration::ZERO);
     }
@@ -106,8 +106,8 @@ pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Durat
     outcome
 }
 
-/// Deletes the [`surplus`] of some claims. The caller has their [`change_lock_names`]. A silent node keeps its copies
-/// until their time, and gets no new ones.
+/// Deletes the [`surplus`] copies of these PVCs. The caller holds their [`change_lock_names`]. An unreachable node
+/// keeps its copies until they expire, and gets no new ones.
 pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: Option<&str>) -> JobResult<()> {
     let _guard = cluster.locks.take(uids(claims)).await;
     for seen in claims {
@@ -181,11 +181,11 @@ async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Opti
     cluster.change_records(std::slice::from_ref(claim), record).await
 }
 
-/// Lets the nodes delete the further copies of a deleted claim. A node that is silent keeps its copies. If the claim's
-/// data is retained, so are the copies that were set aside, and all copies if the claim is lost.
+/// Has the nodes delete the extra copies of a deleted PVC. An unreachable node keeps its copies. If the PVC's data is
+/// retained, so are the copies that a promotion set aside, and all copies if the PVC is lost.
 ///
 /// # Errors
-/// When a node that is heard has not deleted a copy.
+/// When a reachable node fails to delete a copy.
 pub async fn remove_spares_of_deleted(
     registry: &Registry,
     tunnels: &Tunnels,
@@ -208,7 +208,7 @@ pub async fn remove_spares_of_deleted(
     Ok(())
 }
 
-/// Creates the promotion of a claim whose node or directory is lost. Returns the pause until the next look.
+/// Creates the promotion of a PVC whose node or directory is lost. Returns the delay until the next check.
 pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let group = ClaimGroup::around(cluster.cache(), claim, has_standby);
     let state = cluster.node_state(claim.node().unwrap_or_default());
@@ -247,7 +247,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
         return Ok(SLOW_POLL_INTERVAL);
     };
 
-    // The age in the text grows, so only the first refusal is recorded.
+    // The age in the message keeps growing, so only the first rejection is recorded.
     if !data.standby_problem.starts_with("no automatic failover") {
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "FailoverHeld", refusal.clone());
         let note = |object: &minipod_proto::v1::Object| {
@@ -261,8 +261,8 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
     Ok(SLOW_POLL_INTERVAL)
 }
 
-/// Creates the move of a claim on a cordoned node, if all its pods have left and one waits for it. A stand-in
-/// waits too: its workload could not wake there.
+/// Creates the move for a PVC on a cordoned node, once all its pods have left and one is waiting for it. A sleeping
+/// workload counts as waiting too, because it could not wake there.
 pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let group = ClaimGroup::around(cluster.cache(), claim, |_| true);
     let waits = group.pods.iter().any(|pod| !scheduling::tolerates_unschedulable(&pod.spec().tolerations));

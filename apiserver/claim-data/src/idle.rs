@@ -1,4 +1,4 @@
-//! Asks the agents whether a standby copy is still current, and when it last was.
+//! Asks node agents whether a standby copy (a PVC's replica on a second node) is still current, and when it last was.
 
 use minipod_apiserver_tunnels::servers::others_running;
 use minipod_proto::{
@@ -15,7 +15,7 @@ use crate::{
     node_task::{NodeTask, unexpected_response},
 };
 
-/// Whether a claim whose data is unchanged may have the idle mark. An older server would take its copy for an old one.
+/// Whether an unchanged PVC may be marked idle. An older API server would mistake its copy for a stale one.
 pub fn is_allowed(cluster: &Cluster, claim: &Claim) -> bool {
     let servers = others_running(cluster.sessions.identity(), cluster.cache());
 
@@ -58,7 +58,7 @@ fn with_last_check(cluster: &Cluster, claim: &Claim, copy: &Standby, state: &Sta
     with_latest_time(copy, &confirmed_ms, cluster.now_ms())
 }
 
-/// The copies that a promotion of these claims would use, each with its latest known time.
+/// The copies that a promotion of these PVCs would use, each with its latest known time.
 pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> JobResult<Vec<Standby>> {
     let mut copies = Vec::new();
     let mut available = Vec::new();
@@ -79,7 +79,8 @@ pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> JobResult
     Ok(copies)
 }
 
-/// The oldest of the copies on `node`. An idle volume's copy can be current while that of its busy neighbour lags.
+/// The oldest of the copies on `node`. An idle volume's copy can be current while that of a busy volume of the same pod
+/// lags.
 pub async fn oldest_copy(cluster: &Cluster, claims: &[Claim], node: &str) -> JobResult<Option<Standby>> {
     let mut copies = Vec::new();
     for claim in claims {

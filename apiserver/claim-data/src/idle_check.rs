@@ -1,8 +1,8 @@
-//! Checks the standby copies of volumes that do not change.
+//! Checks the standby copies (replicas on a second node) of volumes that do not change.
 //!
-//! A round that finds a volume unchanged marks its record as idle. From then on, checks replace the rounds. They write
-//! nothing, not even to the datastore: the time of the last one stays in the memory of this server and of the standby's
-//! agent. The first check that fails stores that time and removes the mark, and the rounds resume.
+//! A sync round that finds a volume unchanged marks its record as idle. From then on, checks replace the rounds. They
+//! write nothing, not even to the datastore: the time of the last one stays in the memory of this server and of the
+//! standby's agent. The first check that fails stores that time and removes the idle flag, and the rounds resume.
 
 use std::time::{Duration, Instant};
 
@@ -21,10 +21,10 @@ use crate::{
 
 /// How often to repeat a check while the agents connect to a server that has just started.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
-/// Timeout for asking an agent about the last check. It answers from memory.
+/// Timeout for asking an agent about the last check. It responds from memory.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Checks an idle claim. Returns the time until the next check.
+/// Checks an idle PVC. Returns the time until the next check.
 pub async fn check(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let data = claim.data();
     if !data.standby_idle {

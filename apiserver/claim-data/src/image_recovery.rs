@@ -1,4 +1,5 @@
-//! The gRPC service ImageRecovery, which brings loaded images back from backups. Every API server answers it.
+//! The `ImageRecovery` gRPC service, which restores cluster images (from `minictl image load`) from backups. Every API
+//! server serves it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -52,8 +53,8 @@ impl ClaimDataApi {
 }
 
 impl ImageRestore {
-    /// `None` if the image needs nothing. An older version that is in no backup fails no restore, because no load could
-    /// mend that. `minictl check` names it.
+    /// `None` if the image needs no restore. An older version that is in no backup does not fail the restore, because
+    /// loading the image again could not fix that. `minictl check` reports it.
     async fn of(self: Arc<Self>, image: ClusterImage) -> Option<RestoredImage> {
         let open = |blob: &ImageBlob| match &self.found {
             Some(found) => read_saved_blob(found, blob),

@@ -1,28 +1,29 @@
-//! Moves the data of claims between nodes, keeps standby copies, and makes and restores backups. `docs/design/data.md`
-//! has the reasons.
+//! The API server's controller for the data in PersistentVolumeClaims (PVCs). It moves volumes between nodes,
+//! replicates them to *standby copies* on a second node, and creates and restores backups. See `docs/design/data.md`
+//! for the design.
 //!
 //! ```text
-//!  cache ──▶ decide::agenda ──jobs──▶ runner ──▶ change | standby | backup | upkeep ──work──▶ agents
+//!  cache ──▶ decide::agenda ──jobs──▶ runner ──▶ change | standby | backup | housekeeping ──tasks──▶ agents
 //! ```
 //!
-//! Only the leading API server runs jobs, and the bytes between two nodes pass through it. A job keeps its state in the
-//! store, so another server can begin it again at any moment.
+//! Only the leader among the API servers runs jobs, and data between two nodes passes through it. Jobs keep their state
+//! in the datastore, so another server can restart them at any point.
 //!
-//! | module | what it does |
+//! | module | purpose |
 //! |---|---|
-//! | [`service`], `maintenance_service`, `image_recovery`, [`metrics`] | answer users |
-//! | [`runner`] | starts and ends the jobs |
-//! | `upkeep` | deletes spare copies, and creates the moves of drains and failovers |
-//! | `change` | a VolumeMove or a VolumeRestore: gives claims another node or content |
-//! | `backup`, `care` | the jobs of a backup plan, and of a destination |
-//! | [`protect`] | their procedures |
-//! | `standby`, `size` | renew the standby copies of some claims, and let their disks grow |
+//! | [`service`], `maintenance_service`, `image_recovery`, [`metrics`] | gRPC services and metrics |
+//! | [`runner`] | starts and cancels jobs |
+//! | `housekeeping` | deletes leftover copies, and creates the moves for drains and failovers |
+//! | `change` | performs a VolumeMove or VolumeRestore |
+//! | `backup`, `maintenance` | the jobs of a backup plan, and of a destination |
+//! | [`protect`] | the backup, retention and verification logic behind them |
+//! | `standby`, `size` | sync standby copies, and expand their disks |
 //! | `idle`, `idle_check`, `confirmations` | check the standby copies of volumes that do not change |
-//! | `shelf`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
-//! | `cluster`, `agent`, `setback` | the jobs' access to the store and to nodes, and their errors |
-//! | [`slots`], [`named_locks`] | limit the jobs that work at once, and keep them apart |
-//! | `future_pods` | the pods that a workload would make for a claim |
-//! | [`decide`] | the decisions, without I/O |
+//! | `cluster_destination`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
+//! | `cluster`, `node_task`, `error` | access to the datastore and to nodes, and the error type |
+//! | [`slots`], [`named_locks`] | concurrency limits and mutual exclusion for jobs |
+//! | `future_pods` | predicts the pods that will use a PVC |
+//! | [`decide`] | decision logic, without I/O |
 #![forbid(unsafe_code)]
 
 mod backup;

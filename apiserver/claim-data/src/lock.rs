@@ -1,8 +1,8 @@
-//! A lock in the store that makes one API server the only writer of a repository.
+//! A distributed lock in the datastore that makes one API server the only writer of a backup repository.
 //!
-//! A prune deletes blocks at once, so it must not run beside a backup that relies on them. The holder writes its key
-//! again and again. Another server takes a key that has not changed for [`TAKEOVER_TIMEOUT`], and the holder has stopped its
-//! writes by then. Both measure with their own monotonic clock.
+//! A prune deletes blocks immediately, so it must not run concurrently with a backup that relies on them. The holder
+//! renews its key periodically. Another server takes over a key that has not changed for [`TAKEOVER_TIMEOUT`], by which
+//! time the holder has stopped writing. Each uses its own monotonic clock.
 
 use std::{
     io,
@@ -23,17 +23,17 @@ use tokio::sync::oneshot;
 use crate::{Cluster, cluster::POLL};
 
 const RENEW_EVERY: Duration = Duration::from_secs(2);
-/// The holder begins a change of the repository only within this time after it has sent a renewal.
+/// The holder may start a repository write only within this time after sending a renewal.
 const LEASE_DURATION: Duration = Duration::from_secs(8);
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause between two looks at a key that another job holds.
+/// How often to poll a key that another job holds.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 struct Lease {
     /// `None` when the lock is lost or given up.
     valid_until: Mutex<Option<Instant>>,
-    /// The writes and removals that have begun and not ended.
+    /// The number of writes and removals in flight.
     changes: AtomicUsize,
 }
 
@@ -42,7 +42,7 @@ impl Lease {
         *lock(&self.valid_until) = until;
     }
 
-    /// Waits while the store is away. Returns whether this server still has the lock.
+    /// Waits while the datastore is unavailable. Returns whether this server still has the lock.
     fn confirm(&self) -> bool {
         loop {
             let until = *lock(&self.valid_until);
@@ -54,14 +54,14 @@ impl Lease {
     }
 }
 
-/// Dropping it ends the lock, and with it the calls of blocking threads that use its storage.
+/// Dropping this releases the lock, and makes storage calls from blocking threads fail.
 pub struct RepositoryLock {
     lease: Arc<Lease>,
     _wanted: oneshot::Sender<()>,
 }
 
 impl RepositoryLock {
-    /// Waits for the lock. Cancel safe. `turn` is dropped when the key is free again.
+    /// Waits for the lock. Cancel safe. `guard` is dropped once the key is free again.
     pub async fn take(cluster: &Arc<Cluster>, key: Vec<u8>, guard: impl Send + 'static) -> RepositoryLock {
         let (wanted, unwanted) = oneshot::channel();
         let (acquired, taken) = oneshot::channel();
@@ -73,12 +73,12 @@ impl RepositoryLock {
             drop(guard);
         });
 
-        // Without an answer the API server is ending, and the lease permits nothing.
+        // This fails only during shutdown, and the lease then permits nothing.
         let _ = taken.await;
         lock
     }
 
-    /// The same files, as long as the lock lasts. A write that finds no room sets `is_full`.
+    /// Wraps the storage so that it works only while the lock is held. A write that runs out of space sets `is_full`.
     pub fn fence(&self, files: SharedStorage, is_full: &Arc<AtomicBool>) -> SharedStorage {
         Arc::new(FencedStorage { files, lease: Arc::clone(&self.lease), is_full: Arc::clone(is_full) })
     }
@@ -87,7 +87,7 @@ impl RepositoryLock {
 struct Holder {
     cluster: Arc<Cluster>,
     key: Vec<u8>,
-    /// The key's value. It shows whether a write without an answer has happened.
+    /// The key's value. It shows whether an unacknowledged write was applied.
     token: Vec<u8>,
     lease: Arc<Lease>,
 }
@@ -98,7 +98,8 @@ impl Holder {
         let mut acquired = Some(acquired);
         let mut is_wanted = true;
 
-        // The revision that this server may replace, and that of another holder with the time since which it is known.
+        // The revision that this server may overwrite, and another holder's revision with the time when it was first
+        // seen.
         let mut revision = 0;
         let mut other_holder = (0, Instant::now());
         loop {

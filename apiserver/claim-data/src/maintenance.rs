@@ -1,4 +1,5 @@
-//! The daily job of a destination, and the check after a restore has met damage.
+//! Runs the daily maintenance (verify and prune) of a BackupDestination, and the check after a restore finds
+//! corruption.
 
 use std::sync::Arc;
 
@@ -27,7 +28,8 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     change_record(cluster, &meta.name, |record| CareRecord { damage: record.damage, ..next.clone() }).await
 }
 
-/// Checks the damage that a restore in `namespace` has met. Otherwise the next backup would rely on the same blocks.
+/// Verifies the data that a restore in `namespace` found corrupt. Otherwise the next backup would reuse the same
+/// blocks.
 pub fn after_damage(cluster: &Arc<Cluster>, spec: &RestoreSpec, namespace: &str, parts: Vec<u8>) {
     if DestinationClient::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found)) {
         let destination = ClusterDestination::new(cluster, &spec.destination);

@@ -1,4 +1,4 @@
-//! The gRPC service BackupCare. Every API server answers it.
+//! The `BackupCare` gRPC service: on-demand backup maintenance (usage, verify, prune). Every API server serves it.
 
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{

@@ -1,4 +1,5 @@
-//! The metrics of backups and standby copies. They follow from the stored objects, so every API server has them.
+//! Prometheus metrics for backups and standby copies. They derive from stored objects, so every API server exports
+//! them.
 
 use minipod_api_types::ClusterView;
 use minipod_component_base::metrics::Registry;
@@ -8,7 +9,7 @@ use minipod_proto::{
     v1::Time,
 };
 
-/// Adds the metrics to a new page.
+/// Adds the metrics to a fresh registry.
 pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
     for plan in PLAN_KINDS.into_iter().flat_map(|kind| view.list(kind, "")).filter_map(|it| BackupPlan::read(&it)) {
         let labels = [("namespace", plan.metadata.namespace.as_str()), ("plan", &plan.metadata.name)];

@@ -1,4 +1,5 @@
-//! Lets the jobs of this server take turns at things with a name, such as claims and repositories.
+//! In-process async locks, keyed by name. Volume jobs use them for exclusive access to PersistentVolumeClaims (PVCs)
+//! and backup repositories.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -8,19 +9,19 @@ use std::{
 use minipod_component_base::lock;
 use tokio::sync::oneshot;
 
-/// The names that jobs have or wait for.
+/// The names that jobs have locked or are waiting for.
 #[derive(Clone, Default)]
 pub struct NamedLocks(Arc<Mutex<LockTable>>);
 
 #[derive(Default)]
 struct LockTable {
     taken: HashSet<String>,
-    /// By ticket. A waiting job has none of its names.
+    /// By ticket. A waiting job holds none of its locks.
     waiting: BTreeMap<u64, (Vec<String>, oneshot::Sender<()>)>,
     last_ticket: u64,
 }
 
-/// The right to change some things. Correctness does not rest on it, because it binds only this server.
+/// Holds a set of named locks until dropped. Correctness must not depend on it, because it is local to this server.
 pub struct NamedLockGuard {
     locks: NamedLocks,
     names: Vec<String>,
@@ -28,7 +29,7 @@ pub struct NamedLockGuard {
 }
 
 impl NamedLocks {
-    /// Takes all these names, if no job has one of them.
+    /// Locks all these names, unless one of them is already locked.
     pub fn try_take(&self, names: Vec<String>) -> Option<NamedLockGuard> {
         let (guard, granted) = self.enqueue(names);
         granted.is_none().then_some(guard)
@@ -44,7 +45,7 @@ impl NamedLocks {
         guard
     }
 
-    /// Whether a job has this name.
+    /// Whether this name is locked.
     pub fn is_taken(&self, name: &str) -> bool {
         lock(&self.0).taken.contains(name)
     }
@@ -82,7 +83,7 @@ impl Drop for NamedLockGuard {
             taken.remove(name);
         }
         for (_, (_, sender)) in waiting.extract_if(.., |_, (names, _)| take_if_free(taken, names)) {
-            // A job that is ending just now frees the names when it drops its `Turn`.
+            // A job that is being cancelled releases the locks when it drops its guard.
             let _ = sender.send(());
         }
     }

@@ -1,4 +1,5 @@
-//! The API server's end of a [`Work`] on a node.
+//! Runs a data operation ([`Work`]), such as a volume copy or a backup, on a node. The API server opens a tunnel to the
+//! node agent, sends it commands (`Order`), and receives its reports and data.
 
 use std::{
     sync::{
@@ -20,20 +21,20 @@ use tonic::{Code, Status};
 
 use crate::error::{JobError, JobResult};
 
-/// The frames of data that wait to be passed on: 1 MiB, beside the window of the connection.
+/// Maximum number of data frames queued for forwarding: 1 MiB, in addition to the connection's flow-control window.
 const QUEUED_FRAMES: usize = 4;
-/// An agent sends one report for each order, and one at the end.
+/// An agent sends one report per command, and one when the task finishes.
 const QUEUED_REPORTS: usize = 4;
-/// Time limit for a work that copies nothing. It may have to wait for an earlier work, and for a sync.
+/// Timeout for a task that copies no data. It may have to wait for an earlier task, and for a sync.
 const SHORT_WORK_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Outbound = mpsc::Sender<Result<TunnelFrame, Status>>;
 
-/// A running work. Dropping it ends the work.
+/// A data operation running on a node. Dropping it cancels the operation.
 pub struct NodeTask {
     node: String,
     outbound: Outbound,
-    /// `None` stands for the end of the work.
+    /// `None` means that the task has finished.
     reports: mpsc::Receiver<JobResult<Option<Report>>>,
     /// The bytes from the node, until somebody takes the stream.
     data: Option<mpsc::Receiver<Bytes>>,
@@ -65,7 +66,7 @@ impl NodeTask {
         })
     }
 
-    /// Does a work that needs no orders. Returns its report, if it has one.
+    /// Runs a task that needs no commands. Returns its report, if any.
     pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<Option<Report>> {
         let answer = async { NodeTask::start(tunnels, node, work).await?.next().await };
         let late = |_| JobError::Wait(format!("node {node} has not answered in {} s", SHORT_WORK_TIMEOUT.as_secs()));
@@ -80,12 +81,12 @@ impl NodeTask {
         }
     }
 
-    /// The next report; `None` when the work has ended without an error. Cancel safe.
+    /// The next report; `None` once the task has finished successfully. Cancel safe.
     pub async fn next(&mut self) -> JobResult<Option<Report>> {
         self.reports.recv().await.unwrap_or(Ok(None))
     }
 
-    /// Waits for [`Report::Passed`], and returns the bytes that were sent.
+    /// Waits for a copy pass to finish ([`Report::Passed`]), and returns the number of bytes sent.
     pub async fn passed(&mut self) -> JobResult<u64> {
         match self.next().await? {
             Some(Report::Passed { sent_bytes }) => Ok(sent_bytes),
@@ -97,22 +98,22 @@ impl NodeTask {
         }
     }
 
-    /// Waits for [`Report::Sealed`], and returns its path.
+    /// Waits until the new directory is complete and durable ([`Report::Sealed`]), and returns its path.
     pub async fn sealed(&mut self) -> JobResult<String> {
         sealed_path(self.next().await?, &self.node)
     }
 
-    /// Ends only if the work ends, which it should not do now. Cancel safe.
+    /// Completes only if the task terminates, which is unexpected at this point. Cancel safe.
     pub async fn failure(&mut self) -> JobError {
         self.next().await.err().unwrap_or_else(|| unexpected_response(&self.node))
     }
 
-    /// An order to a work that has ended is dropped. The work's last report has the reason.
+    /// Sends a command. If the task has terminated, the command is dropped, and the last report gives the reason.
     pub async fn order(&self, order: Order) {
         let _ = self.outbound.send(frame(Frame::ClaimWork(claim_work::encode(&order)))).await;
     }
 
-    /// Passes the bytes of this work on to `other`. The future ends with this work's last bytes.
+    /// Forwards this task's output to `other`. The future completes after the last byte.
     pub fn bytes_to(&mut self, other: &NodeTask) -> impl Future<Output = ()> + Send + use<> {
         let data = self.data.take();
         let outbound = other.outbound.clone();
@@ -124,12 +125,12 @@ impl NodeTask {
         }
     }
 
-    /// Drops the bytes of this work as they arrive.
+    /// Discards this task's output as it arrives.
     pub fn discard_bytes(&mut self) {
         self.data = None;
     }
 
-    /// Passes the bytes of two works on to each other, as long as both run.
+    /// Connects the data streams of two tasks to each other for as long as both run.
     pub fn connect(&mut self, other: &mut NodeTask) {
         let there = self.bytes_to(other);
         let back = other.bytes_to(self);
@@ -137,14 +138,14 @@ impl NodeTask {
         other.tasks.spawn(back);
     }
 
-    /// The work's bytes in both directions, for a blocking thread.
+    /// A blocking reader and writer for the task's data stream.
     pub fn blocking_ends(&mut self) -> (Reader, Writer<Result<TunnelFrame, Status>>) {
         let reader = Reader::new(self.data.take().unwrap_or_else(|| mpsc::channel(1).1));
         let wrap = |chunk| frame(Frame::Data(chunk));
         (reader, Writer { messages: self.outbound.clone(), wrap, chunk_bytes: FRAME_BYTES })
     }
 
-    /// Answers the work's requests for the files of a repository, until the work ends.
+    /// Serves the task's requests for backup repository files until the task finishes.
     pub fn serve(&mut self, storage: minipod_backup::SharedStorage) {
         let (input, output) = self.blocking_ends();
         // An error here breaks the node's next request, and the node reports that.
@@ -152,8 +153,8 @@ impl NodeTask {
     }
 }
 
-/// Nodes and servers limit the tunnels of each party. The short works of a promotion count for no namespace, so that
-/// the namespace's other jobs cannot keep it waiting.
+/// Nodes and servers limit tunnels per tenant. The short tasks of a standby promotion are not charged to the namespace,
+/// so that its other jobs cannot delay the promotion.
 fn tenant_of(work: &Work) -> Tenant {
     let claim = match work {
         Work::Promote { .. }
@@ -181,7 +182,8 @@ fn tenant_of(work: &Work) -> Tenant {
     claim.map_or(Tenant::SERVER, |claim| Tenant::claims(&claim.namespace))
 }
 
-/// The agents of all releases refuse a tunnel beyond a party's share in these words, and with the code of a full disk.
+/// Whether the tenant has reached its tunnel limit. All agent versions use this message, with the same status code as
+/// for a full disk.
 fn is_busy(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted && status.message().starts_with("the node serves ")
 }
@@ -197,7 +199,8 @@ pub fn sealed_path(report: Option<Report>, node: &str) -> JobResult<String> {
     }
 }
 
-/// Reads a tunnel until its end. A receiver that is gone is no error: nobody needs those frames any more.
+/// Routes a tunnel's frames to their channels until it closes. A dropped receiver is not an error: nobody needs those
+/// frames any more.
 async fn dispatch_frames(
     mut tunnel: Tunnel,
     data: mpsc::Sender<Bytes>,
@@ -216,7 +219,7 @@ async fn dispatch_frames(
             Ok(Some(Frame::ClaimWork(bytes))) => match claim_work::decode(&bytes) {
                 Ok(Report::Progress { bytes }) => progress.store(bytes, Ordering::Relaxed),
                 Ok(report) => {
-                    // This ends the thread that serves the repository. The work may then wait for days.
+                    // This stops the thread that serves the repository. The task may then wait for days.
                     data.take_if(|_| has_one_pass);
                     let _ = reports.send(Ok(Some(report))).await;
                 }

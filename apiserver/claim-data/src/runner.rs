@@ -1,4 +1,5 @@
-//! Starts the jobs that are due while this server leads, and ends them when it does not, or their object is gone.
+//! The main loop for volume and backup jobs. It starts due jobs while this API server is the leader, and cancels them
+//! when it loses leadership or their object is deleted.
 
 use std::{
     collections::HashMap,
@@ -17,20 +18,20 @@ use crate::{
     housekeeping, idle_check, maintenance, standby,
 };
 
-/// Changes within this time cause only one plan.
+/// Changes within this time are handled in a single pass.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// While jobs run or wait, the lead is confirmed this often.
+/// How often to confirm leadership while jobs run or wait.
 const TICK: Duration = Duration::from_millis(500);
-/// The agenda is read again after this time. The times of jobs are those of the wall clock, which may be set meanwhile.
+/// The job list is recomputed at least this often, because due times use the wall clock, which may be adjusted.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
-/// Pause after a job that has failed.
+/// Delay before retrying a failed job.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The election of the API server that does the cluster's work.
+/// The leader election that decides which API server runs the controllers.
 pub trait LeaderElection: Send + Sync {
-    /// Whether no other server leads.
+    /// Whether no other server is the leader.
     fn may_lead(&self) -> bool;
-    /// Takes or renews the lead. Returns whether this server has it.
+    /// Acquires or renews leadership. Returns whether this server is the leader.
     fn confirm(&self) -> impl Future<Output = bool> + Send;
 }
 
@@ -43,13 +44,13 @@ struct Jobs {
     agenda: Vec<ScheduledJob>,
     /// `None` after a change of the objects.
     agenda_read_at: Option<Instant>,
-    /// The time that the reading took. It decodes every request, also thousands that only wait.
+    /// How long computing `agenda` took. That decodes every request, even thousands that are only waiting.
     agenda_cost: Duration,
-    /// From the reading of the agenda, whose times a jump of the clock makes wrong.
+    /// Since when the clock had been steady when `agenda` was computed. A clock jump invalidates the due times.
     steady_since_ms: i64,
 }
 
-/// Runs the jobs of all claims and plans.
+/// Runs the jobs of all PVCs and plans.
 pub async fn run(cluster: Arc<Cluster>, election: Arc<impl LeaderElection>) {
     let follower = cluster.cache().follow(|kind, _| KINDS.contains(&kind));
     let mut jobs = Jobs::default();
@@ -119,7 +120,7 @@ impl Jobs {
         }
 
         let needs_leader = due.iter().chain(self.running.keys()).any(|job| !is_read_only_check(job.action));
-        // The first call after a takeover only takes the lead. The jobs read their objects again anyway.
+        // The first call after a takeover only acquires leadership. The jobs read their objects again anyway.
         if may_lead && (!needs_leader || election.confirm().await || election.confirm().await) {
             for job in due {
                 let task = self.tasks.spawn(perform(Arc::clone(cluster), job.clone()));
@@ -135,7 +136,7 @@ fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<CachedObject>> {
     cluster.cache().get(job.kind, &job.key).filter(|entry| *entry.summary.uid == *job.uid)
 }
 
-/// Does a job. Returns it with the pause before it may run again.
+/// Runs a job. Returns it with the delay before it may run again.
 async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
     let outcome = run_in_slot(&cluster, &job).await;
     let delay = outcome.unwrap_or_else(|error| {
@@ -148,12 +149,12 @@ async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
 async fn run_in_slot(cluster: &Arc<Cluster>, job: &Job) -> JobResult<Duration> {
     let Some(seen) = object_of(cluster, job) else { return Ok(Duration::ZERO) };
     let _slot = match job.action {
-        // The first three take a place only while they copy, and a failover waits for none.
+        // The first three acquire a slot only while they copy, and a failover never waits for one.
         Action::Change | Action::Backup | Action::RenewStandby | Action::FailOver => None,
         action => Some(cluster.slots.take(action, &seen.object.meta().namespace).await),
     };
 
-    // A finished plan may have got a new spec during the wait.
+    // A finished plan may have received a new spec during the wait.
     match object_of(cluster, job).filter(|entry| job.action != Action::Expire || entry.revision == seen.revision) {
         Some(entry) => Box::pin(dispatch(cluster, job, entry)).await,
         None => Ok(Duration::ZERO),

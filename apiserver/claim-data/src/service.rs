@@ -1,4 +1,5 @@
-//! The gRPC service ClaimData. Every API server answers it.
+//! The `ClaimData` gRPC service: measures PersistentVolumeClaims (PVCs), lists, reads and deletes backups, and discards
+//! leftover copies. Every API server serves it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -25,14 +26,14 @@ use crate::{
     decide::plan::CLUSTER_PREFIX, destination::DestinationClient, node_task::NodeTask, protect,
 };
 
-/// The time in which a node measures all its claims of one request. Clients wait 15 s.
+/// A node's time budget for measuring all its PVCs in one request. Clients wait 15 s.
 const MEASURE_MS: u64 = 4_000;
-/// Time limit for that node's answer.
+/// Timeout for that node's response.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
-/// The nodes that measure at the same time.
+/// Maximum number of nodes that measure concurrently.
 const CONCURRENT_NODES: usize = 32;
 
-/// The namespace becomes a part of paths.
+/// Validates the namespace, because it is used in file paths.
 fn check_namespace(request: &BackupName) -> Result<(), Status> {
     if !request.namespace.is_empty() {
         keys::object_key(Kind::Namespace, "", &request.namespace)?;
@@ -40,7 +41,7 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
     Ok(())
 }
 
-/// The services ClaimData, BackupCare and ImageRecovery.
+/// The gRPC services ClaimData, BackupCare and ImageRecovery.
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {
@@ -49,7 +50,7 @@ impl ClaimDataApi {
         Ok(DestinationClient::open(&self.0, &request.destination).await?)
     }
 
-    /// An API server of an earlier release takes no lock for its backups, and names them only in the plan's message.
+    /// An older API server takes no lock for its backups, and names them only in the plan's message.
     pub(crate) async fn writable_destination(&self, request: &BackupName) -> Result<ClusterDestination, Status> {
         self.0.registry().catch_up().await?;
         let mut plans = ClusterView::list(self.0.cache(), Kind::BackupPlan, &request.namespace);
@@ -151,7 +152,7 @@ impl ClaimDataApi {
         let request = request.into_inner();
         let destination = self.open(&request).await?;
         if !request.namespace.is_empty() && request.name.starts_with(CLUSTER_PREFIX) {
-            // A part outlives its backup while it has the last copies of a claim.
+            // A namespace's part outlives its cluster backup while it contains the last copies of a PVC.
             let of_cluster = Permission::new("delete", Kind::BackupPlan.group(), "backups");
             let is_allowed = self.0.chain.access.check(&user, &[of_cluster]).is_ok();
             if !is_allowed || destination.backups("").await?.iter().any(|whole| whole.name == request.name) {

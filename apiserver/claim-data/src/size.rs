@@ -1,5 +1,6 @@
-//! The size of a claim with a standby copy. Rounds, moves and restores use the size that the claim's disk has. So a
-//! request that no node can meet stops none of them.
+//! Volume expansion and usage warnings for a PersistentVolumeClaim (PVC) with a standby copy (a replica on a second
+//! node). Syncs, moves and restores use the actual size of the PVC's disk, so a size request that no node can satisfy
+//! blocks none of them.
 
 use minipod_proto::{
     Kind, Resource,
@@ -19,9 +20,9 @@ use crate::{
     node_task::NodeTask,
 };
 
-/// A claim that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
+/// A PVC that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
 const WARN_EVERY_MS: i64 = 600_000;
-/// Time limit for measuring a claim. It delays the next round.
+/// Timeout for measuring a PVC. It delays the next round.
 const MEASURE_MS: u64 = 1_000;
 
 async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> JobResult<InspectedClaim> {
@@ -29,12 +30,12 @@ async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> JobResult
     Ok(found.claims.first().copied().unwrap_or_default())
 }
 
-/// Lets the claim's disk grow to the requested size, and records the size that it has then.
+/// Expands the PVC's disk to the requested size, and records the resulting size.
 pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let data = claim.data();
     let wanted_bytes = claim.size_bytes();
 
-    // A claim without a copy may have got another disk, and a disk may have grown although its answer was lost.
+    // A PVC without a copy may have received another disk, and a disk may have grown although its response was lost.
     let has_tried = claim.status.as_ref().is_some_and(|status| !status.allocated_resources.is_empty());
     let known = data.disk_bytes.filter(|bytes| *bytes >= wanted_bytes && data.standby.is_some() && !has_tried);
     let reported = match known {
@@ -42,11 +43,11 @@ pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
         None => inspect(cluster, claim, 0).await?.limit_bytes.or(data.disk_bytes),
     };
 
-    // An agent of an earlier release reports no size, and lets the disk grow with the next snapshot.
+    // An older agent reports no size, and lets the disk grow with the next snapshot.
     let Some(mut disk_bytes) = reported else { return Ok(()) };
     let mut failure = None;
 
-    // The node of the first copy must have room too, and is not known yet.
+    // The node of the first copy must have enough space too, and is not known yet.
     let awaits_copy = data.standby.is_none() && data.standby_problem.is_empty();
     if disk_bytes < wanted_bytes && !awaits_copy {
         match grow(cluster, claim).await {
@@ -78,11 +79,11 @@ fn describe(claim: &Claim, disk_bytes: u64, error: &JobError) -> ResizeFailure {
     ResizeFailure { request, message }
 }
 
-/// Lets the disk on the claim's node grow. The disk of the standby copy follows in the next round.
+/// Expands the disk on the PVC's node. The standby copy's disk is expanded in the next sync round.
 async fn grow(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let larger = CopyName { disk_bytes: Some(claim.size_bytes()), ..CopyName::of(claim) };
     match check_standby_has_space(cluster, claim, &larger).await {
-        // A full claim must be able to grow while its copy is away, but not to a size that has failed before.
+        // A full PVC must be able to grow while its copy is unavailable, but not to a size that has failed before.
         Err(JobError::Wait(_)) if claim.resize_problem().is_none() => {}
         checked => checked?,
     }
@@ -100,7 +101,7 @@ async fn check_standby_has_space(cluster: &Cluster, claim: &Claim, larger: &Copy
     check_disk(copies, &[0], &found).map_err(|why| JobError::Fail(format!("node {node}: {why}")))
 }
 
-/// Records an event if a claim is nearly full. The last look was at `previous_ms`, and `changed_bytes` are new since.
+/// Records an event if a PVC is nearly full. The last check was at `previous_ms`, and `changed_bytes` are new since.
 pub async fn warn_if_full(cluster: &Cluster, claim: &Claim, previous_ms: i64, changed_bytes: u64) {
     let size_bytes = claim.capacity_bytes();
     if changed_bytes < size_bytes / 20 && previous_ms / WARN_EVERY_MS == cluster.now_ms() / WARN_EVERY_MS {

@@ -1,7 +1,8 @@
-//! Limits the jobs that work at once. Each holds some connections, and a few megabytes.
+//! Limits how many volume jobs run concurrently. Each job holds some connections and a few megabytes.
 //!
-//! Each action has its own places, and each namespace has a *share* of them. All namespaces together get two shares.
-//! Beyond that, a namespace without a place still gets one, up to four shares. The cluster itself always gets one.
+//! Each job type has its own pool of slots, and one namespace may use a fixed number of them, its *share*. All
+//! namespaces together get two shares. Beyond that, a namespace with no slot still gets one, up to four shares in
+//! total. Cluster-scoped jobs always get one.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -13,14 +14,14 @@ use tokio::sync::oneshot;
 
 use crate::decide::agenda::Action;
 
-/// The status of a job that waits for a place.
+/// The status message of a job that waits for a slot.
 pub const WHY_WAITING: &str = "it waits for a place, because other jobs of this kind copy data now";
 
 fn share_of(action: Action) -> usize {
     if matches!(action, Action::Change | Action::Backup) { 8 } else { 16 }
 }
 
-/// The places of this API server. The empty namespace stands for the cluster.
+/// This API server's concurrency slots. The empty namespace means cluster scope.
 #[derive(Clone, Default)]
 pub struct JobSlots(Arc<Mutex<HashMap<Action, SlotPool>>>);
 
@@ -34,13 +35,13 @@ struct SlotPool {
 #[derive(Default)]
 struct NamespaceJobs {
     taken: usize,
-    /// The value of `last_ticket` when the namespace last got a place.
+    /// The value of `last_ticket` when the namespace last got a slot.
     served: u64,
     /// By ticket.
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// The place of one job. Dropping it frees the place.
+/// One job's slot. Dropping it releases the slot.
 pub struct JobSlot {
     slots: JobSlots,
     action: Action,
@@ -49,7 +50,7 @@ pub struct JobSlot {
 }
 
 impl JobSlots {
-    /// Waits for a place. Cancel safe.
+    /// Waits for a slot. Cancel safe.
     pub async fn take(&self, action: Action, namespace: &str) -> JobSlot {
         let (slot, granted) = self.enqueue(action, namespace);
         // The sender stays in the queue until it has sent.
@@ -57,7 +58,7 @@ impl JobSlots {
         slot
     }
 
-    /// Takes a place if one is free.
+    /// Takes a slot if one is free.
     pub fn try_take(&self, action: Action, namespace: &str) -> Option<JobSlot> {
         let (slot, mut granted) = self.enqueue(action, namespace);
         granted.try_recv().is_ok().then_some(slot)
@@ -76,7 +77,7 @@ impl JobSlots {
 }
 
 impl SlotPool {
-    /// Gives each free place to the namespace that has the fewest, and among those has waited longest.
+    /// Gives each free slot to the namespace that has the fewest, and among those has waited longest.
     fn grant(&mut self, share: usize) {
         loop {
             let admitted = self.namespaces.iter_mut().filter(|(namespace, jobs)| match jobs.taken {
@@ -90,7 +91,7 @@ impl SlotPool {
             jobs.taken += 1;
             jobs.served = self.last_ticket;
             if let Some((_, sender)) = jobs.waiting.pop_first() {
-                // A job that is ending just now frees the place when it drops its `Place`.
+                // A job that is being cancelled releases the slot when it drops its `JobSlot`.
                 let _ = sender.send(());
             }
         }

@@ -1,5 +1,6 @@
-//! Renews the standby copies of the claims of a pod. A *round* makes snapshots of all of them as of one instant, sends
-//! each to the second node, and records them in one transaction. It skips the claims that have not changed.
+//! Replicates a pod's PersistentVolumeClaims (PVCs) asynchronously to their *standby copies* on a second node. A sync
+//! *round* snapshots all of them at one point in time, sends each snapshot to that node, and records them in one
+//! transaction. It skips unchanged PVCs.
 
 use std::{
     collections::BTreeSet,
@@ -31,16 +32,16 @@ use crate::{
     size,
 };
 
-/// A standby copy stays on a silent node for this long. A reboot should not cost a copy of all data.
+/// How long a standby copy stays assigned to an unreachable node. A reboot should not trigger a full resync.
 const UNREACHABLE_GRACE_MS: i64 = 300_000;
-/// Pause while another job has the claims.
+/// Retry delay while another job has locked the PVCs.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The problem of a copy that is old although no round has failed.
+/// The status message for a copy that is stale although no round has failed.
 const SLOW: &str = "its renewal is slow, or waits for other copies";
 /// A failed round is repeated within this time.
 const RETRIED_WITHIN_MS: i64 = 5_000;
 
-/// Makes one round for a claim and the other claims of its pods. Returns the pause until the next try.
+/// Runs one round for a PVC and the other PVCs of its pods. Returns the delay until the next try.
 pub async fn renew(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let begun = Instant::now();
     report_if_stale(cluster, claim, begun).await;
@@ -53,7 +54,7 @@ pub async fn renew(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     }
 }
 
-/// Records an event and a problem, once, if the copy that `seen` names is still the claim's and has become old.
+/// Records an event and a status message, once, if the copy in `seen` is still the PVC's standby and has become stale.
 async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
     let before = seen.data();
     if !is_standby_old(&before, cluster.now_ms(), i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX)) {
@@ -75,7 +76,7 @@ async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
     }
 }
 
-/// The present state of the claims whose copies are renewed together.
+/// The current state of the PVCs whose copies are renewed together.
 fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
     let claim = cluster.claim(seen.namespace(), seen.name())?;
     Ok(ClaimGroup::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
@@ -91,7 +92,7 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
         }
     }
 
-    // A promotion needs the turn, and must not wait for a place.
+    // A promotion needs this lock, and must not be blocked while this job waits for a slot.
     drop(guard);
     let slot = cluster.slots.take(Action::RenewStandby, claim.namespace()).await;
     let present = cluster.claim(claim.namespace(), claim.name())?;
@@ -154,14 +155,14 @@ async fn choose_node(cluster: &Cluster, group: &ClaimGroup) -> JobResult<String>
     first_with_space(cluster, ranking, group, &vec![0; group.claims.len()]).await
 }
 
-/// The first node of a ranking whose disk has room for the group. `data_bytes` has the amount of each claim.
+/// The first ranked node with enough disk space for the group. `data_bytes` gives the size of each PVC.
 pub async fn first_with_space(
     cluster: &Cluster,
     mut ranking: NodeRanking,
     group: &ClaimGroup,
     data_bytes: &[u64],
 ) -> JobResult<String> {
-    /// Time limit for measuring the partial copy of an earlier try.
+    /// Timeout for measuring the partial copy of an earlier try.
     const MEASURE_MS: u64 = 5_000;
     let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
     let mut unreachable = None;
@@ -181,20 +182,20 @@ pub async fn first_with_space(
 /// What a round sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RoundScope {
-    /// The differences of the claims that have changed.
+    /// Incremental data for the PVCs that have changed.
     ChangedClaims,
-    /// The differences of all claims, each from a new snapshot.
+    /// Incremental data for all PVCs, each from a new snapshot.
     AllClaims,
-    /// All data of all claims. The new copies share no blocks with the previous ones.
+    /// All data of all PVCs. The new copies share no blocks with the previous ones.
     AllData,
 }
 
-/// The round of a move, which skips no claim.
+/// The round of a move, which skips no PVC.
 pub async fn round(cluster: &Cluster, group: &ClaimGroup, target: &str, progress: &AtomicU64) -> JobResult<()> {
     round_with(cluster, group, target, RoundScope::AllClaims, progress).await
 }
 
-/// Copies the group's claims to `target`, and records the copies. Adds the sent bytes to `progress`.
+/// Copies the group's PVCs to `target`, and records the copies. Adds the sent bytes to `progress`.
 pub async fn round_with(
     cluster: &Cluster,
     group: &ClaimGroup,
@@ -229,7 +230,7 @@ pub async fn round_with(
         .await
 }
 
-/// Why the group's claims must not fail over; empty if they may.
+/// Why the group's PVCs must not fail over; empty if they may.
 fn failover_obstacle(cluster: &Cluster, group: &ClaimGroup) -> String {
     let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let node = cluster.node_state(source).node;
@@ -237,8 +238,8 @@ fn failover_obstacle(cluster: &Cluster, group: &ClaimGroup) -> String {
     node.and_then(|node| why_no_failover(cluster.cache(), &node, group)).unwrap_or_default()
 }
 
-/// Whether the claim's pods call for no round. A new pod can prevent a failover, or combine claims whose copies are on
-/// different nodes.
+/// Whether the PVC's record still matches its pods, so that no round is needed. A new pod can prevent a failover, or
+/// combine PVCs whose copies are on different nodes.
 pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> JobResult<bool> {
     let group = group_of(cluster, claim)?;
     let data = claim.data();
@@ -247,7 +248,7 @@ pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> JobResult<bool> {
     Ok(nodes.len() == 1 && (!data.fails_over() || data.no_failover == failover_obstacle(cluster, &group)))
 }
 
-/// See [`Work::Snapshot`]. Returns the number of the snapshots.
+/// See [`Work::Snapshot`]. Returns the snapshot number that they share.
 pub async fn take_snapshots(cluster: &Cluster, source: &str, claims: Vec<CopyName>, recorded: u64) -> JobResult<u64> {
     match NodeTask::ask(&cluster.tunnels, source, &Work::Snapshot { claims, recorded }).await? {
         Some(Report::Snapshots(numbers)) => numbers.first().copied().ok_or_else(|| unexpected_response(source)),
@@ -255,7 +256,7 @@ pub async fn take_snapshots(cluster: &Cluster, source: &str, claims: Vec<CopyNam
     }
 }
 
-/// A claim in a round.
+/// A PVC in a round.
 struct Member<'a> {
     claim: &'a Claim,
     /// The copy before the round. Without one, its snapshot is 0.
@@ -274,7 +275,7 @@ impl Member<'_> {
                 return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             };
 
-            // A busy neighbour causes no write to the record of an idle claim.
+            // A busy PVC in the same group must not cause writes to an idle PVC's record.
             let stays_idle = before.standby_idle && idle::is_allowed(cluster, claim);
             copy = if stays_idle { stored } else { Standby { time: copy.time, ..stored } };
         }
@@ -313,7 +314,7 @@ impl Round<'_> {
             return Ok(newest);
         }
 
-        // The skipped claims are from the same instant only if they are still unchanged after the snapshots.
+        // The skipped PVCs are from the same instant only if they are still unchanged after the snapshots.
         let mut snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
         while self.include_changed().await? {
             snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
@@ -324,7 +325,7 @@ impl Round<'_> {
                 continue;
             }
 
-            // The claim may have been deleted during an earlier transfer.
+            // The PVC may have been deleted during an earlier transfer.
             cluster.check_same_copies(std::slice::from_ref(member.claim)).await?;
 
             let claim = &CopyName::of(member.claim);
@@ -336,7 +337,7 @@ impl Round<'_> {
         Ok(snapshot)
     }
 
-    /// Stops skipping the claims whose copies are not current. Returns whether there were any.
+    /// Stops skipping the PVCs whose copies are not current. Returns whether there were any.
     async fn include_changed(&mut self) -> JobResult<bool> {
         let mut has_found = false;
         for member in &mut self.members {
@@ -354,7 +355,7 @@ impl Round<'_> {
     }
 }
 
-/// The way of one snapshot.
+/// The transfer of one snapshot to the standby's node.
 struct Transfer<'a> {
     cluster: &'a Cluster,
     source: &'a str,
@@ -386,7 +387,7 @@ impl Transfer<'_> {
             error = receiver.failure() => return Err(error),
         }
 
-        // The receiver must not take a part of the stream for the whole.
+        // The receiver must not mistake a truncated stream for a complete one.
         self.progress.store(before + sender.passed().await?, Ordering::Relaxed);
         receiver.order(Order::EndOfData).await;
         receiver.next().await.map(drop)

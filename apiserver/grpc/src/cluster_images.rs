@@ -1,4 +1,5 @@
-//! The services ClusterImages, which loads images for the whole cluster, and ImageBlobs, from which nodes fetch them.
+//! The gRPC services `ClusterImages`, which loads images into the cluster without a registry, and `ImageBlobs`, from
+//! which nodes fetch them.
 
 use std::sync::Arc;
 
@@ -20,10 +21,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::decode::first_message;
 
-/// The services ClusterImages and ImageBlobs.
+/// The gRPC services ClusterImages and ImageBlobs.
 #[derive(Clone)]
 pub struct ClusterImagesApi {
-    /// The nodes with the copies.
+    /// The image replicas on the nodes.
     pub replicas: ImageReplicas,
     /// Creates the ClusterImages.
     pub chain: Arc<WriteChain>,
@@ -48,7 +49,7 @@ grpc_service! {
 }
 
 impl ClusterImagesApi {
-    /// The answer's stream does the work, so the load ends when the client is gone.
+    /// The response stream drives the work, so the load is cancelled when the client disconnects.
     async fn load_archive(
         &self,
         request: Request<Streaming<ClusterImageLoadRequest>>,

@@ -1,4 +1,4 @@
-//! The service ClusterKeys: rotates the key that encrypts Secrets, and exports the cluster's keys for a backup.
+//! The `ClusterKeys` gRPC service: rotates the key that encrypts Secrets, and exports the cluster's keys for a backup.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-/// The service ClusterKeys.
+/// The `ClusterKeys` gRPC service.
 pub struct ClusterKeysApi(pub Arc<KeyManager>);
 
 grpc_service! {

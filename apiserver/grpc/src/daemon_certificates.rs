@@ -1,4 +1,5 @@
-//! Signs and renews the certificates of daemons, and keeps the store's record of each node's keys.
+//! Signs and renews the client certificates of node agents, schedulers and API servers, and records each node's keys in
+//! the datastore.
 
 use std::time::{Duration, SystemTime};
 
@@ -46,10 +47,11 @@ impl SigningRequest<'_> {
         signed.map_err(|error| Status::invalid_argument(format!("signingRequest: {error}")))
     }
 
-    /// Returns the successor of `shown`, which the guard has admitted.
+    /// Renews the `presented` certificate, which the auth middleware has accepted.
     pub async fn renew(&self, registry: &Registry, presented: &Certificate) -> Result<String, Status> {
         if presented.user.name == SCHEDULER {
-            // If the clock is far behind, a certificate for one year would be over when the clock is right again.
+            // If the clock is far behind, a one-year certificate would already have expired once the clock is
+            // corrected.
             let left = presented.not_after.duration_since(minipod_clock::now()).unwrap_or_default();
             return self.for_daemon(SCHEDULER, "", YEAR.max(left));
         }
@@ -81,7 +83,7 @@ pub(crate) async fn record_node_key(registry: &Registry, presented: &Certificate
     }
 }
 
-/// Stores that the node has the key of `shown`, together with the effect of `change`.
+/// Records that the node uses the key of `presented`, together with the effect of `change`.
 async fn update_node_identity<T>(
     registry: &Registry,
     node: &str,
@@ -90,7 +92,7 @@ async fn update_node_identity<T>(
 ) -> Result<T, Status> {
     for _ in 0..ATTEMPTS {
         let (mut record, unchanged) = NodeIdentity::read(&registry.storage, node).await?;
-        // The guard has asked the cache, which may lack a removal or a new key.
+        // The auth middleware checked the cache, which may not show a node removal or a new key yet.
         if presented.issued_us() <= record.revoked_before_us {
             return Err(revoked(node));
         }
@@ -98,8 +100,8 @@ async fn update_node_identity<T>(
             return Err(Status::unauthenticated(format!("node {node} has another key by now")));
         }
 
-        // The random serial number of another tool can give the greatest time. Its revocation would cover every later
-        // certificate of this node's name.
+        // A random serial number from another tool can decode to the maximum issue time. Revoking it would cover every
+        // later certificate for this node name.
         let issued_us = if presented.issued_us() == i64::MAX { 0 } else { presented.issued_us() };
         record.use_key(&presented.key_hash, issued_us);
         let result = change(&mut record)?;

@@ -1,4 +1,5 @@
-//! Reads the messages of calls, and turns those of the service Objects into the input of the write chain.
+//! Decodes gRPC requests, and converts those of the `Objects` service into input for the write chain (admission,
+//! validation and storage).
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub async fn first_message<T: Default>(stream: &mut Streaming<T>) -> T {
     }
 }
 
-/// The facts of a write that are in the headers of its call.
+/// The write parameters that come from the request headers.
 pub struct WriteParams {
     user: Arc<User>,
     /// The trace that the call belongs to; empty if it names none.

@@ -1,4 +1,4 @@
-//! Wrappers for the services Objects and Nodes, which answer with messages that are already encoded
+//! Wrappers for the gRPC services Objects and Nodes, which respond with messages that are already encoded
 //! (`minipod_apiserver_cache::wire`).
 //!
 //! The services that tonic generates cannot do this, because they encode every message themselves. So [`Objects`] and
@@ -91,7 +91,7 @@ fn grpc<E: Encoded, D: Message + Default + Send + 'static>() -> Grpc<PreEncodedC
     Grpc::new(PreEncodedCodec(PhantomData)).apply_max_message_size_config(Some(REQUEST_LIMIT_BYTES), None)
 }
 
-/// The service Objects. It answers Create, List and Watch itself, and passes all other requests to the generated
+/// The `Objects` gRPC service. It handles Create, List and Watch itself, and passes all other requests to the generated
 /// service.
 #[derive(Clone)]
 pub struct Objects {
@@ -153,7 +153,7 @@ impl Service<http::Request<Body>> for Objects {
     }
 }
 
-/// The service Nodes. It answers Session itself, and passes all other requests to the generated service.
+/// The `Nodes` gRPC service. It handles Session itself, and passes all other requests to the generated service.
 #[derive(Clone)]
 pub struct Nodes {
     api: Arc<NodesApi>,
@@ -172,7 +172,7 @@ impl NamedService for Nodes {
     const NAME: &'static str = <NodesServer<NodesApi> as NamedService>::NAME;
 }
 
-/// Answers the call Session.
+/// Handles the `Session` RPC.
 async fn session(api: &NodesApi, request: http::Request<Body>) -> http::Response<Body> {
     let messages = |body| Streaming::new_request(InboundDecoder, body, None, Some(REQUEST_LIMIT_BYTES));
     let request = request.map(|body| Box::pin(messages(body)) as InboundStream);

@@ -1,4 +1,4 @@
-//! The service Encryption: reads and changes the stage of the encryption between nodes.
+//! The `Encryption` gRPC service: reads and sets the rollout stage of WireGuard encryption between nodes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-/// The service Encryption.
+/// The `Encryption` gRPC service.
 pub struct EncryptionApi(pub Arc<Registry>);
 
 grpc_service! {

@@ -1,7 +1,8 @@
-//! The service Explaining: passes users' questions (why does a pod wait, do these pods fit) to the schedulers.
+//! The `Explaining` gRPC service: forwards user queries (why is this pod pending, would these pods fit) to the
+//! schedulers.
 //!
-//! A scheduler listens only on the port of its health endpoint. Like an agent, it opens a stream to the API server,
-//! sends its name, and gets questions on this stream.
+//! A scheduler listens only on its health port. Like a node agent, it opens a stream to the API server, sends its name,
+//! and receives queries on that stream.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -30,19 +31,19 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::decode::first_message;
 
-/// Time limit for a scheduler's answer. A scheduler that does not answer may be stopped, so the question then goes to
+/// Timeout for a scheduler's response. A scheduler that does not respond may be stopped, so the query then goes to
 /// another scheduler of the same name.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum number of questions that wait for one scheduler.
+/// Maximum number of queries that wait for one scheduler.
 const MAX_QUEUED_QUESTIONS: usize = 16;
 /// Maximum number of schedulers with an open stream, far more than any cluster needs.
 const MAX_STREAMS: usize = 1_024;
-/// Maximum number of pods in one question.
+/// Maximum number of pods in one query.
 const PODS_LIMIT: usize = 1_000;
 /// Maximum `count` in a `FitRequest`: the number of copies of its pods.
 const COPIES_LIMIT: i32 = 10_000;
 
-/// The service Explaining.
+/// The `Explaining` gRPC service.
 #[derive(Clone)]
 pub struct ExplainingApi {
     chain: Arc<WriteChain>,
@@ -57,7 +58,7 @@ pub enum SchedulerLink {
     Unknown,
     /// At least one has an open stream.
     Connected,
-    /// The stream of the last one has ended at this time.
+    /// The last one disconnected at this time.
     LeftAt(Time),
 }
 
@@ -73,7 +74,7 @@ struct Schedulers {
 struct Scheduler {
     name: String,
     questions: mpsc::Sender<Result<SchedulerQuestion, Status>>,
-    /// The callers that wait for an answer, by the id of the question.
+    /// The callers that wait for a response, by the id of the query.
     waiting: HashMap<u64, oneshot::Sender<Message>>,
 }
 
@@ -105,7 +106,7 @@ impl Schedulers {
         }
     }
 
-    /// Passes an answer to its caller, if the caller still waits.
+    /// Passes a response to its caller, if the caller still waits.
     fn deliver(&self, stream: u64, id: u64, message: Message) {
         let waiting = lock(&self.streams).get_mut(&stream).and_then(|scheduler| scheduler.waiting.remove(&id));
         if let Some(waiting) = waiting {
@@ -119,7 +120,7 @@ impl Schedulers {
         streams.iter().rev().filter(|(_, scheduler)| scheduler.name == name).map(|(stream, _)| *stream).collect()
     }
 
-    /// Asks one scheduler. Returns `None` if its stream is gone or full, or if it does not answer in time.
+    /// Asks one scheduler. Returns `None` if its stream is gone or full, or if it does not respond in time.
     async fn ask_one(&self, stream: u64, question: Question) -> Option<Message> {
         let id = self.id();
         let (sender, answer) = oneshot::channel();
@@ -164,7 +165,7 @@ impl Schedulers {
 }
 
 impl ExplainingApi {
-    /// Makes the service, which keeps `link` up to date.
+    /// Creates the service, which keeps `link` up to date.
     pub fn new(chain: Arc<WriteChain>, link: watch::Sender<SchedulerLink>) -> ExplainingApi {
         ExplainingApi { chain, schedulers: Arc::new(Schedulers { link, ..Schedulers::default() }) }
     }
@@ -178,8 +179,8 @@ impl ExplainingApi {
     }
 }
 
-/// The error for an answer that does not match the question. This happens if the scheduler is a different program or
-/// has a different version.
+/// The error for a response that does not match the query. This happens if the scheduler is a different implementation
+/// or has a different version.
 fn unexpected_response() -> Status {
     Status::internal("the scheduler has answered another question than it was asked")
 }
@@ -260,7 +261,7 @@ impl ExplainingApi {
         let (stream, receiver) = self.schedulers.join(hello.name)?;
         let schedulers = Arc::clone(&self.schedulers);
         tokio::spawn(async move {
-            // The loop ends when the scheduler, its connection or this server ends.
+            // The loop exits when the scheduler disconnects or this server shuts down.
             while let Ok(Some(SchedulerMessage { id, message: Some(message) })) = inbound.message().await {
                 schedulers.deliver(stream, id, message);
             }

@@ -1,4 +1,4 @@
-//! Sends a stream of messages as the body of a gRPC answer, without keeping a buffer between frames.
+//! Sends a stream of messages as the body of a gRPC response, without keeping a buffer between frames.
 //!
 //! tonic's own body keeps a buffer of the size of its largest message until the stream ends. A node's session begins
 //! with large messages and then lasts for months, and an API server has thousands of sessions. The format is that of
@@ -21,7 +21,7 @@ const FULL_BYTES: usize = 32 << 10;
 /// The size of the prefix of each message: one byte that says "not compressed", then four bytes with the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Makes a response that streams `messages`. The first error ends the response.
+/// Creates a response that streams `messages`. The first error ends the response.
 pub fn response<E: Encoded>(messages: BoxStream<'static, Result<E, Status>>) -> http::Response<Body> {
     let mut response = http::Response::new(Body::new(Frames { messages: Some(messages), end: None }));
     response.headers_mut().insert(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
@@ -60,7 +60,7 @@ impl<E: Encoded> http_body::Body for Frames<E> {
 
         Poll::Ready(self.end.take().map(|status| {
             let mut trailers = http::HeaderMap::new();
-            // This fails only for a text that cannot be a header, and tonic escapes the text.
+            // This fails only for a message that is not a valid header value, and tonic escapes the message.
             let _ = status.add_header(&mut trailers);
             Ok(Frame::trailers(trailers))
         }))

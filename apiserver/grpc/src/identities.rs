@@ -1,4 +1,4 @@
-//! The service Identities: tells who a caller is and what they may do, issues and reviews tokens, and signs
+//! The `Identities` gRPC service: reports who a caller is and what they may do, issues and reviews tokens, and signs
 //! certificates for machines that join.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -43,9 +43,9 @@ use tonic::{Request, Response, Status};
 
 use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck};
 
-/// Validity of a join token if the request names none, seconds.
+/// Default lifetime of a join token, in seconds.
 const DAY_S: i64 = 86_400;
-/// Longest validity of a join token, seconds.
+/// Maximum lifetime of a join token, in seconds.
 const MAX_TOKEN_LIFETIME_S: i64 = 365 * DAY_S;
 /// Largest number of machines for one join token.
 const MAX_TOKEN_USES: i32 = 10_000;
@@ -62,15 +62,15 @@ const SERVER_NEEDS_UPGRADE: &str = "it is for an API server of a cluster that en
 const MACHINE_NEEDS_MINICTL: &str = "it is for a machine that is API server and node; use it with `minictl join`, or \
     make one for a node: minictl token create";
 
-/// The service Identities.
+/// The `Identities` gRPC service.
 pub struct IdentitiesApi {
-    /// Checks and stores writes.
+    /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
     /// The cluster's CA, once this API server has it.
     pub pki: PkiSlot,
     /// The identity of this API server.
     pub own: Identity,
-    /// The members of the store.
+    /// The datastore's members.
     pub members: Members,
 }
 
@@ -79,7 +79,7 @@ impl IdentitiesApi {
         self.pki.get().ok_or_else(|| Status::unavailable("this API server does not have the cluster's CA yet"))
     }
 
-    /// The addresses of the secure ports of all API servers, this one first. Their addresses in the other IP family
+    /// The addresses of the TLS ports of all API servers, this one first. Their addresses in the other IP family
     /// follow.
     fn servers(&self) -> Result<Vec<String>, Status> {
         let mut found = secure_addresses(&self.own, &self.chain.registry.cache);
@@ -100,14 +100,15 @@ impl IdentitiesApi {
         record.check(&token, self.chain.registry.now().seconds).map_err(|why| refused(&why))
     }
 
-    /// Answers a request with `dryRun`, which has come from the address `seen`.
+    /// Handles a request with `dryRun`, which has come from the address `seen`.
     async fn dry_run(&self, request: &JoinRequest, seen: Option<SocketAddr>) -> Result<JoinResponse, Status> {
         let daemon = self.examine_token(&request.token).await?;
         if daemon == Daemon::Machine && !request.knows_machine_tokens {
             return Err(refused(&MACHINE_NEEDS_UPGRADE));
         }
 
-        // An old API server would drop the keys of the nodes that it writes, and tell new nodes no stage.
+        // An old API server would drop the WireGuard keys of the Nodes that it writes, and send new nodes no encryption
+        // stage.
         if daemon == Daemon::ApiServer
             && !request.knows_machine_tokens
             && encryption_stage::read(&self.chain.registry.storage).await?.stage != EncryptionStage::Off
@@ -127,7 +128,7 @@ impl IdentitiesApi {
         })
     }
 
-    /// Records in the store that a machine uses the join token. Returns the daemon that the token is for, and the
+    /// Records in the datastore that a machine uses the join token. Returns the daemon that the token is for, and the
     /// machine's certificate.
     async fn use_token(
         &self,
@@ -153,7 +154,7 @@ impl IdentitiesApi {
             let mut writes = vec![KeyWrite::Put(key.clone(), record.encode_to_vec())];
             let certificate = match daemon {
                 Daemon::Scheduler => signing.for_daemon(SCHEDULER, "", YEAR)?,
-                // Agents and schedulers send a name, and they must not get the rights of an API server.
+                // Agents and schedulers send a name, and they must not get the permissions of an API server.
                 Daemon::Machine if !request.name.is_empty() => return Err(refused(&MACHINE_NEEDS_MINICTL)),
                 Daemon::ApiServer | Daemon::Machine => {
                     guards.extend(names.check_member().await?);
@@ -187,7 +188,8 @@ impl IdentitiesApi {
         NameCheck::new(&self.chain.registry, &self.members, request, seen.map(|address| address.ip()))
     }
 
-    /// Makes a token that ends with the pod. The empty audience is the API server, and 0 seconds are the default.
+    /// Issues a ServiceAccount token bound to the pod. An empty audience means the API server, and 0 seconds the
+    /// default lifetime.
     pub(crate) async fn token_of_pod(
         &self,
         pod: &Pod,
@@ -273,7 +275,7 @@ impl IdentitiesApi {
             entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
         };
 
-        // Read the store if the cache lacks the pod: the agent may know the pod from an API server whose cache is
+        // Read the datastore if the cache lacks the pod: the agent may know the pod from an API server whose cache is
         // ahead.
         let pod = match self.chain.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
             Some(known) => known,

@@ -1,4 +1,4 @@
-//! The service Images: the images on the nodes. Requests and data flow through tunnels to the nodes' agents, see
+//! The `Images` gRPC service: the images on the nodes. Requests and data flow through tunnels to the nodes' agents, see
 //! `minipod_apiserver_tunnels`.
 
 use std::{sync::Arc, time::Duration};
@@ -26,21 +26,21 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::decode::first_message;
 
-/// Time limit for a node to unpack an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its connection
-/// breaks much earlier.
+/// Timeout for a node to unpack an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its connection breaks
+/// much earlier.
 const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// The load of an image fails if the node accepts no data for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for a node to list its images.
+/// Timeout for a node to list its images.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The service Images.
+/// The `Images` gRPC service.
 pub struct ImagesApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
-    /// The nodes with the copies of the cluster's images.
+    /// The replicas of cluster images on the nodes.
     pub replicas: ImageReplicas,
 }
 
@@ -66,8 +66,8 @@ impl ImagesApi {
         Ok(ready)
     }
 
-    /// Leaves out the nodes on which one of the references names another image than it does in the cluster. A save must
-    /// neither give that image, nor take its name away.
+    /// Excludes nodes on which one of the references resolves to a different image than in the cluster. A save must
+    /// neither export that image nor untag it.
     async fn without_name_conflicts(&self, nodes: Vec<String>, references: &[String]) -> Result<Vec<String>, Status> {
         let ids = self.replicas.ids_of(references);
         if ids.is_empty() {
@@ -113,12 +113,12 @@ impl ImagesApi {
             }
         };
 
-        // The time limit is long, because the node reads all layers once before it sends anything.
+        // The timeout is long, because the node reads all layers once before it sends anything.
         let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await.map_err(timed_out)??;
         Ok((tunnel, first))
     }
 
-    /// Sends a request about images to several nodes at the same time.
+    /// Sends a request about images to several nodes concurrently.
     async fn request_all(
         &self,
         nodes: Vec<String>,
@@ -230,7 +230,7 @@ impl ImagesApi {
         let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images });
         let mut summary = self.request_all(nodes, &node_request, UNPACK_TIMEOUT).await;
 
-        // A node refuses while one of its pods uses the image. That pod's successor needs the cluster's copy.
+        // A node refuses while one of its pods uses the image. That pod's replacement needs the cluster's copy.
         if request.nodes.is_empty() && summary.nodes.iter().all(|node| node.error.is_empty()) {
             self.replicas.remove(&request.images, &mut summary).await?;
         }
@@ -310,7 +310,7 @@ impl ImagesApi {
                     Ok(image) => News::Pulled(image),
                     Err(status) => News::Error(status.message().to_owned()),
                 };
-                // This fails if the user is gone, which is no problem.
+                // Ignore the error if the user has disconnected.
                 let _ = out.send(Ok(ImagePullNews { node, news: Some(news) })).await;
             });
         }
@@ -352,7 +352,7 @@ async fn load_one(
         Err(Status::aborted("the upload broke off"))
     };
 
-    // Both arms are cancel safe. If the node answers before it has the whole image, its answer is an error, which
+    // Both arms are cancel safe. If the node responds before it has the whole image, its response is an error, which
     // explains more than the broken upload.
     tokio::select! {
         biased;
@@ -367,7 +367,7 @@ async fn load_one(
 }
 
 /// Pulls an image on one node: sends the progress to the user, and returns the image. The node reports all progress,
-/// and detects a stalled registry itself. So the time limit here is long: the pull fails only if the node sends nothing
+/// and detects a stalled registry itself. So the timeout here is long: the pull fails only if the node sends nothing
 /// for `UNPACK_TIMEOUT`.
 async fn pull_one(
     tunnels: &Tunnels,
@@ -386,7 +386,7 @@ async fn pull_one(
         match frame {
             Some(Frame::Pulling(progress)) => {
                 let news = ImagePullNews { node: node.to_owned(), news: Some(News::Progress(progress)) };
-                // If the user is gone, the arm above notices it.
+                // If the user has disconnected, the arm above notices it.
                 let _ = out.send(Ok(news)).await;
             }
             Some(Frame::Images(list)) => {

@@ -1,5 +1,5 @@
-//! The service Inspections: the real state of the store and of the nodes, for `minictl check`. The API server only
-//! collects the facts, and the client judges them.
+//! The `Inspections` gRPC service: the actual state of the datastore and the nodes, for `minictl check`. The API server
+//! only collects the data, and the client evaluates it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,22 +26,22 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// Time limit for a node's answer. The agent reads a few small files for each pod.
+/// Timeout for a node's response. The agent reads a few small files for each pod.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The number of keys in one read of the store. The server holds one such page in memory for each request.
+/// The number of keys in one read of the datastore. The server holds one such page in memory for each request.
 const PAGE_KEYS: i64 = 500;
-/// A piece is sent when its values have this size, in bytes.
+/// A chunk is sent when its values have this size, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
 type ChunkSender = mpsc::Sender<Result<StorePiece, Status>>;
 
-/// The service Inspections.
+/// The `Inspections` gRPC service.
 pub struct InspectionsApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// The members of the store.
+    /// The datastore's members.
     pub members: Members,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
 
@@ -68,7 +68,7 @@ impl InspectionsApi {
             ..StorePiece::default()
         };
 
-        // The channel holds one piece, so the task can read the next piece while the previous one is sent.
+        // The channel holds one chunk, so the task can read the next chunk while the previous one is sent.
         let (sender, chunks) = mpsc::channel(1);
         tokio::spawn(async move {
             if let Err(error) = send_store(&storage, &empty, &sender).await {
@@ -92,7 +92,7 @@ impl InspectionsApi {
         let request = request.into_inner();
         let node = keys::object_key(Kind::Node, "", &request.node)?;
 
-        // A client treats UNAVAILABLE as a fault of the API server, and would switch to another server.
+        // A client treats UNAVAILABLE as a failure of the API server, and would switch to another server.
         let unreachable = |status: Status| match status.code() {
             tonic::Code::Unavailable => Status::failed_precondition(status.message()),
             _ => status,
@@ -110,8 +110,8 @@ impl InspectionsApi {
     }
 }
 
-/// Sends all nodes, pods and ledgers in pieces. `empty` is the template for each piece, and has the revision to read
-/// at. Ends early if the client has disconnected.
+/// Sends all nodes, pods and node resource ledgers in chunks. `empty` is the template for each chunk, and has the
+/// revision to read at. Returns early if the client has disconnected.
 async fn send_store(storage: &Storage, empty: &StorePiece, sender: &ChunkSender) -> Result<(), ApiError> {
     let mut chunk = empty.clone();
     let mut bytes = 0;

@@ -1,4 +1,19 @@
-//! The gRPC services of api.proto. They check requests and pass them to the parts of the server that carry them out.
+//! The API server's gRPC services, as defined in api.proto. The handlers validate requests and delegate to other
+//! crates. Start with `objects`, which serves `minictl apply`.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `objects`, `decode` | create, read, update, delete and watch objects |
+//! | `scheduling`, `explaining` | binding and preemption; queries to schedulers |
+//! | `nodes`, `withheld` | node registration, agent sessions and tunnels |
+//! | `node_images`, `node_pages`, `node_volumes` | other calls from node agents |
+//! | `pod_access`, `retained_logs` | logs, exec, attach, copy and port-forward |
+//! | `images`, `cluster_images` | images on individual nodes, and cluster-wide images |
+//! | `identities`, `daemon_certificates`, `machine_names` | tokens, certificates and joining machines |
+//! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
+//! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
+//! | `workloads` | wakes sleeping workloads |
+//! | `encoded`, `frames` | sends pre-encoded responses |
 #![forbid(unsafe_code)]
 
 pub mod cluster_images;

@@ -25,7 +25,7 @@ use tonic::Status;
 
 /// How long a reservation holds if no member appears at its URL, in seconds.
 const RESERVATION_S: u64 = 120;
-/// The time limit for resolving a member's host name.
+/// The timeout for resolving a member's host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The value of [`keys::member_name`].
@@ -81,8 +81,8 @@ impl<'a> NameCheck<'a> {
         self.check_member().await.map(drop)
     }
 
-    /// Checks that the agent with the id `machine` may be this node. Returns the node's present record, and guards that
-    /// hold as long as the answer does.
+    /// Checks that the agent with the id `machine` may be this node. Returns the node's current record, and transaction
+    /// guards that fail if the result becomes stale.
     pub async fn check_node(&self, name: &str, machine: &str) -> Result<(NodeIdentity, Vec<Guard>), Status> {
         keys::object_key(Kind::Node, "", name)?;
         let (identity, unchanged) = NodeIdentity::read(&self.registry.storage, name).await?;
@@ -100,7 +100,8 @@ impl<'a> NameCheck<'a> {
         Ok((identity, vec![unchanged, unreserved]))
     }
 
-    /// Checks the name of the new member, if the request has one. Returns guards that hold as long as the answer does.
+    /// Checks the name of the new member, if the request has one. Returns transaction guards that fail if the result
+    /// becomes stale.
     pub async fn check_member(&self) -> Result<Vec<Guard>, Status> {
         let name = &self.joining.member_name;
         if name.is_empty() {

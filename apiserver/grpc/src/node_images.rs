@@ -1,4 +1,5 @@
-//! The service NodeImages, which tells a node the images that it has to keep.
+//! The `NodeImages` gRPC service, which tells a node which images are still referenced and must not be
+//! garbage-collected.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use minipod_decisions::consumers;
 use minipod_proto::v1::{NamedImages, NamedImagesRequest, node_images_server::NodeImages};
 use tonic::{Request, Response, Status};
 
-/// The service NodeImages.
+/// The `NodeImages` gRPC service.
 pub struct NodeImagesApi(pub Arc<Registry>);
 
 grpc_service! {

@@ -1,4 +1,4 @@
-//! The service NodePages: tells a node whether a client of its kubelet port may read a page.
+//! The `NodePages` gRPC service: authorizes requests to a node's kubelet-compatible HTTP endpoints.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use minipod_component_base::grpc_service;
 use minipod_proto::v1::{ReviewPageRequest, ReviewPageResponse, node_pages_server::NodePages};
 use tonic::{Code, Request, Response, Status};
 
-/// The service NodePages.
+/// The `NodePages` gRPC service.
 pub struct NodePagesApi(pub Arc<AccessControl>);
 
 grpc_service! {

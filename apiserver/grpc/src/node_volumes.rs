@@ -1,4 +1,5 @@
-//! The service NodeVolumes. [`minipod_apiserver_nodes::volumes`] makes its decisions.
+//! The `NodeVolumes` gRPC service, with which agents get mount instructions and report CSI drivers and volume
+//! expansion. The logic is in [`minipod_apiserver_nodes::volumes`].
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -25,12 +26,12 @@ use crate::identities::IdentitiesApi;
 
 /// After this time the node learns why its volume is not attached, and asks again.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two looks into the cache meanwhile.
+/// How often to poll the cache meanwhile.
 const ATTACH_POLL: Duration = Duration::from_millis(100);
 
-/// The service NodeVolumes.
+/// The `NodeVolumes` gRPC service.
 pub struct NodeVolumesApi {
-    /// Checks and stores writes.
+    /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
     /// The service that issues credentials.
     pub identities: Arc<IdentitiesApi>,
@@ -62,7 +63,7 @@ impl NodeVolumesApi {
         }
     }
 
-    /// The pod's tokens in the form that drivers read.
+    /// The pod's tokens in the form that CSI drivers expect.
     async fn tokens(&self, pod: &Pod, requests: Vec<CSITokenRequest>) -> Result<String, Status> {
         let mut tokens = serde_json::Map::new();
         for CSITokenRequest { audience, expiration_seconds, .. } in requests {

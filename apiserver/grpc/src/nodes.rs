@@ -1,5 +1,5 @@
-//! The service Nodes, with which agents register, open sessions and open tunnels, and the service NodeAccess, with
-//! which operators send requests to nodes.
+//! The `Nodes` gRPC service, with which agents register, open sessions and open tunnels, and the `NodeAccess` gRPC
+//! service, with which operators send requests to nodes.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -27,12 +27,12 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::daemon_certificates;
 use crate::withheld::{self, MessageStream};
 
-/// Time limit for the agent's answer to the call Accept. The agent only has to write a small file.
+/// Timeout for the agent's response to the call Accept. The agent only has to write a small file.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The service NodeAccess.
+/// The `NodeAccess` gRPC service.
 pub struct NodeAccessApi {
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
 
@@ -54,7 +54,7 @@ impl NodeAccessApi {
     }
 }
 
-/// The service Nodes.
+/// The `Nodes` gRPC service.
 pub struct NodesApi {
     /// Registers the nodes.
     pub registrar: Registrar,
@@ -62,7 +62,7 @@ pub struct NodesApi {
     pub access: Arc<AccessControl>,
     /// The state that all sessions share.
     pub shared: Arc<SessionContext>,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
 

@@ -1,4 +1,5 @@
-//! The service Objects: create, get, list, change, delete and watch.
+//! The `Objects` gRPC service: create, get, list, update, patch, delete and watch. `minictl apply` arrives here. Writes
+//! go through the write chain, which runs admission and validation and then stores the object.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -37,8 +38,8 @@ const LIST_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 /// the server's memory.
 const CREATE_LIMIT: usize = 1_000;
 
-/// Maximum number of objects of one CreateMany that are written at the same time: about as many as fit into one
-/// transaction of the store.
+/// Maximum number of objects of one CreateMany that are written concurrently: about as many as fit into one transaction
+/// of the datastore.
 const CREATE_AT_ONCE: usize = 128;
 
 /// Maximum number of encoded events that wait for a connection. It is small, so that the cache's queue sets the limit
@@ -48,11 +49,11 @@ const MAX_QUEUED_EVENTS: usize = 32;
 /// The events of a watch.
 pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
 
-/// The service Objects.
+/// The `Objects` gRPC service.
 pub struct ObjectsApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// Checks and stores writes.
+    /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
 }
 
@@ -72,7 +73,7 @@ impl ObjectsApi {
         let request = params.request(Operation::Update, kind).with_subresource(subresource).with_dry_run(dry_run);
         let edit = |old: &Object| Ok(replacement(old, &sent, subresource));
         match self.chain.update(&request, &key, &edit).await {
-            // Clients of earlier versions learn from NOT_FOUND that the object which they have read is deleted.
+            // Older clients rely on NOT_FOUND to learn that the object they read has been deleted.
             Err(error) if request.creates_after(&error) && sent.meta().uid.is_empty() => {}
             updated => return Ok(Response::new(updated?)),
         }
@@ -101,7 +102,8 @@ impl ObjectsApi {
     /// One page of a list.
     ///
     /// # Errors
-    /// When the request is invalid, the store cannot be read, or the store does not keep the list's revision any more.
+    /// When the request is invalid, the datastore cannot be read, or the datastore does not keep the list's revision
+    /// any more.
     pub async fn page(&self, request: ListRequest) -> Result<EncodedList, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
@@ -177,7 +179,7 @@ async fn forward_events(
         let mut deliveries = match next {
             Ok(deliveries) => deliveries,
             Err(error) => {
-                // This fails if the client is gone, which is no problem.
+                // Ignore the error if the client has disconnected.
                 let _ = out.send(Err(error.into())).await;
                 return;
             }

@@ -1,4 +1,4 @@
-//! The service PodAccess: logs, exec, attach, copy and port-forward. [`PodStreams`] carries them out.
+//! The `PodAccess` gRPC service: logs, exec, attach, copy and port-forward. [`PodStreams`] implements them.
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_nodes::pod_streams::{Detach, Outputs, PodStreams};
@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::decode::first_message;
 
-/// The service PodAccess.
+/// The `PodAccess` gRPC service.
 pub struct PodAccessApi(pub PodStreams);
 
 type LogsStream = ReceiverStream<Result<LogChunk, Status>>;

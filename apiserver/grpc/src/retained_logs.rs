@@ -1,4 +1,4 @@
-//! The service KeptLogs: the logs of pods that are gone. [`DeletedPodLogs`] carries the calls out.
+//! The `KeptLogs` gRPC service: the retained logs of deleted pods. [`DeletedPodLogs`] implements the calls.
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_nodes::deleted_pods::DeletedPodLogs;
@@ -7,7 +7,7 @@ use minipod_proto::v1::{FindGonePodsRequest, GonePodList, GonePodLogsRequest, Lo
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// The service KeptLogs.
+/// The `KeptLogs` gRPC service.
 pub struct KeptLogsApi(pub DeletedPodLogs);
 
 type LogsStream = ReceiverStream<Result<LogChunk, Status>>;

@@ -1,4 +1,4 @@
-//! The service Scheduling, for schedulers: bindings, preemptions, and reports on pods that fit nowhere.
+//! The `Scheduling` gRPC service, for schedulers: bindings, preemptions, and reports on pods that fit nowhere.
 
 use std::sync::Arc;
 
@@ -24,18 +24,18 @@ use tonic::{Request, Response, Status};
 
 /// Maximum number of items in one call.
 const ITEMS_LIMIT: usize = 4_096;
-/// For one call, the maximum number of victims (pods that a preemption ends) that are written at the same time.
+/// Maximum number of preemption victims that one call deletes concurrently.
 const VICTIMS_AT_ONCE: usize = 16;
-/// For one call, the maximum number of reports that are written at the same time: about as many as fit into one
-/// transaction of the store.
+/// For one call, the maximum number of reports that are written concurrently: about as many as fit into one transaction
+/// of the datastore.
 const REPORTS_AT_ONCE: usize = 128;
 /// Maximum length of a message, in characters. Longer messages are truncated. In a large cluster a message may have a
 /// reason for each node, and the first reasons are enough.
 const MESSAGE_LIMIT: usize = 1_024;
 
-/// The service Scheduling.
+/// The `Scheduling` gRPC service.
 pub struct SchedulingApi {
-    /// Checks and stores writes.
+    /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
 }
 
@@ -79,8 +79,8 @@ impl SchedulingApi {
             has_changed = false;
             let Some(pod) = object.as_pod() else { return Ok(UpdateDecision::Keep) };
 
-            // The report is outdated if the pod has been bound, has ended, or has been replaced by another one of the
-            // same name.
+            // The report is outdated if the pod has been bound, has terminated, or has been replaced by another one of
+            // the same name.
             if object.meta().uid != item.uid || pod.node_name().is_some() || pod.is_terminal() {
                 return Ok(UpdateDecision::Keep);
             }

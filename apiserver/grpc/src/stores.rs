@@ -1,4 +1,5 @@
-//! The services Stores and StoreAdmin: the status of the store, snapshots of its data, and changes of its members.
+//! The gRPC services Stores and StoreAdmin: the status of the datastore, snapshots of its data, and changes of its
+//! members.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -16,12 +17,12 @@ use tonic::{Request, Response, Status};
 
 use crate::machine_names;
 
-/// The services Stores and StoreAdmin.
+/// The gRPC services Stores and StoreAdmin.
 #[derive(Clone)]
 pub struct StoresApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// The members of the store.
+    /// The datastore's members.
     pub members: Members,
 }
 

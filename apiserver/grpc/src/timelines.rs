@@ -1,7 +1,8 @@
-//! The service Timelines: reports when the stages of a pod's startup happened, and who has used a pod that can sleep.
+//! The `Timelines` gRPC service: reports when the stages of a pod's startup happened, and which clients have used a pod
+//! that sleeps when idle.
 //!
-//! The store keeps none of these times, so they cost no write. The time of the commit is in this server's cache, and
-//! the stages on the node are in the agent's record of the pod.
+//! The datastore keeps none of these times, so they cost no write. The time of the commit is in this server's cache,
+//! and the stages on the node are in the agent's record of the pod.
 
 use std::{
     sync::Arc,
@@ -19,20 +20,20 @@ use minipod_proto::{
 };
 use tonic::{Code, Request, Response, Status};
 
-/// Time limit for the agent's answer. It is longer than the time that a tunnel waits for an agent to reconnect, and
-/// shorter than the time limit of clients.
+/// Timeout for the agent's response. It is longer than the time that a tunnel waits for an agent to reconnect, and
+/// shorter than the client timeout.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The service Timelines.
+/// The `Timelines` gRPC service.
 pub struct TimelinesApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
 
 impl TimelinesApi {
-    /// Asks the agent about its `records` of a pod. `extract` finds the answer in a frame. The error is a sentence
+    /// Queries the agent for its `records` of a pod. `extract` finds the response in a frame. The error is a message
     /// for the user.
     async fn ask<T: Default>(
         &self,

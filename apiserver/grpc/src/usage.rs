@@ -1,4 +1,4 @@
-//! The service Usage: asks the nodes for their current CPU and memory usage, for `minictl top`.
+//! The `Usage` gRPC service: asks the nodes for their current CPU and memory usage, for `minictl top`.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use minipod_component_base::grpc_service;
 use minipod_proto::v1::{UsageReport, UsageRequest, usage_server::Usage};
 use tonic::{Request, Response, Status};
 
-/// The service Usage.
+/// The `Usage` gRPC service.
 pub struct UsageApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
 

@@ -1,10 +1,10 @@
-//! The service Versions: the version of this API server.
+//! The `Versions` gRPC service: the version of this API server.
 
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{ServerVersion, VersionRequest, versions_server::Versions};
 use tonic::{Request, Response, Status};
 
-/// The service Versions.
+/// The `Versions` gRPC service.
 pub struct VersionsApi;
 
 grpc_service! {

@@ -1,4 +1,4 @@
-//! The service Workloads, which wakes a workload for a user.
+//! The `Workloads` gRPC service, which wakes a sleeping (scaled-to-zero) workload on a user's request.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 const MAX_PURPOSE_CHARS: usize = 64;
 
-/// The service Workloads.
+/// The `Workloads` gRPC service.
 pub struct WorkloadsApi(pub Arc<Registry>);
 
 grpc_service! {

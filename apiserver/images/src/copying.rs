@@ -1,4 +1,4 @@
-//! Chooses the nodes for copies, and makes the copies.
+//! Selects the nodes that hold replicas of a cluster image, and copies its blobs to them.
 
 use std::{
     cmp::Reverse,
@@ -17,9 +17,9 @@ use crate::{
     transfer::{BlobInventory, of_node},
 };
 
-/// The API server asks this many nodes at a time for their free space, so a large cluster costs no more.
+/// Maximum number of nodes queried for free space at a time, so that the cost does not grow with the cluster.
 const MAX_QUERIED_NODES: usize = 8;
-/// For this long, a node whose disk has failed is the last choice among those with room.
+/// For this long, a node whose disk has failed is the last choice among those with enough space.
 const DISK_FAILURE_PENALTY: Duration = Duration::from_secs(3_600);
 
 /// Supplies the bytes of a blob that no node has.
@@ -36,7 +36,7 @@ impl BlobInventory {
 }
 
 impl ImageReplicas {
-    /// Remembers a node's answer if it is an error of the disk.
+    /// Remembers a node's error if it is a disk failure.
     pub(crate) fn record_failure(&self, node: &str, answer: &Status) {
         if answer.code() == Code::Internal {
             lock(&self.disk_failures).insert(node.to_owned(), Instant::now());
@@ -47,8 +47,8 @@ impl ImageReplicas {
         lock(&self.disk_failures).get(node).copied().filter(|time| time.elapsed() < DISK_FAILURE_PENALTY)
     }
 
-    /// Asks some of the nodes for these blobs, and returns the answers, that of the best keeper first: it has room and
-    /// a sound disk, is not cordoned, and lacks the least.
+    /// Asks some of the nodes which of these blobs they have. Returns the best candidate first: one with enough space
+    /// and a healthy disk, not cordoned, and missing the least data.
     pub(crate) async fn rank_nodes(
         &self,
         mut nodes: Vec<String>,
@@ -99,8 +99,8 @@ impl ImageReplicas {
         if stocks.is_empty() { Err(refusal) } else { Ok(stocks) }
     }
 
-    /// Gives a node the blobs that it lacks, as far as `source` or the recorded keepers have them. Returns the other
-    /// blobs, each with the reason.
+    /// Gives a node the blobs that it lacks, as far as `source` or the recorded replica holders have them. Returns the
+    /// other blobs, each with the reason.
     ///
     /// # Errors
     /// When the node's disk is full or fails.
@@ -132,7 +132,7 @@ impl ImageReplicas {
     }
 
     /// Copies blobs to the best node, from other nodes or from `open`. If its disk fails, the server tries the next
-    /// node with room. Returns the node's stock before the copy, and the blobs that the node still lacks.
+    /// node with enough space. Returns the node's inventory before the copy, and the blobs that the node still lacks.
     pub(crate) async fn fill_best(
         &self,
         nodes: Vec<String>,
@@ -166,7 +166,8 @@ impl ImageReplicas {
         Ok(left)
     }
 
-    /// Makes sure that `wanted` of the nodes have a whole copy. Returns those that have one now, and the last error.
+    /// Makes sure that `wanted` of the nodes have a complete replica. Returns those that have one now, and the last
+    /// error.
     pub(crate) async fn copy(
         &self,
         version: &ImageVersion,
@@ -181,7 +182,7 @@ impl ImageReplicas {
         let mut replicas = Vec::new();
         let mut failure = None;
         for inventory in stocks {
-            // A further copy is not worth the eviction of a node's pods.
+            // An extra replica is not worth evicting a node's pods.
             if !inventory.has_space() {
                 failure = Some(Status::resource_exhausted(format!("node {} has no room", inventory.node)));
                 continue;
@@ -191,7 +192,7 @@ impl ImageReplicas {
                 Ok(None) => replicas.push(inventory.node),
                 Ok(Some((_, error))) => {
                     failure = Some(of_node(&inventory.node, &error));
-                    // If no keeper gives a blob, each further node would only get a useless part.
+                    // If no replica holder can supply a blob, other nodes would only get a useless partial copy.
                     if source.is_none() {
                         break;
                     }
@@ -207,8 +208,8 @@ impl ImageReplicas {
         (replicas, failure)
     }
 
-    /// Gives a version without a copy one again. `open` supplies the blobs that no node has. Returns false if a keeper
-    /// has a whole copy already.
+    /// Recreates a replica of a version that has none. `open` supplies the blobs that no node has. Returns false if a
+    /// complete replica already exists.
     pub fn refill<'a>(
         &'a self,
         image: &'a ClusterImage,
@@ -218,7 +219,7 @@ impl ImageReplicas {
         Box::pin(async move {
             let (inventory, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
             self.record_copy(&image.metadata.name, version, &inventory.node).await?;
-            // The restore goes on at once, and the controller writes the conditions only after the second copy.
+            // The restore continues at once, and the controller writes the conditions only after the second copy.
             let states = self.states();
             let now = self.registry.now();
             self.edit(&image.metadata.name, &mut |image| reconcile_status(&mut image.status, &states, now)).await?;

@@ -1,16 +1,17 @@
-//! The API server's work for images that belong to the cluster. The server stores no image. It passes blobs from a
-//! client or a node to another node, and records the copies in ClusterImages. The decisions are in
-//! `minipod_decisions::cluster_images`. docs/design/images.md has the reasons.
+//! Manages *cluster images*: images from `minictl image load`, which the cluster distributes without a registry. Their
+//! blobs are replicated on a few nodes, the *replica holders*. The API server stores no image data. It forwards blobs
+//! from a client or node to another node, and records the replicas in ClusterImage objects. The decision logic is in
+//! `minipod_decisions::cluster_images`, and the design in docs/design/images.md.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `records.rs` | reads and writes the ClusterImages |
-//! | `transfer.rs` | gives orders to nodes, and passes blobs on |
-//! | `copying.rs` | chooses a node for a copy, and makes the copy |
-//! | `load.rs` | the steps of a load |
-//! | `unpacking.rs` | lets nodes unpack images before a pod needs them |
+//! | `records.rs` | reads and writes ClusterImages |
+//! | `transfer.rs` | sends requests to nodes, and forwards blobs |
+//! | `copying.rs` | selects a node for a replica, and creates the replica |
+//! | `load.rs` | loads an image archive |
+//! | `unpacking.rs` | has nodes unpack images before a pod needs them |
 //! | `removal.rs` | removes images from the cluster |
-//! | `upkeep.rs` | repairs copies, and drops older versions |
+//! | `reconcile.rs` | repairs replicas, and garbage-collects older versions |
 #![forbid(unsafe_code)]
 
 mod copying;

@@ -1,5 +1,5 @@
-//! The steps of a load. One node gets the archive's files and describes the images. A second node gets a copy. The API
-//! server records both copies, and the ready nodes unpack the images.
+//! The server side of `minictl image load`. One node receives the archive's files and parses the images. A second node
+//! gets a replica. The API server records both replicas, and all ready nodes unpack the images.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ use crate::{
 
 /// An archive has at most 64 images of 128 layers. The list of this many files still fits into one message.
 const MAX_FILES: usize = 10_000;
-/// The number of nodes that unpack at the same time. All of them read from the same two keepers.
+/// The number of nodes that unpack concurrently. All of them read from the same two replica holders.
 const UNPACKING_NODES: usize = 16;
 
 /// The versions of a load, by the image's name.
@@ -49,7 +49,7 @@ impl ImageLoad {
     /// Chooses the node that reads the archive, and gives it the blobs that other nodes have.
     ///
     /// # Errors
-    /// UNIMPLEMENTED if the agents of all ready nodes are of an earlier release.
+    /// UNIMPLEMENTED if the agents of all ready nodes are from an older version.
     pub fn begin(
         replicas: ImageReplicas,
         chain: Arc<WriteChain>,
@@ -68,7 +68,7 @@ impl ImageLoad {
         })
     }
 
-    /// Does the rest. `upload` has the bytes of the wanted blobs.
+    /// Completes the load. `upload` streams the bytes of the wanted blobs.
     pub fn finish(self, upload: BlobStream) -> BoxFuture<'static, Result<ClusterImageLoadSummary, Status>> {
         Box::pin(async move {
             let described = self.describe(upload).await.map_err(|error| of_node(&self.node, &error))?;
@@ -101,7 +101,7 @@ impl ImageLoad {
         }
     }
 
-    /// Makes the copies of a version, and returns it with their nodes.
+    /// Replicates a version, and returns it with its replica holders.
     async fn replicate(&self, version: ImageVersion, warnings: &mut Vec<String>) -> Result<ImageVersion, Status> {
         let candidates = (self.replicas.ready_nodes(), WANTED_COPIES);
         let (mut nodes, failure) = self.replicas.copy(&version, candidates, Some(&self.node)).await;

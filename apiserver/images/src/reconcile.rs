@@ -1,4 +1,4 @@
-//! Repairs the copies of images, and drops their older versions.
+//! The ClusterImage controller's logic: repairs missing replicas, and garbage-collects older versions.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -20,7 +20,7 @@ use tonic::Status;
 
 use crate::ImageReplicas;
 
-/// The memory of the controller of images.
+/// The state of the ClusterImage controller.
 pub struct ImageReconciler {
     replicas: ImageReplicas,
     recorder: Recorder,
@@ -30,12 +30,12 @@ pub struct ImageReconciler {
 }
 
 impl ImageReconciler {
-    /// `node_grace` is the time after which a silent node is not ready.
+    /// `node_grace` is how long a node may go without a heartbeat before it is not ready.
     pub fn new(replicas: ImageReplicas, recorder: Recorder, node_grace: Duration) -> ImageReconciler {
         ImageReconciler { replicas, recorder, node_grace, began: Instant::now(), timers: Mutex::default() }
     }
 
-    /// Forgets how long a node has been unfit, because its state has changed.
+    /// Resets the timer for how long a node has been unable to hold replicas, because its state has changed.
     pub fn forget_node(&self, node: &str) {
         lock(&self.timers).forget_node(node);
     }
@@ -45,8 +45,7 @@ impl ImageReconciler {
         lock(&self.timers).mark_overdue(states, self.node_grace, self.began.elapsed())
     }
 
-    /// Makes the missing copies of an image, and writes its conditions. Returns the pause after which that is due again
-    /// without any change.
+    /// Creates an image's missing replicas, and writes its conditions. Returns the requeue delay.
     pub fn reconcile<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Duration>, ApiError>> {
         Box::pin(async move {
             let image = self.replicas.image(name).unwrap_or_default();
@@ -92,7 +91,7 @@ impl ImageReconciler {
         let image = self.replicas.edit(name, &mut update).await?;
 
         if let Some(condition) = image.false_condition(AVAILABLE).filter(|_| !was_lost) {
-            // The events of objects without a namespace are in this one.
+            // Events for cluster-scoped objects go into this namespace.
             let meta = ObjectMeta { namespace: "default".to_owned(), ..image.metadata.clone() };
             let message = format!("no node can give {}: {}", image.spec.image, condition.message);
             self.recorder.of_controlled(Kind::ClusterImage, &meta, ("Warning", &condition.reason, message));
@@ -101,14 +100,14 @@ impl ImageReconciler {
         Ok(image)
     }
 
-    /// Drops the older versions that no object has named for long enough. Returns whether the cluster
-    /// had older versions.
+    /// Drops the older versions that no object has referenced for long enough. Returns whether the cluster had older
+    /// versions.
     pub fn drop_old_versions(&self) -> BoxFuture<'_, Result<bool, ApiError>> {
         Box::pin(async move {
             self.replicas.registry.catch_up().await?;
             let images = self.replicas.images();
             if images.iter().flat_map(|image| &image.status.versions).all(|version| version.current) {
-                // This ends the timers of versions that are current again.
+                // This cancels the timers of versions that are current again.
                 lock(&self.timers).due_versions(&images, &HashSet::new(), self.began.elapsed());
                 return Ok(false);
             }

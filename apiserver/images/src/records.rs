@@ -1,4 +1,4 @@
-//! Reads and writes the ClusterImages, which record the keepers of each blob.
+//! Reads and writes ClusterImage objects, which record the nodes that hold each blob of a cluster image.
 
 use std::{
     collections::HashMap,
@@ -13,19 +13,19 @@ use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_decisions::cluster_images::{HolderState, HolderStates};
 use minipod_proto::{Kind, v1::Object};
 
-/// The nodes that keep the cluster's images.
+/// Manages the replicas of cluster images on the nodes.
 #[derive(Clone)]
 pub struct ImageReplicas {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// Orders reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
-    /// When each node has last reported an error of its disk. Clones share this memory.
+    /// When each node last reported a disk error. Clones share this map.
     pub(crate) disk_failures: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
 impl ImageReplicas {
-    /// Knows of no broken disk yet. A server calls this once, so that all its parts avoid the same disks.
+    /// Create only one per server and clone it, so that all components avoid the same failed disks.
     pub fn new(registry: &Arc<Registry>, tunnels: &Arc<Tunnels>) -> ImageReplicas {
         ImageReplicas { registry: Arc::clone(registry), tunnels: Arc::clone(tunnels), disk_failures: Arc::default() }
     }
@@ -40,7 +40,7 @@ impl ImageReplicas {
         ClusterImage::read(&self.registry.cache.get(Kind::ClusterImage, name)?.object)
     }
 
-    /// The images that have this text. Searching is much faster than parsing.
+    /// The images whose JSON contains this string. Searching is much faster than parsing.
     fn images_with(&self, text: &str) -> Vec<ClusterImage> {
         let mut entries = self.registry.cache.all(Kind::ClusterImage);
         entries.retain(|entry| entry.object.as_document().is_some_and(|document| document.content.contains(text)));
@@ -52,7 +52,7 @@ impl ImageReplicas {
         versions.filter(|version| version.blobs().iter().any(|blob| blob.digest == digest)).collect()
     }
 
-    /// The keepers of all versions with this blob, each once. Ready nodes with a whole copy come first.
+    /// The replica holders of all versions with this blob, each once. Ready nodes with a complete replica come first.
     pub(crate) fn holders(&self, digest: &str) -> Vec<String> {
         self.holders_of(&self.versions_with(digest))
     }
@@ -72,7 +72,7 @@ impl ImageReplicas {
         entry.is_some_and(|entry| entry.object.as_node().is_some_and(|node| node.is_ready()))
     }
 
-    /// The states of all nodes, as if none were overdue.
+    /// The states of all nodes, ignoring how long they have been unavailable.
     pub(crate) fn states(&self) -> HolderStates {
         let nodes = self.registry.cache.all(Kind::Node);
         nodes
@@ -112,7 +112,7 @@ impl ImageReplicas {
         Ok(edited)
     }
 
-    /// Records that a node has all blobs of a version, unless the version has got other blobs meanwhile.
+    /// Records that a node has all blobs of a version, unless the version has received other blobs meanwhile.
     pub(crate) async fn record_copy(&self, name: &str, copied: &ImageVersion, node: &str) -> Result<(), ApiError> {
         let mut add = |image: &mut ClusterImage| {
             for version in image.status.versions.iter_mut().filter(|version| version.blobs() == copied.blobs()) {

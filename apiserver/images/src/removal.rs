@@ -1,4 +1,4 @@
-//! Removes images from the cluster. The keepers delete their copies when the table tells them.
+//! Removes cluster images. Nodes delete their replicas when they receive the updated image table.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_storage::error::ApiError;
@@ -13,7 +13,7 @@ use crate::ImageReplicas;
 
 impl ImageReplicas {
     /// Removes the versions with these names or digests. Call it only if no ready node has refused. `summary` has the
-    /// answers of these nodes, and this function adds the result for the keepers.
+    /// responses of these nodes, and this function adds the result for the replica holders.
     pub fn remove<'a>(
         &'a self,
         references: &'a [String],
@@ -46,8 +46,8 @@ impl ImageReplicas {
         })
     }
 
-    /// Names a user that no node has spoken for. A node knows neither of the images that it has not unpacked, nor that
-    /// the removal of a name also ends its older versions.
+    /// Finds a use of the image that no node could have reported. A node does not know about images that it has not
+    /// unpacked, nor that removing a name also removes its older versions.
     fn reason_to_stay(&self, before: &ClusterImage, after: &ClusterImage) -> Option<String> {
         let mut remaining = self.images();
         remaining.retain(|image| image.metadata.name != after.metadata.name);
@@ -73,7 +73,7 @@ impl ImageReplicas {
     }
 }
 
-/// Shows a removed version at its keepers, or at the first node if no keeper is ready.
+/// Lists a removed version under its replica holders, or under the first node if none of them is ready.
 fn add_row(summary: &mut ImageListSummary, name: &str, version: &ImageVersion) {
     let is_holder = |node: &str| version.replica_holders().any(|holder| holder == node);
     let has_holder = summary.nodes.iter().any(|node| is_holder(&node.node));

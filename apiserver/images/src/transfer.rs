@@ -1,4 +1,5 @@
-//! Gives orders about images to nodes, and passes blobs on. The node that receives a blob checks its digest.
+//! Sends image requests to node agents, and forwards blobs between them. The receiving node verifies each blob's
+//! digest.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -19,16 +20,16 @@ use crate::ImageReplicas;
 
 /// A transfer fails if no byte moves for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for a node to unpack or to sync an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its
+/// Timeout for a node to unpack or to sync an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its
 /// connection breaks much earlier.
 pub(crate) const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Time limit for a node to say which blobs it lacks.
+/// Timeout for a node to say which blobs it lacks.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The bytes of blobs. An error ends the stream.
 pub type BlobStream = BoxStream<'static, Result<Bytes, Status>>;
 
-/// A node's answer to [`ImageWork::Missing`].
+/// A node's response to [`ImageWork::Missing`].
 pub(crate) struct BlobInventory {
     pub node: String,
     pub missing: Vec<ImageBlob>,
@@ -36,7 +37,7 @@ pub(crate) struct BlobInventory {
 }
 
 impl ImageReplicas {
-    /// Gives an order, and returns the last answer that `extract` finds.
+    /// Sends a request, and returns the last response that `extract` finds.
     pub(crate) async fn ask<T>(
         &self,
         node: &str,
@@ -65,7 +66,7 @@ impl ImageReplicas {
         }
     }
 
-    /// Stores blobs on a node. `bytes` has one after the other.
+    /// Stores blobs on a node. `bytes` is their concatenation.
     pub(crate) async fn put(&self, node: &str, blobs: &[ImageBlob], mut bytes: BlobStream) -> Result<(), Status> {
         let tunnel = self.tunnels.open(node, ImageWork::Receive(blobs.to_vec()).to_request(), "").await?;
         let outbound = tunnel.outbound.clone();
@@ -74,7 +75,7 @@ impl ImageReplicas {
                 while !chunk.is_empty() {
                     let data = Frame::Data(chunk.split_to(chunk.len().min(BLOB_FRAME_BYTES)));
                     if !with_timeout(STALL_TIMEOUT, async { Ok(outbound.send(frame(data)).await.is_ok()) }).await? {
-                        // The node has closed the stream, and its answer has the reason.
+                        // The node has closed the stream, and its response has the reason.
                         break 'chunks;
                     }
                 }
@@ -82,7 +83,7 @@ impl ImageReplicas {
             with_timeout(UNPACK_TIMEOUT, std::future::pending()).await
         };
 
-        // The arm that ends first ends the transfer.
+        // Whichever branch completes first finishes the transfer.
         tokio::select! {
             biased;
             stored = tunnel.last_response(|_| Some(())) => stored.map(drop).inspect_err(|error| self.record_failure(node, error)),
@@ -90,7 +91,8 @@ impl ImageReplicas {
         }
     }
 
-    /// Reads a blob of an image from its keepers. If one fails, the next one goes on. The caller checks the digest.
+    /// Reads a blob of an image from its replica holders. If one fails, the next one continues. The caller checks the
+    /// digest.
     pub fn read(&self, blob: &ImageBlob) -> BlobStream {
         self.read_from(self.holders(&blob.digest), blob)
     }
@@ -116,7 +118,7 @@ impl ImageReplicas {
 struct BlobReader {
     replicas: ImageReplicas,
     blob: ImageBlob,
-    /// The keepers that have not failed yet. The tunnel leads to the first.
+    /// The replica holders that have not failed yet. The tunnel leads to the first.
     nodes: VecDeque<String>,
     tunnel: Option<Tunnel>,
     /// The number of bytes that have come through the tunnel.
@@ -134,7 +136,7 @@ impl BlobReader {
             };
             let failure = format!("node {node}: {}", error.message());
 
-            // The caller has wrong bytes already. The keeper has deleted its blob, so a second attempt succeeds.
+            // The caller has already received corrupt bytes. The node has deleted its bad blob, so a retry succeeds.
             if error.code() == Code::DataLoss && self.given_bytes > 0 {
                 return Err(Status::data_loss(failure));
             }
@@ -164,7 +166,7 @@ impl BlobReader {
                 break;
             }
 
-            // An earlier keeper may have given the beginning.
+            // Skip the bytes that a previous node has already delivered.
             let new_bytes = usize::try_from(self.position.saturating_sub(self.given_bytes)).unwrap_or(0);
             if new_bytes > 0 {
                 self.given_bytes = self.position;

@@ -1,4 +1,4 @@
-//! Lets nodes fetch and unpack images of the cluster before a pod needs them.
+//! Has nodes fetch and unpack cluster images (from `minictl image load`) before a pod needs them.
 
 use std::collections::HashMap;
 
@@ -21,7 +21,7 @@ pub(crate) fn architecture_of(node: &Node) -> String {
 }
 
 impl ImageReplicas {
-    /// Lets a node unpack a version, and returns the node's records of it.
+    /// Has a node unpack a version, and returns the node's records of it.
     pub(crate) async fn provide(
         &self,
         node: &str,

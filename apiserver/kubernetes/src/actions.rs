@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{KubernetesApi, Request, until_refused, user};
 
-/// How long the answer to a request for a log waits for the node's first message.
+/// How long the response to a request for a log waits for the node's first message.
 const FIRST_CHUNK: Duration = Duration::from_millis(500);
 
 impl KubernetesApi {
@@ -40,7 +40,7 @@ impl KubernetesApi {
         let mut chunks = self.pods.open_logs(&user, wanted).await.map_err(tonic::Status::from)?;
 
         // If the node has no such log, it reports that at once. Wait briefly for that error, because the HTTP status
-        // cannot change after the answer has begun.
+        // cannot change after the response has begun.
         let first = tokio::time::timeout(FIRST_CHUNK, chunks.try_next()).await.unwrap_or(Ok(None))?;
         let chunks = tokio_stream::iter(first.map(Ok)).chain(chunks);
         Ok(response::streamed(response::TEXT, chunks.map_ok(|chunk| chunk.data).take_until(refused)))

@@ -1,4 +1,4 @@
-//! Shows the health of the store for `kubectl get componentstatuses`. The object is made for each request.
+//! Shows the health of the datastore for `kubectl get componentstatuses`. The object is made for each request.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use minipod_proto::{
 };
 use serde_json::json;
 
-/// Kubernetes' name for the store.
+/// Kubernetes' name for the datastore.
 const STORE: &str = "etcd-0";
 
-/// The status of the store, if `key` names it.
+/// The status of the datastore, if `key` refers to it.
 pub fn get(cache: &Cache, kind: Kind, key: &str) -> Option<Object> {
     if kind != Kind::ComponentStatus || key != STORE {
         return None;

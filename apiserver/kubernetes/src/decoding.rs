@@ -1,5 +1,5 @@
-//! Finds what Kubernetes finds while it decodes a body: values of a wrong type, unknown fields and duplicate keys. The
-//! messages have Kubernetes' phrases, because programs search for them.
+//! Reproduces Kubernetes' checks when decoding a request body: wrong types, unknown fields and duplicate keys. The
+//! messages use Kubernetes' wording, because clients match on it.
 
 use minipod_apiserver_http::{HttpError, ResourceRequest, body::ParsedBody, notes};
 use minipod_apiserver_storage::error::ApiError;
@@ -17,12 +17,12 @@ use serde_json::Value as Json;
 enum FieldValidation {
     /// The request is refused.
     Strict,
-    /// The answer has a warning.
+    /// The response has a warning.
     Warn,
     Ignore,
 }
 
-/// The checks of one body.
+/// Validates the fields of one request body.
 pub struct BodyValidator {
     validation: FieldValidation,
     duplicates: Vec<DuplicateKey>,
@@ -51,8 +51,8 @@ impl BodyValidator {
         Ok((sent.json, decoding))
     }
 
-    /// Checks a whole object or the result of a patch, and removes its unknown fields. A wrong value that the stored
-    /// object `old` has too is no problem.
+    /// Checks a whole object or the result of a patch, and removes its unknown fields. An invalid value is accepted if
+    /// the stored object `old` already has it.
     pub fn check(&self, resource: &ApiResource, json: &mut Json, old: Option<&Object>) -> Result<(), ApiError> {
         let mut wrong = if self.is_typed || !json.is_object() { Vec::new() } else { undecodable(resource, json) };
         if let Some(old) = old.filter(|_| !wrong.is_empty()) {
@@ -83,7 +83,7 @@ impl BodyValidator {
         Ok(())
     }
 
-    /// Checks the fields of a server-side apply, which never takes an unknown field.
+    /// Checks the fields of a server-side apply, which never accepts an unknown field.
     pub fn check_applied(&self, resource: &ApiResource, json: &mut Json) -> Result<(), ApiError> {
         let twice = |key: &DuplicateKey| format!("line {}: key {:?} already set in map", key.line, key.name);
         let twice: Vec<String> = self.duplicates.iter().map(twice).collect();
@@ -101,7 +101,7 @@ impl BodyValidator {
             return Ok(());
         }
 
-        // Kubernetes has this code here, although the mistake is the client's.
+        // Kubernetes returns this status code here, although it is a client error.
         let message = format!("failed to create typed patch object: {}", undeclared.join("; "));
         Err(ApiError::Refused { code: 500, message })
     }

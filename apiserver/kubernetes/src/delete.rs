@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 use crate::{KubernetesApi, Request, read::ListEncoding, scope::RequestScope, user, write::WriteParams};
 
-/// Maximum number of objects of a collection that are deleted at the same time.
+/// Maximum number of objects of a collection that are deleted concurrently.
 const DELETIONS_AT_ONCE: usize = 64;
 
 /// The body of a deletion.
@@ -43,7 +43,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
     let options = options.map_err(|error| HttpError::bad_request(format!("body: {error}")))?.unwrap_or_default();
     let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
     for (field, value) in [("UID", &uid), ("ResourceVersion", &resource_version)] {
-        // The chain takes an empty text for no precondition, and would delete any object.
+        // The write chain treats an empty string as no precondition, and would delete any object.
         if value.as_deref() == Some("") {
             let message = format!("the {field} in the precondition () does not match that of any object: leave it out");
             return Err(HttpError::new(409, "Conflict", message));

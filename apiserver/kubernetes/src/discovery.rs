@@ -1,4 +1,4 @@
-//! Answers the requests that are not about objects. With most of them, clients discover what this server has.
+//! Serves the non-resource endpoints of the Kubernetes API, mainly discovery and OpenAPI.
 
 use std::cmp::Reverse;
 
@@ -16,7 +16,7 @@ use crate::{
     resources::{self, BUILT_IN, Resource},
 };
 
-/// The media types of the answers that have all resources at once, each with its version.
+/// The media types of aggregated discovery, each with its version.
 const AGGREGATED: [(&str, &str); 2] = [
     ("application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", "v2"),
     ("application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList", "v2beta1"),
@@ -203,7 +203,7 @@ fn with_lists(mut entry: Json, resource: &Resource) -> Json {
     entry
 }
 
-/// The resources of the core group, or of all other groups, in one answer.
+/// The resources of the core group, or of all other groups, in one response.
 fn aggregated_discovery(all: &[Resource], is_core: bool, form_version: &str) -> Json {
     let of_version = |group: &str, version: &str| {
         let own: Vec<&Resource> = all

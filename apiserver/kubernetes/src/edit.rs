@@ -1,4 +1,4 @@
-//! Makes the new state of an object from the body of a request, which is the whole object or a patch. The result is
+//! Creates the new state of an object from the body of a request, which is the whole object or a patch. The result is
 //! checked as strictly as a manifest.
 
 use minipod_apiserver_http::{
@@ -82,7 +82,7 @@ impl Edit {
         Ok((edit(json)?, decoding))
     }
 
-    /// Applies the edit to the JSON that `old` returns. [`Apply`] carries out a server-side apply.
+    /// Applies the edit to the JSON that `old` returns. [`Apply`] performs a server-side apply.
     pub fn change(&self, scope: &RequestScope, old: impl FnOnce() -> Json) -> Result<Json, ApiError> {
         let new = match self {
             Edit::Replace(object) => Ok(object.clone()),
@@ -209,7 +209,7 @@ impl<'a> Apply<'a> {
     }
 }
 
-/// Whether a user applies the export of another cluster, which has that cluster's metadata.
+/// Whether the applied manifest was exported from another cluster, and still has that cluster's metadata.
 fn is_export(fields: &Json, writer: &FieldManager) -> bool {
     writer.manager == "kubectl" && fields["metadata"]["creationTimestamp"].is_string()
 }

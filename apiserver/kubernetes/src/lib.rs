@@ -1,24 +1,24 @@
-//! Kubernetes' HTTP API, for kubectl and client libraries. It serves the same objects, revisions and watches as gRPC.
-//! The guard in `minipod_apiserver_auth` has checked each request before it comes here.
+//! The Kubernetes HTTP API, for kubectl and client libraries. It serves the same objects, revisions and watches as the
+//! gRPC API. The middleware in `minipod_apiserver_auth` has already authenticated and authorized each request.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `resources.rs` | lists the resources and their verbs |
-//! | `scope.rs` | the resource of a call, and the checks of a body against the URL |
-//! | `discovery.rs` | tells clients about these resources, and about their fields |
+//! | `resources.rs` | the served resources and their verbs |
+//! | `scope.rs` | resolves a request's resource, and checks the body against the URL |
+//! | `discovery.rs` | discovery and OpenAPI |
 //! | `process_pages.rs` | `/statusz` and `/flagz` |
 //! | `read.rs`, `watch.rs` | get, list and watch |
-//! | `converted_selector.rs` | field selectors for custom kinds with a conversion webhook |
-//! | `node_leases.rs`, `component_status.rs` | the Leases of nodes and the health of the store, which are not stored |
-//! | `output.rs` | shows objects whole, as a table, or by their metadata |
+//! | `converted_selector.rs` | field selectors for custom resources with a conversion webhook |
+//! | `node_leases.rs`, `component_status.rs` | node Leases and ComponentStatus, which are synthesized |
+//! | `output.rs` | renders full objects, Tables or PartialObjectMetadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
-//! | `options.rs` | checks the options of lists, watches and patches |
-//! | `decoding.rs` | finds wrong types, and unknown and duplicate fields in a body |
-//! | `edit.rs` | makes the new object from a body or a patch |
-//! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
-//! | `actions.rs` | logs, bindings and tokens |
-//! | `proxy/` | passes HTTP requests on to pods and nodes, also to the servers of APIServices |
-//! | `metrics.rs` | the figures for `kubectl top` |
+//! | `options.rs` | validates list, watch and patch options |
+//! | `decoding.rs` | field validation of request bodies |
+//! | `edit.rs` | computes the new object from a body or a patch |
+//! | `scale.rs` | the `scale` subresource |
+//! | `actions.rs` | the `log`, `binding` and `token` subresources |
+//! | `proxy/` | proxies requests to pods, nodes and aggregated API servers |
+//! | `metrics.rs` | resource metrics for `kubectl top` |
 //! | `streams/` | exec, attach and port-forward, and logs and watches over WebSocket |
 #![forbid(unsafe_code)]
 
@@ -69,7 +69,7 @@ use self::{scope::RequestScope, streams::Content};
 
 type Request = http::Request<Body>;
 
-/// The parts of the server that carry out the requests.
+/// The Kubernetes API handler, with the server components that it uses.
 #[expect(missing_docs, reason = "the types say what the fields are")]
 pub struct KubernetesApi {
     pub chain: Arc<WriteChain>,
@@ -95,7 +95,7 @@ impl KubernetesApi {
     }
 
     async fn dispatch(self: Arc<Self>, mut request: Request) -> Result<HttpResponse, HttpError> {
-        // Health, metrics and the version must answer also without a store.
+        // The health, metrics and version endpoints must work even without the datastore.
         if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
             self.chain.extensions.until_loaded().await?;
         }
@@ -146,7 +146,7 @@ impl KubernetesApi {
         secure_addresses(self.tunnels.identity(), &self.chain.registry.cache)
     }
 
-    /// Answers a call for a resource whose objects are not stored.
+    /// Handles a call for a resource whose objects are not stored.
     async fn serve_virtual_resource(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         match call.resource.as_str() {
             "bindings" => self.bind(call, request).await,
@@ -168,7 +168,7 @@ fn user(request: &Request) -> Result<Arc<User>, ApiError> {
         .ok_or_else(|| ApiError::Forbidden("the request has no user".into()))
 }
 
-/// Waits until the caller of a long request has lost the right to it.
+/// Completes when the caller of a long-running request is no longer authorized.
 fn until_refused(request: &Request) -> BoxFuture<'static, Status> {
     match request.extensions().get::<Recheck>() {
         Some(recheck) => Box::pin(recheck.clone().until_refused()),
@@ -176,7 +176,7 @@ fn until_refused(request: &Request) -> BoxFuture<'static, Status> {
     }
 }
 
-/// Puts Kubernetes' API before the gRPC services. It takes all requests that are not gRPC.
+/// A tower layer in front of the gRPC services that routes all non-gRPC requests to the Kubernetes API.
 #[derive(Clone)]
 pub struct KubernetesLayer(pub Arc<KubernetesApi>);
 

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use crate::KubernetesApi;
 
-/// The time for which a node measures the use of CPU, rounded up.
+/// The CPU sampling window, rounded up.
 const WINDOW: &str = "1s";
 
 impl KubernetesApi {

@@ -1,5 +1,6 @@
-//! Shows a Lease in the namespace `kube-node-lease` for each node that has had an agent. Heartbeats are not stored, so
-//! these Leases are made for each request from the time of the last contact. A stored Lease of the same name wins.
+//! Synthesizes a Lease in the namespace `kube-node-lease` for each node that has had an agent. Heartbeats are not
+//! stored, so these Leases are built for each request from the time of the last contact. A stored Lease of the same
+//! name wins.
 //!
 //! Such a Lease has no revision of its own. Its resourceVersion is a revision up to which the client has all stored
 //! Leases, so a watch can resume there.
@@ -21,7 +22,7 @@ use minipod_proto::{
 use serde_json::json;
 
 const NAMESPACE: &str = "kube-node-lease";
-/// The longest pause between two renewals that a watch shows. Kubernetes' nodes renew their Leases this often.
+/// Maximum interval between the renewals that a watch shows. The kubelet renews its Lease this often.
 const MAX_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The source of the nodes' Leases.
@@ -31,12 +32,12 @@ pub struct NodeLeases {
     pub cache: Arc<Cache>,
     /// Knows the last contact with each node.
     pub sessions: Arc<Sessions>,
-    /// How long a node may be silent.
+    /// How long a node may go without a heartbeat.
     pub grace: Duration,
 }
 
 impl NodeLeases {
-    /// The Lease of a node, if `key` names one.
+    /// The Lease of a node, if `key` refers to one.
     pub(super) fn get(&self, kind: Kind, key: &str) -> Option<Object> {
         let name = key.strip_prefix(NAMESPACE)?.strip_prefix('/').filter(|_| kind == Kind::Lease)?;
         let node = self.cache.get(Kind::Node, name)?;
@@ -89,7 +90,8 @@ impl NodeLeases {
         let node = object.as_node()?;
         let grace_s = i64::try_from(self.grace.as_secs()).ok()?.max(1);
 
-        // A server that has just started counts every node as just heard, but a silent node keeps its mark.
+        // A freshly started server assumes recent contact with every node, so use the Ready condition of one that is
+        // marked unreachable.
         let renewed_s = match node.condition("Ready").filter(|_| is_marked_silent(node)) {
             Some(ready) => ready.last_transition_time?.seconds - grace_s,
             None => Time::from(minipod_clock::now() - self.sessions.silence(&entry.key, Instant::now())).seconds,
@@ -143,7 +145,7 @@ impl NodeLeaseWatch {
         self.shown.values().map(|entry| event(Type::Added, entry))
     }
 
-    /// Notes an event of a stored Lease, or a bookmark, that the client gets.
+    /// Records an event of a stored Lease, or a bookmark, that the client gets.
     pub fn note(&mut self, delivery: &Delivery) {
         self.revision = self.revision.max(delivery.revision);
         if let Some(stored) = &delivery.entry {
@@ -151,7 +153,7 @@ impl NodeLeaseWatch {
         }
     }
 
-    /// Waits for the next look at the nodes, and returns the changes, perhaps none. Cancel safe.
+    /// Waits for the next poll of the nodes, and returns any changes. Cancel safe.
     pub async fn next(&mut self) -> Vec<Delivery> {
         let Some((leases, filter)) = &self.source else { return std::future::pending().await };
         tokio::time::sleep_until(self.due.into()).await;

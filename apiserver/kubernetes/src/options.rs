@@ -1,4 +1,4 @@
-//! Checks that the options in the query of a list, a watch or a patch go together, by Kubernetes' rules.
+//! Validates the combination of query options in a list, watch or patch, using Kubernetes' rules.
 
 use minipod_apiserver_http::{HttpError, Query};
 use minipod_proto::problem::Problem;

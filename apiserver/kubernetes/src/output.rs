@@ -22,7 +22,7 @@ const META: &str = "meta.k8s.io/v1";
 /// The kinds as which the server can show objects.
 pub const CONVERSIONS: [&str; 3] = ["Table", "PartialObjectMetadata", "PartialObjectMetadataList"];
 
-/// The form of objects in an answer.
+/// The form of objects in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputFormat {
     Whole,
@@ -67,7 +67,7 @@ impl OutputFormat {
         format.unwrap_or(OutputFormat::Whole)
     }
 
-    /// The answer with one object.
+    /// The response with one object.
     pub fn respond(self, code: u16, scope: &RequestScope, object: Object, now: Time) -> HttpResponse {
         minipod_apiserver_http::notes::audit(|facts| {
             facts.response_object = facts.wants_response_object.then(|| scope.resource.encode(&object))
@@ -163,7 +163,7 @@ impl OutputFormat {
     }
 }
 
-/// Converts an answer of JSON to YAML. Other answers stay as they are.
+/// Converts a JSON response to YAML. Other responses stay as they are.
 pub async fn as_yaml(response: HttpResponse) -> HttpResponse {
     if response.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != response::JSON) {
         return response;

@@ -1,5 +1,5 @@
-//! The pages `/statusz` and `/flagz`, which describe this process (KEP-4827 and KEP-4828). Each is a text for people,
-//! or an object of the API group `config.k8s.io` for programs.
+//! The pages `/statusz` and `/flagz`, which describe this process (KEP-4827 and KEP-4828). Each is plain text for
+//! people, or an object of the API group `config.k8s.io` for programs.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -12,10 +12,10 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, header::WARNING};
 const GROUP: &str = "config.k8s.io";
 /// The name that Kubernetes' API server has in its pages.
 const COMPONENT: &str = "apiserver";
-/// The paths that help to find a fault.
+/// The endpoints that are useful for troubleshooting.
 const PATHS: [&str; 7] = ["/flagz", "/healthz", "/livez", "/metrics", "/readyz", "/statusz", "/version"];
 
-/// The facts of this process that the pages show.
+/// The process information that the pages show.
 pub struct ProcessPages {
     started: Time,
     /// The uptime comes from the monotonic clock, because the wall clock may be set after the start.
@@ -57,7 +57,7 @@ impl ProcessPages {
     }
 }
 
-/// Answers in the first form that the client accepts. As in Kubernetes, a client must name the kind to get an object.
+/// Responds in the first form that the client accepts. As in Kubernetes, a client must name the kind to get an object.
 fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result<HttpResponse, HttpError> {
     let is_served = |offer: &accept::AcceptedFormat| match offer.media_type {
         "" | "*/*" | "text/*" | "text/plain" if offer.kind.is_empty() => true,

@@ -1,4 +1,4 @@
-//! Gets and lists objects.
+//! Serves get and list requests of the Kubernetes API.
 
 use std::{io::Write, sync::Arc};
 
@@ -21,16 +21,16 @@ use crate::{
     scope::RequestScope,
 };
 
-/// A list or a watch is sent in pieces, so that the JSON of a list is never in memory as a whole. The objects of one
-/// piece have about this size in the store.
+/// A list or a watch is sent in chunks, so that the JSON of a list is never in memory as a whole. The objects of one
+/// chunk have about this size in the datastore.
 const CHUNK_BYTES: usize = 32 << 10;
-/// A list is compressed if its objects have at least this size in the store, and the client accepts gzip.
+/// A list is compressed if its objects have at least this size in the datastore, and the client accepts gzip.
 const COMPRESSED_BYTES: usize = 128 << 10;
-/// Stands for the revision in a continue token that goes on with the present state of the store.
+/// Replaces the revision in a continue token that resumes at the datastore's current state.
 const PRESENT: &str = "present/";
 const TOO_LARGE: &str = "Too large resource version";
 
-/// The way in which a client wants a list.
+/// The list encoding that a client has requested.
 #[derive(Clone, Copy)]
 pub struct ListEncoding {
     pub format: OutputFormat,
@@ -59,7 +59,7 @@ impl ListEncoding {
 }
 
 impl KubernetesApi {
-    /// The object that a call names, in the client's version.
+    /// The object that a call refers to, in the client's version.
     pub(super) async fn read(&self, scope: &RequestScope, call: &ResourceRequest) -> Result<Object, ApiError> {
         let stored = self.chain.registry.get_by_key(scope.resource.kind(), &scope.key(call)?).await?;
         self.chain.extensions.convert_one(scope.resource.custom(), stored).await
@@ -92,7 +92,7 @@ impl KubernetesApi {
     ) -> Result<HttpResponse, HttpError> {
         let encoding = ListEncoding::wanted(&scope, &call, &request);
         let mut list = match (self.select(&scope, &call).await, call.query.text("continue").split_once('/')) {
-            // As in Kubernetes, a client that needs no consistent list may go on after the last object that it has.
+            // As in Kubernetes, a client that needs no consistent list may continue after the last object that it has.
             (Err(expired), Some((_, key))) if expired.code == 410 => {
                 let mut status = expired.status();
                 status["metadata"]["continue"] = format!("{PRESENT}{key}").into();
@@ -139,7 +139,7 @@ impl KubernetesApi {
         Ok(self.page(scope, scope.filter(call)?, &request).await?)
     }
 
-    /// The answer with a page of a list.
+    /// The response with a page of a list.
     pub(super) async fn list_response(
         &self,
         scope: RequestScope,
@@ -171,7 +171,7 @@ impl KubernetesApi {
             written: 0,
         };
 
-        // Make the first piece now, because an error can set the HTTP status only before the answer begins.
+        // Make the first chunk now, because an error can set the HTTP status only before the response begins.
         let first = pages.next_chunk(beginning).await?;
         let chunks = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
             let chunk = match first {
@@ -195,7 +195,7 @@ impl KubernetesApi {
     }
 }
 
-/// The items of a list while they are written.
+/// Streams the items of a list.
 struct ListWriter {
     extensions: Arc<Extensions>,
     scope: RequestScope,
@@ -229,7 +229,7 @@ impl ListWriter {
     }
 }
 
-/// The number of entries that go into the next piece. A `None` among `entries` is a watch event without an object.
+/// The number of entries that go into the next chunk. A `None` among `entries` is a watch event without an object.
 pub fn chunk_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<CachedObject>>>) -> usize {
     let mut bytes = 0;
     let fits = |entry: &Option<&Arc<CachedObject>>| {

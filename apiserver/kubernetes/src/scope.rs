@@ -1,4 +1,4 @@
-//! The resource that a call is about, and the checks of a body against the call's URL.
+//! Resolves the resource of a Kubernetes API request, and checks the request body against the URL.
 
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_http::{HttpError, ResourceRequest, notes};
@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 
 use crate::decoding::bad_request;
 
-/// The resource of a call, with the facts that its answer needs.
+/// A request's resource, with the context needed to build the response.
 #[derive(Clone)]
 pub struct RequestScope {
     pub resource: ApiResource,
@@ -22,7 +22,7 @@ pub struct RequestScope {
 
 impl RequestScope {
     /// The scope of a call; `None` if the resource has no stored objects. If the call uses a deprecated version, this
-    /// adds a warning to the answer.
+    /// adds a warning to the response.
     pub fn of(call: &ResourceRequest, served: Option<CustomVersion>) -> Option<RequestScope> {
         let resource = match served {
             Some(custom) => {
@@ -38,7 +38,7 @@ impl RequestScope {
         Some(RequestScope { resource, api_servers: Vec::new() })
     }
 
-    /// The key of the object that a call names.
+    /// The key of the object that a call refers to.
     pub fn key(&self, call: &ResourceRequest) -> Result<String, ApiError> {
         let key = match self.resource.custom() {
             Some(served) => keys::custom_key(&served.key_prefix(), &call.namespace, &call.name),
@@ -80,7 +80,7 @@ impl RequestScope {
 
     /// Converts the error of a write into the failure for the client. `name` is the object's name.
     pub fn failure(&self, error: ApiError, name: &str) -> HttpError {
-        // The refusals of webhooks and policies have their own words.
+        // Rejections by webhooks and admission policies keep their own wording.
         let lacks_name = matches!(error, ApiError::Forbidden(_) | ApiError::Precondition(_));
         let failure = HttpError::of_write(error, (self.resource.group(), self.resource.kind_name()), name);
         if lacks_name { failure.with_object(self.resource.group(), self.resource.plural(), name) } else { failure }

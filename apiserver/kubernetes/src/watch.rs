@@ -34,7 +34,7 @@ use crate::{
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A watch ends after this time at the latest. Clients then resume it.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
-/// A watch with this time limit only asks whether there are events.
+/// A watch with this timeout only probes for events.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl KubernetesApi {
@@ -51,7 +51,7 @@ impl KubernetesApi {
             seconds.map_or(MAX_TIMEOUT, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(MAX_TIMEOUT));
         let marks_initial_events = query.is_on("sendInitialEvents");
 
-        // Kubernetes has this code here, although the mistake is the client's.
+        // Kubernetes returns this status code here, although it is a client error.
         let resumed = query.number("resourceVersion").map_err(|wrong| HttpError::new(500, "", wrong.message))?;
         let resumed = resumed.filter(|_| !marks_initial_events).unwrap_or(0);
         let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
@@ -73,7 +73,7 @@ impl KubernetesApi {
         }
 
         let subscription = match subscription {
-            // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
+            // Kubernetes sends nothing in this case. A longer watch gets the error, so that its client lists again.
             Err(ApiError::Expired(_)) if resumed > self.chain.registry.cache.revision() && timeout <= PROBE_TIMEOUT => {
                 tokio::time::sleep(timeout).await;
                 return Ok(response::buffered(200, response::JSON, ""));
@@ -169,10 +169,10 @@ impl Watch {
         Ok(out.into())
     }
 
-    /// Writes as many of the waiting events as fit into one piece.
+    /// Writes as many of the waiting events as fit into one chunk.
     async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
         if let ApiResource::Custom(served) = &mut self.scope.resource {
-            // With an outdated definition, the client would not get new fields.
+            // With an outdated CRD, the client would not get new fields.
             let extensions = &self.api.chain.extensions;
             let newest = extensions.custom_version(&served.version().api_version, served.definition.plural()).await?;
             newest.into_iter().for_each(|newest| *served = newest);
@@ -202,7 +202,8 @@ impl Watch {
                 self.format.write_one(out, &self.scope, object, self.api.chain.registry.now());
                 out.extend(b"}\n");
 
-                // A client of a plain watch may rely on the columns of each event, which version 0.1.1 has sent.
+                // A client of an ordinary watch may rely on column definitions in every event, as version 0.1.1 sent
+                // them.
                 if let (OutputFormat::Table { has_columns, .. }, true) = (&mut self.format, self.marks_initial_events) {
                     *has_columns = false;
                 }

@@ -1,4 +1,4 @@
-//! Decodes creations, updates and patches, and hands them to the write chain.
+//! Decodes create, update and patch requests, and passes them to the write chain (admission, validation and storage).
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::{
     user,
 };
 
-/// The facts of a write that are in the URL and the headers of its request.
+/// The write parameters that come from the request's URL and headers.
 pub struct WriteParams {
     user: Arc<User>,
-    /// The parameter `fieldManager`, or else the program's name from `User-Agent`.
+    /// The parameter `fieldManager`, or else the client's name from `User-Agent`.
     field_manager: String,
     traceparent: String,
     subresource: Subresource,
@@ -150,7 +150,7 @@ impl KubernetesApi {
         }
     }
 
-    /// Carries out a PUT. Returns the HTTP code too.
+    /// Performs a PUT. Returns the HTTP code too.
     async fn replace(
         &self,
         scope: &RequestScope,

@@ -1,4 +1,4 @@
-//! The addresses at which the store's members are reached.
+//! The addresses at which the datastore's members are reached.
 
 use minipod_store::remote::RemoteError;
 
@@ -8,7 +8,7 @@ impl Members {
     /// The addresses of all members for clients and for each other, each as a URL or as `host:port`.
     ///
     /// # Errors
-    /// When no member answers with the list of members.
+    /// When no member responds with the list of members.
     pub async fn addresses(&self) -> Result<Vec<String>, RemoteError> {
         let (_, known) = self.first().await?;
         let mut all: Vec<String> = known.into_iter().flat_map(|it| [it.peer_urls, it.client_urls]).flatten().collect();

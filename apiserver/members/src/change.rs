@@ -1,6 +1,7 @@
-//! Checks whether a member may be added to or removed from the store, and explains a refusal to the operator. No I/O.
+//! Checks whether a member may be added to or removed from the datastore, and explains a refusal to the operator. No
+//! I/O.
 //!
-//! The store is replicated over its *members*. It works while a majority (a *quorum*) of the *voters* answers. A
+//! The datastore is replicated over its *members*. It works while a majority (a *quorum*) of the *voters* responds. A
 //! *learner* is a member that gets the data but does not vote.
 
 use minipod_apiserver_storage::error::ApiError;
@@ -11,7 +12,7 @@ use minipod_store::{
     replica::run::with_causes,
 };
 
-/// Whether a member answers. A member that was not asked counts as answering.
+/// Whether a member responds. A member that was not asked counts as responding.
 fn answers(member: &&StoreMember) -> bool {
     member.status.is_some() || member.problem.is_empty()
 }
@@ -37,18 +38,18 @@ fn names<'a>(members: impl IntoIterator<Item = &'a StoreMember>) -> String {
     }
 }
 
-/// The part of a message that names the members that do not answer: `c does not`, `b and c do not`.
+/// The part of a message that names the members that do not respond: `c does not`, `b and c do not`.
 fn describe_unreachable(unreachable: &[&StoreMember]) -> String {
     format!("{} {} not", names(unreachable.iter().copied()), if unreachable.len() == 1 { "does" } else { "do" })
 }
 
-/// The voters that do not answer, if fewer than `needed` voters answer. `None`: enough of them answer.
+/// The voters that do not respond, if fewer than `needed` voters respond. `None`: enough of them respond.
 fn unreachable_if_too_few<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a StoreMember>> {
     let (answering, unreachable): (Vec<_>, Vec<_>) = voters.iter().copied().partition(answers);
     (answering.len() < needed).then_some(unreachable)
 }
 
-/// The voters, if enough of them answer to agree on a change.
+/// The voters, if enough of them respond to agree on a change.
 fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
     let voters: Vec<&StoreMember> = members.iter().filter(|member| !member.is_learner).collect();
     let needed = quorum(voters.len());
@@ -113,7 +114,7 @@ pub fn check_removal(members: &[StoreMember], own: Option<u64>, wanted: &str) ->
     ))
 }
 
-/// Checks that a member may be added, and returns its peer addresses. `listed` is `--peers` for an embedded store
+/// Checks that a member may be added, and returns its peer addresses. `listed` is `--peers` for an embedded datastore
 /// (empty without that flag), and `None` for an etcd.
 ///
 /// # Errors
@@ -155,8 +156,8 @@ pub fn check_addition(
     let voters = voters(members)?;
     let needed = quorum(voters.len() + 1);
 
-    // A store with one voter is exempt from this check. It always loses its quorum until the second member has started,
-    // and could otherwise never grow.
+    // A datastore with one voter is exempt from this check. It always loses its quorum until the second member has
+    // started, and could otherwise never grow.
     let Some(unreachable) = unreachable_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else {
         return Ok(urls);
     };
@@ -169,12 +170,12 @@ pub fn check_addition(
     ))
 }
 
-/// Whether the store has refused a request because it has no leader at the moment.
+/// Whether the datastore has refused a request because it has no leader at the moment.
 pub fn has_no_leader(error: &RemoteError) -> bool {
     with_causes(error).contains("no leader")
 }
 
-/// The error for a change that the store did not confirm.
+/// The error for a change that the datastore did not confirm.
 pub fn failed(error: RemoteError) -> ApiError {
     ApiError::Unavailable(format!("{}; `minictl store member list` shows whether it happened", with_causes(&error)))
 }
@@ -186,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes members from their names, such as `a -b +c`. `-` marks a member that does not answer, `+` a learner.
+    /// Makes members from their names, such as `a -b +c`. `-` marks a member that does not respond, `+` a learner.
     fn members(text: &str) -> Vec<StoreMember> {
         let member = |(index, word): (usize, &str)| {
             let name = word.trim_start_matches(['-', '+']).to_owned();

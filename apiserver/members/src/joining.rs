@@ -1,8 +1,8 @@
-//! Lets an embedded store that began with one API server grow to several.
+//! Lets an embedded datastore that began with one API server grow to several.
 //!
-//! A lone server has no port for other members. It opens the port when a second server shows a join token. From then on
-//! both servers are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at every
-//! start. The store itself adds the new member, at first as a *learner*, which does not vote.
+//! A lone server has no port for other members. It opens the port when a second server presents a join token. From then
+//! on both servers are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at every
+//! start. The datastore itself adds the new member, at first as a *learner*, which does not vote.
 
 use std::{
     fs, io,
@@ -40,7 +40,7 @@ const OTHERS_CHECK: Duration = Duration::from_secs(2);
 /// Interval at which a new member checks whether it has become a voter.
 const VOTE_CHECK: Duration = Duration::from_millis(200);
 
-/// The record that a joined member keeps beside the store's own files.
+/// The record that a joined member keeps beside the datastore's own files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemberRecord {
@@ -77,7 +77,7 @@ pub enum MembershipError {
     /// The member's certificate cannot be made.
     #[error("make the certificate for the other members of the store: {0}")]
     Certificate(String),
-    /// The store has not recorded the member's address.
+    /// The datastore has not recorded the member's address.
     #[error("record this member's address in the store: {0}")]
     Store(String),
     /// The data directory is incomplete.
@@ -121,20 +121,20 @@ fn write_json(path: &Path, value: &impl Serialize, fsync: Fsync) -> io::Result<(
     replace(path, &path.with_extension("new"), &serde_json::to_vec(value)?, ReadableBy::Owner, fsync)
 }
 
-/// The URLs of the other members when this member last ran; `None` if it has not noted them.
+/// The URLs of the other members when this member last ran; `None` if it has not saved them.
 #[must_use]
 pub fn saved_peer_urls(dir: &Path) -> Option<Vec<String>> {
     serde_json::from_slice(&fs::read(dir.join(OTHERS_FILE)).ok()?).ok()
 }
 
-/// Whether a data directory has the log of a store.
+/// Whether a data directory has the log of a datastore.
 #[must_use]
 pub fn has_log(dir: &Path) -> bool {
     let mut files = fs::read_dir(wal_dir(dir)).into_iter().flatten().flatten();
     files.any(|file| file.file_name().to_str().and_then(wal::segment_sequence).is_some())
 }
 
-/// This server's settings as a member of the store. They are known before the store is open.
+/// This server's settings as a member of the datastore. They are known before the datastore is open.
 pub struct MemberSettings {
     /// The data directory.
     pub dir: PathBuf,
@@ -144,7 +144,8 @@ pub struct MemberSettings {
     pub listen: SocketAddr,
     /// See [`ip::listen`].
     pub takes_both_families: bool,
-    /// The URLs that the member publishes for clients. If the store has them, it knows that the member has run before.
+    /// The URLs that the member publishes for clients. If the datastore has them, it knows that the member has run
+    /// before.
     pub client_urls: Vec<String>,
     /// The member's certificates. [`MemberSettings::take`] fills them in.
     pub tls: PeerTls,
@@ -181,7 +182,7 @@ pub struct NamedMember {
     pub is_own: bool,
 }
 
-/// An open store that can get more members.
+/// Admits new members to a running embedded datastore.
 pub struct MemberAdmission {
     settings: MemberSettings,
     replica: Replica,
@@ -192,8 +193,8 @@ pub struct MemberAdmission {
 }
 
 impl MemberAdmission {
-    /// `listener` is the result of [`MemberSettings::take`] if the server is a joined member already. `status` is a client of the
-    /// store in this process.
+    /// `listener` is the result of [`MemberSettings::take`] if the server is a joined member already. `status` is a
+    /// client of the datastore in this process.
     pub fn new(
         settings: MemberSettings,
         store: &minipod_store::service::Store,
@@ -240,7 +241,7 @@ impl MemberAdmission {
     /// Makes this member reachable for a new one, and returns the URLs of all members that vote.
     ///
     /// # Errors
-    /// When the port cannot be opened, or the store cannot change.
+    /// When the port cannot be opened, or the datastore cannot change.
     pub async fn admit(&self, cluster_key: &str) -> Result<Vec<String>, MembershipError> {
         let open = || async { self.settings.take(cluster_key).await.map(|listener| self.serve(listener)) };
         self.is_serving.get_or_try_init(open).await?;
@@ -261,7 +262,7 @@ impl MemberAdmission {
     }
 }
 
-/// Keeps the file with the other members up to date, until the store ends.
+/// Keeps the file with the other members up to date, until the datastore shuts down.
 async fn save_peer_urls(replica: Replica, dir: PathBuf) {
     let id = replica.identity().member_id;
     let path = dir.join(OTHERS_FILE);
@@ -276,7 +277,7 @@ async fn save_peer_urls(replica: Replica, dir: PathBuf) {
         let (own, others): (Vec<_>, Vec<_>) = replica.members().into_iter().partition(|member| member.id == id);
         let urls: Vec<String> = others.into_iter().flat_map(|member| member.peer_urls).collect();
 
-        // A new member that still copies the log does not know the present members.
+        // A new member that still copies the log does not know the current members.
         if own.is_empty() || saved.as_ref() == Some(&urls) {
             continue;
         }

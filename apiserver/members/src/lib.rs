@@ -1,5 +1,14 @@
-//! The members of the store: their status, changes of the membership, and snapshots of the data. The store is either
-//! embedded in the API servers, or an etcd. It is replicated, and a *member* is one replica.
+//! Administers the datastore's *members* (replicas): their status, membership changes and snapshots. The datastore is
+//! either embedded in the API servers, or an external etcd. This crate also keeps the cluster's keys in sync between
+//! API servers.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `change` | checks that adding or removing a member preserves quorum |
+//! | `joining` | lets more API servers join an embedded datastore |
+//! | `peers`, `addresses` | query the members' status, hash and addresses |
+//! | `quota` | reads the database size limit of an older etcd |
+//! | `cluster_keys` | distributes the CA and the token key, and rotates the encryption key for Secrets |
 #![forbid(unsafe_code)]
 
 mod addresses;
@@ -28,7 +37,7 @@ use minipod_store::{
 use quota::Quota;
 use tokio::sync::OnceCell;
 
-/// A store elects a leader within this time, if a majority of its members are running.
+/// The datastore elects a leader within this time if a quorum of its members is running.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The members that this server can reach.
@@ -36,7 +45,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Members(Arc<Backend>);
 
 enum Backend {
-    /// The embedded store: the member in this process, and those in other API servers.
+    /// The embedded datastore: the member in this process, and those in other API servers.
     Embedded(Box<EmbeddedStore>),
     /// The members of an etcd.
     Etcd(Vec<Etcd>),
@@ -105,25 +114,25 @@ enum QueryTarget {
     Address(String),
 }
 
-/// The id and status of a member, or the reason why it did not answer.
+/// The id and status of a member, or the reason why it did not respond.
 type StatusReply = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
-    /// The embedded store of this process. `listed` has all its members.
+    /// The embedded datastore of this process. `listed` has all its members.
     pub fn listed(store: MemberClient, listed: PeerMembers, dialer: Dialer) -> Members {
         Members(Arc::new(Backend::Embedded(Box::new(EmbeddedStore { store, listed, dialer, growth: None }))))
     }
 
-    /// The embedded store of this process, which other API servers can join.
+    /// The embedded datastore of this process, which other API servers can join.
     pub fn growing(store: MemberClient, growth: MemberAdmission, dialer: Dialer) -> Members {
         let own = EmbeddedStore { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
         Members(Arc::new(Backend::Embedded(Box::new(own))))
     }
 
-    /// The `Growth` through which other API servers join the store.
+    /// The handle through which other API servers join the datastore.
     ///
     /// # Errors
-    /// The reason why they cannot join this store, with what to do instead.
+    /// The reason why they cannot join this datastore, with what to do instead.
     pub fn growth(&self) -> Result<&MemberAdmission, &'static str> {
         match &*self.0 {
             Backend::Embedded(own) => own.growth.as_ref().ok_or(
@@ -142,17 +151,18 @@ impl Members {
         Members(Arc::new(Backend::Etcd(members)))
     }
 
-    /// Whether the store is embedded in this process.
+    /// Whether the datastore is embedded in this process.
     pub fn is_embedded(&self) -> bool {
         matches!(*self.0, Backend::Embedded(_))
     }
 
-    /// Whether the store is embedded in this process and has no other member. Then the cluster has no other API server.
+    /// Whether the datastore is embedded in this process and has no other member. Then the cluster has no other API
+    /// server.
     pub async fn is_only_member(&self) -> bool {
         self.embedded_member_count().await == Some(1)
     }
 
-    /// The number of members of an embedded store. `None` for an etcd, and if the member here does not answer.
+    /// The number of members of an embedded datastore. `None` for an etcd, and if the member here does not respond.
     pub async fn embedded_member_count(&self) -> Option<usize> {
         match &*self.0 {
             Backend::Embedded(own) => own.store.members().await.ok().map(|members| members.len()),
@@ -171,10 +181,10 @@ impl Members {
         }
     }
 
-    /// All members, each with its status or the reason why it did not answer.
+    /// All members, each with its status or the reason why it did not respond.
     ///
     /// # Errors
-    /// When no member answers with the list of members.
+    /// When no member responds with the list of members.
     pub async fn report(&self) -> Result<Vec<v1::StoreMember>, ApiError> {
         let (first, statuses) = tokio::join!(self.first(), self.statuses());
         let (_, known) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
@@ -227,17 +237,17 @@ impl Members {
         }
     }
 
-    /// Begins a snapshot of all data, from the first member that answers.
+    /// Begins a snapshot of all data, from the first member that responds.
     ///
     /// # Errors
-    /// When no member answers: the error of the last one.
+    /// When no member responds: the error of the last one.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
         let (client, _) = self.first().await?;
         client.snapshot().await
     }
 
     /// Defragments the member in this process, or all members of an etcd: rewrites their files without the values that
-    /// a compaction has dropped. An etcd member does not answer meanwhile, so only one is defragmented at a time.
+    /// a compaction has dropped. An etcd member does not respond meanwhile, so only one is defragmented at a time.
     /// Returns the errors.
     pub async fn defragment(&self) -> Vec<RemoteError> {
         let mut errors = Vec::new();
@@ -285,9 +295,9 @@ impl Members {
         self.change_membership(|remote| async move { remote.remove_member(id).await }).await
     }
 
-    /// Changes the membership, and returns the members after the change. A store without a leader refuses changes, so
-    /// this retries for up to `ELECTION_TIMEOUT` during an election. An election happens, for example, when the member
-    /// to remove was the leader and has stopped.
+    /// Changes the membership, and returns the members after the change. A datastore without a leader refuses changes,
+    /// so this retries for up to `ELECTION_TIMEOUT` during an election. An election happens, for example, when the
+    /// member to remove was the leader and has stopped.
     async fn change_membership<F>(&self, alter: impl Fn(MemberClient) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
     where
         F: Future<Output = Result<Vec<MemberInfo>, RemoteError>>,
@@ -307,7 +317,8 @@ impl Members {
         }
     }
 
-    /// The member in this process, or the first member of an etcd that answers, with the list of members that it knows.
+    /// The member in this process, or the first member of an etcd that responds, with the list of members that it
+    /// knows.
     async fn first(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
         let members = match &*self.0 {
             Backend::Embedded(own) => return Ok((own.store.clone(), own.store.members().await?)),
@@ -342,7 +353,7 @@ fn member_id_at(client_urls: &[(u64, Vec<String>)], address: &str) -> Option<u64
     client_urls.iter().find(|(_, urls)| urls.iter().any(is_at)).map(|(id, _)| *id)
 }
 
-/// Joins the list of members with their answers.
+/// Merges the member list with the members' status responses.
 fn merge_statuses(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, StatusReply)>) -> Vec<v1::StoreMember> {
     let urls: Vec<(u64, Vec<String>)> = known.iter().map(|known| (known.id, known.client_urls.clone())).collect();
 

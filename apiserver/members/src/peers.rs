@@ -1,5 +1,5 @@
-//! Lets API servers ask each other for the status and the hash of their store members. When the store is embedded, each
-//! API server runs one replica of it, a *member*.
+//! Lets API servers ask each other for the status and the hash of their store members. When the datastore is embedded,
+//! each API server runs one replica of it, a *member*.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use minipod_store::{
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-/// Time limit for the answer of a member. Members answer from memory.
+/// Timeout for the response of a member. Members respond from memory.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time limit for the hash of a member. The member reads all its data to compute the hash.
+/// Timeout for the hash of a member. The member reads all its data to compute the hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The problem that is shown for a member whose API server does not know this call.
@@ -51,7 +51,7 @@ async fn call_member<T, F: Future<Output = Result<T, String>>>(
 /// Asks another member for its status.
 ///
 /// # Errors
-/// The error at its last address, if none answers.
+/// The error at its last address, if none responds.
 pub async fn fetch_status(dialer: &Dialer, member: &MemberInfo) -> Result<StoreMemberStatus, String> {
     let call = |mut client: StorePeersClient<Channel>, url: String| async move {
         match client.status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
@@ -67,9 +67,9 @@ pub async fn fetch_status(dialer: &Dialer, member: &MemberInfo) -> Result<StoreM
 /// Asks another member for its hash.
 ///
 /// # Errors
-/// The error at its last address, if none answers.
+/// The error at its last address, if none responds.
 pub async fn fetch_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
-    // A member that has not answered the request for its status would probably just time out again.
+    // A member that has not responded to the request for its status would probably just time out again.
     if !member.problem.is_empty() {
         return Err(member.problem.clone());
     }
@@ -87,7 +87,7 @@ pub async fn fetch_hash(dialer: &Dialer, member: &StoreMember, revision: i64) ->
 /// The hash of a member that this process has a client for.
 ///
 /// # Errors
-/// When the member does not answer, or does not have the revision.
+/// When the member does not respond, or does not have the revision.
 pub async fn hash_of(member: &MemberClient, revision: i64) -> Result<MemberHash, String> {
     let late = |_| format!("it has not sent its hash within {} s", HASH_TIMEOUT.as_secs());
     let found = tokio::time::timeout(HASH_TIMEOUT, member.hash(revision)).await.map_err(late)?;
@@ -95,14 +95,14 @@ pub async fn hash_of(member: &MemberClient, revision: i64) -> Result<MemberHash,
     Ok(MemberHash { hash: found.hash, compacted: found.compacted, ..MemberHash::default() })
 }
 
-/// The status of the member in this process. By the addresses, `minictl node remove` finds the member of a node.
+/// The status of the member in this process. `minictl node remove` uses the addresses to find a node's member.
 pub(crate) fn with_machine_addresses(status: MemberStatus) -> StoreMemberStatus {
     let machine_addresses = ip::interface_addresses().iter().map(ToString::to_string).collect();
 
     StoreMemberStatus { machine_addresses, ..status.into() }
 }
 
-/// Answers other API servers with the status and the hash of the member in this process.
+/// Responds to other API servers with the status and the hash of the member in this process.
 pub struct PeersApi(pub MemberClient);
 
 grpc_service! {

@@ -12,9 +12,9 @@ use tokio::{
 const METRIC: &str = "etcd_server_quota_backend_bytes";
 /// How long a quota is cached. It changes only when the etcd restarts.
 const CACHE_DURATION: Duration = Duration::from_secs(60);
-/// Time limit for the etcd's answer.
+/// Timeout for the etcd's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of the answer. etcd's metrics take some 150 kB.
+/// Maximum size of the response. etcd's metrics take some 150 kB.
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The last known quota of a member, with the time at which it was read.
@@ -22,7 +22,7 @@ const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 pub struct Quota(Mutex<Option<(Instant, u64)>>);
 
 impl Quota {
-    /// The quota in bytes; 0 if the member at `address` does not answer, or does not report a quota.
+    /// The quota in bytes; 0 if the member at `address` does not respond, or does not report a quota.
     pub async fn get(&self, address: &str, access: &EtcdAccess) -> u64 {
         let mut cached = self.0.lock().await;
         if let Some((read_at, quota)) = *cached
@@ -51,7 +51,7 @@ async fn fetch_metrics(address: &str, access: &EtcdAccess) -> std::io::Result<St
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// Finds the quota in an answer with metrics, whose values look like `2.147483648e+09`.
+/// Finds the quota in a response with metrics, whose values look like `2.147483648e+09`.
 fn parse_quota(answer: &str) -> Option<u64> {
     let value = answer.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '))?;
     let bytes: f64 = value.trim().parse().ok()?;

@@ -1,7 +1,7 @@
-//! Chooses a node's range of the cluster's pod addresses. No I/O.
+//! Chooses a node's pod CIDR from the cluster CIDR. No I/O.
 //!
-//! The ranges are numbered from 0: in 10.42.0.0/16, range 3 is 10.42.3.0/24. Each assigned range has a key in the store
-//! with the name of its node, the *owner*.
+//! The ranges are numbered from 0: in 10.42.0.0/16, range 3 is 10.42.3.0/24. Each assigned range has a key in the
+//! datastore with the name of its node, the *owner*.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub enum RangeChoice {
     Full,
 }
 
-/// Chooses a range for a node. `had` is the number of the range that the node had before the store was lost or
+/// Chooses a range for a node. `had` is the number of the range that the node had before the datastore was lost or
 /// restored. `given` has the owner of each range, with the revision of the range's key, by number. `alive` says whether
 /// an owner still exists or has pods.
 pub fn choose(

@@ -1,8 +1,9 @@
-//! Gives the role `control-plane` to a node whose machine runs an API server. Charts select nodes by that label.
+//! Gives the `control-plane` role label to nodes whose machine runs an API server. Helm charts select nodes by that
+//! label.
 //!
-//! A node chooses its name, its addresses and that label itself. So `status.network.hasApiServer`, which makes the node
-//! a relay, also needs the source address of its registration as a proof. The mark stays when the API server leaves,
-//! because the machine has had the keys of the cluster.
+//! A node chooses its own name, addresses and labels. So the flag `status.network.hasApiServer`, which lets the node
+//! relay packets for others, also requires the registration's source address as proof. The flag stays when the API
+//! server is removed, because the machine has had the cluster's keys.
 
 use minipod_apiserver_cache::Cache;
 use minipod_component_base::ip;
@@ -14,8 +15,8 @@ use minipod_proto::{
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
 
-/// The node with the label and the mark, if it lacks one of them and should get it now. `servers` are the addresses of
-/// the running API servers, as `HOST:PORT`.
+/// The node with the label and the `hasApiServer` flag, if it lacks one of them and should get it now. `servers` are
+/// the addresses of the running API servers, as `HOST:PORT`.
 #[must_use]
 pub fn labelled(node: &Node, servers: &[String], cache: &Cache) -> Option<Node> {
     let ends_a_pod = |new: &Node| {
@@ -44,7 +45,7 @@ fn names_a_server(node: &Node, servers: &[String]) -> bool {
     hosts(servers).any(|host| host == node.name() || node.status().addresses.iter().any(|own| own.address == host))
 }
 
-/// Marks a node that has registered from the address of an API server, and names that address as its own.
+/// Sets `hasApiServer` on a node that registered from an API server's address, and reports that address as its own.
 fn with_api_server_flag(node: &Node, servers: &[String]) -> Option<Node> {
     let source = &node.network().filter(|network| !network.has_api_server)?.registered_from;
     if !hosts(servers).any(|host| host == source) || !addresses(node).any(|own| own == source) {

@@ -1,5 +1,5 @@
-//! Finds the pods whose logs the nodes keep, and reads these logs. The store knows nothing of such pods, so a search
-//! asks every node.
+//! Finds and reads the logs that nodes retain for deleted pods. The datastore has no record of these pods, so a search
+//! queries every node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,22 +22,22 @@ use tonic::Status;
 
 use crate::{origins::keeps_logs, pod_streams::log_chunks};
 
-/// Time limit for the answer of one node.
+/// Timeout for the response of one node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for the answers of all nodes. It is shorter than the time limit of clients.
+/// Timeout for the responses of all nodes. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that answer at the same time. The tunnels grant each party this many waiting requests.
+/// Maximum number of nodes that respond concurrently. The tunnels grant each tenant this many waiting requests.
 const NODES_AT_ONCE: usize = 128;
-/// Maximum size of a request. It travels in the nodes' sessions, which a large message would end.
+/// Maximum size of a request. It travels in the nodes' sessions, which a large message would break.
 const MAX_REQUEST_BYTES: usize = 2_000;
-/// Maximum length of the reason why a node did not answer. With it, the reasons of 5,000 nodes fit into an answer.
+/// Maximum length of the reason why a node did not respond. With it, the reasons of 5,000 nodes fit into a response.
 const MAX_REASON_CHARS: usize = 200;
 
-/// Serves the calls about pods that are gone.
+/// Serves requests for the logs of deleted pods.
 pub struct DeletedPodLogs {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
 
@@ -45,7 +45,7 @@ impl DeletedPodLogs {
     /// Asks all nodes that keep logs.
     ///
     /// # Errors
-    /// When the request is invalid, its namespace does not exist, or the store cannot be read.
+    /// When the request is invalid, its namespace does not exist, or the datastore cannot be read.
     pub fn find(&self, user: &User, request: FindGonePodsRequest) -> BoxFuture<'_, Result<GonePodList, ApiError>> {
         let tenant = Tenant::user(user);
         Box::pin(async move {
@@ -69,10 +69,10 @@ impl DeletedPodLogs {
         })
     }
 
-    /// Reads a kept log from the node that the request names.
+    /// Reads a retained log from the node that the request refers to.
     ///
     /// # Errors
-    /// As [`Self::find`], and when the node does not answer.
+    /// As [`Self::find`], and when the node does not respond.
     pub async fn open_logs(&self, user: &User, request: GonePodLogsRequest) -> Result<Output<LogChunk>, ApiError> {
         let logs = request.logs.clone().unwrap_or_default();
         keys::object_key(Kind::Pod, &logs.namespace, &logs.pod)?;
@@ -100,7 +100,7 @@ impl DeletedPodLogs {
         self.tunnels.open_for(tenant, node, open_stream::Request::KeptLogs(question), "").await
     }
 
-    /// Returns the node's name with its answer, or with the reason why there is none.
+    /// Returns the node's name with its response, or with the reason why there is none.
     async fn ask(
         &self,
         tenant: Tenant,
@@ -125,7 +125,8 @@ impl DeletedPodLogs {
     }
 }
 
-/// A node must not answer in the name of another node, with other pods than the wanted ones, or with too much.
+/// Merges a node's response without trusting it: it must not impersonate another node, list unrequested pods, or be too
+/// large.
 fn merge_response(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, answer: GonePodList) {
     for mut pod in answer.pods {
         node.clone_into(&mut pod.node);

@@ -9,18 +9,19 @@ use minipod_proto::{
 /// The annotation of a Node with the id of the agent that registered it last. An agent has a new id after each start.
 pub const AGENT: &str = "minipod.dev/agent";
 
-/// This API server's knowledge about the present agent of the node.
+/// This API server's knowledge about the current agent of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgentContact {
-    /// Whether this or another API server has got a message from the agent within the last two heartbeat intervals.
+    /// Whether this or another API server has received a message from the agent within the last two heartbeat
+    /// intervals.
     pub is_recent: bool,
-    /// Whether the agent has an open session on this server. The session closes at once when the agent ends, but not
+    /// Whether the agent has an open session on this server. The session closes at once when the agent exits, but not
     /// when its machine loses power.
     pub has_session: bool,
 }
 
 /// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `known` is the
-/// Node in the store.
+/// Node in the datastore.
 pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
     let given = request.node.as_ref()?;
     let other_ids = have_different_ids(known, given);
@@ -63,7 +64,7 @@ fn is_other_agent(known: &Node, request: &RegisterRequest, contact: AgentContact
     if request.agent_id.is_empty() || *holder == request.agent_id {
         return false;
     }
-    // A restarted agent lists its earlier ids in `former_agents`. That list alone is no proof, because a clone of the
+    // A restarted agent lists its earlier ids in `former_agents`. That list alone is not proof, because a clone of the
     // machine has it too. So if the registered agent still has a session, the request counts as another agent's.
     contact.has_session || !request.former_agents.contains(holder)
 }

@@ -1,5 +1,6 @@
-//! Reads and changes the stage of the encryption between nodes. Only nodes in neighbouring stages reach each other, so
-//! the cluster takes a step only when all nodes have followed the last one.
+//! Reads and changes the rollout stage of WireGuard encryption between nodes: Off, Prepared, Sending or On. Nodes can
+//! communicate only if they are at most one stage apart, so the cluster advances only when all nodes have reached the
+//! current stage.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +14,13 @@ use minipod_proto::{
     v1::{EncryptionStage, Node, SetEncryptionStageRequest},
 };
 
-/// Maximum number of nodes that a refusal names for one reason.
+/// Maximum number of nodes that an error message lists per reason.
 const MAX_NAMED: usize = 5;
 
-/// Reads the stage from the store.
+/// Reads the stage from the datastore.
 ///
 /// # Errors
-/// When the store cannot be read.
+/// When the datastore cannot be read.
 pub async fn read(storage: &Storage) -> Result<StoredStage, ApiError> {
     let (item, _) = storage.get(keys::ENCRYPTION_STAGE).await?;
     Ok(item.map(|item| StoredStage::decode(&item.value, item.revision)).unwrap_or_default())
@@ -28,7 +29,7 @@ pub async fn read(storage: &Storage) -> Result<StoredStage, ApiError> {
 /// Moves the cluster to the stage of the request.
 ///
 /// # Errors
-/// When the cluster has left the stage that the caller has read, is not ready for that step, or the store cannot be
+/// When the cluster has left the stage that the caller has read, is not ready for that step, or the datastore cannot be
 /// written.
 pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Result<(), ApiError> {
     let expected = request.present();
@@ -91,7 +92,7 @@ impl StageStep {
             reasons.extend(shared_key(nodes));
         }
 
-        // Nothing depends on the devices before the nodes send through them.
+        // Nothing depends on the WireGuard interfaces before the nodes send through them.
         if self.wanted != EncryptionStage::Off {
             let counted = nodes.iter().filter(|node| !(self.ignores_absent_nodes && is_absent(node)));
             let obstacles: Vec<String> = counted.filter_map(|node| self.obstacle(node, is_upwards)).collect();
@@ -109,7 +110,7 @@ impl StageStep {
         let reached = node.encryption_stage();
         let is_too_old = is_upwards && !node.can_encrypt();
 
-        // On the way back, a node that has never reached the present stage is ahead of the others.
+        // When turning encryption off, a node that has never reached the current stage is ahead of the others.
         let lags = if is_upwards { reached < self.present } else { reached > self.present };
         let present = self.present.name();
         if !is_too_old && !lags {
@@ -129,7 +130,8 @@ impl StageStep {
     }
 }
 
-/// Names the first two nodes with the same key. A plain cluster accepts them, such as a machine with a new name.
+/// Reports the first two nodes that share a key. An unencrypted cluster accepts them, for example after a machine is
+/// renamed.
 fn shared_key(nodes: &[&Node]) -> Option<String> {
     let mut owners = BTreeMap::new();
     nodes.iter().find_map(|node| {

@@ -9,15 +9,16 @@ use minipod_proto::{
 /// The annotation of a Node with the extended resources that its agent has registered, separated by commas.
 const OF_AGENT: &str = "minipod.dev/agent-resources";
 
-/// Notes in the node of a registration that all its extended resources come from the agent.
+/// Records in a registering Node that all its extended resources come from the agent.
 pub(crate) fn mark(given: &mut Node) {
     let names = given.status().allocatable.keys().map(String::as_str).filter(|name| is_extended(name));
     let names = names.collect::<Vec<_>>().join(",");
     given.meta_mut().annotations.insert(OF_AGENT.to_owned(), names);
 }
 
-/// The status of a registration, with the extended resources that users have added. Those of the last registration go,
-/// because the agent may have started with fewer of them. In a node of an earlier release, all count as the agent's.
+/// The status of a registration, with the extended resources that users have added. Those of the last registration are
+/// dropped, because the agent may have started with fewer of them. In a node from an older version, all count as the
+/// agent's.
 pub(crate) fn with_added(given: NodeStatus, stored: &Node) -> NodeStatus {
     let Some(of_agent) = stored.meta().annotations.get(OF_AGENT) else { return given };
     let mut added = stored.status().clone();

@@ -1,5 +1,6 @@
-//! The table of the gateway, and the messages that send it to the agents. An agent gets the whole table when its
-//! session begins, and then the changed rows. A node that is not chosen for a gateway gets no row, and so no key.
+//! Distributes the routing table of the gateway (the built-in ingress proxy) to node agents. An agent gets the full
+//! table when its session starts, and then the changed rows. A node that runs no gateway gets no rows, and therefore no
+//! TLS keys.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 /// The size above which the rows go into several messages. gRPC limits a message to 4 MiB.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// The newest table; `None` until the cache has caught up with the store. The task `gateway` changes the table in
+/// The newest table; `None` until the cache has caught up with the datastore. The task `gateway` changes the table in
 /// place, and must copy it while somebody holds the `Arc`.
 pub type GatewayTables = watch::Receiver<Option<Arc<GatewayTable>>>;
 

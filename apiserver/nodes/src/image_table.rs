@@ -1,5 +1,5 @@
-//! Sends a node the table of the images that belong to the cluster: all rows when its session begins, and then the
-//! changed ones.
+//! Sends a node agent the table of cluster images (from `minictl image load`): all rows when its session starts, and
+//! then the changed ones.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +25,7 @@ pub(super) struct AgentImages {
 }
 
 impl AgentImages {
-    /// `None` if the node's agent is of an earlier release.
+    /// `None` if the node's agent is from an older version.
     pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentImages>, ApiError> {
         if !cache.get(Kind::Node, node).is_some_and(|entry| entry.object.as_node().is_some_and(can_hold_replicas)) {
             return Ok(None);

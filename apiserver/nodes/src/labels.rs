@@ -1,13 +1,13 @@
 //! Keeps a node from giving itself the labels that are reserved for administrators, as Kubernetes' NodeRestriction
-//! does. A pod that selects such a label then runs only on nodes that an administrator has chosen. The label of relays
-//! is reserved too.
+//! does. A pod that selects such a label then runs only on nodes that an administrator has chosen. The label that makes
+//! a node relay packets for others is reserved too.
 
 use minipod_proto::{Resource, encryption::RELAY_LABEL, v1::Node};
 
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
 /// The reason why a node may not register with the labels of `given`; `None` if it may. `known` is the Node in the
-/// store. The node may repeat a reserved label that it has already.
+/// datastore. The node may repeat a reserved label that it has already.
 pub fn rejection_reason(known: Option<&Node>, given: &Node) -> Option<String> {
     let is_stored = |key: &String, value| known.is_some_and(|known| known.meta().labels.get(key) == Some(value));
     let (key, value) = given.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;

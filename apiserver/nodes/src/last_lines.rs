@@ -1,6 +1,7 @@
-//! Keeps the last lines of the pod that has made a guarded release fail, because the way back deletes that pod.
+//! Saves the last log lines of the pod that failed a guarded rollout (one that rolls back automatically), because the
+//! rollback deletes that pod.
 //!
-//! The lines have keys of their own in the store, and are in no object. So the call for logs is the only way to them.
+//! The lines are stored under their own datastore keys, not in any object, so only the logs API can read them.
 
 use std::time::Duration;
 
@@ -15,16 +16,16 @@ use minipod_proto::{
     v1::{LogsRequest, ObjectMeta, Pod, open_stream::Request, tunnel_frame::Frame},
 };
 
-/// The start of the keys. `NAMESPACE/POD` follows.
+/// The key prefix, followed by `NAMESPACE/POD`.
 const KEY_PREFIX: &str = "/minipod/lastlines/";
 const LINES: i64 = 20;
-/// Of longer lines only the end is kept.
+/// Longer output is truncated to its last bytes.
 const KEPT_BYTES: usize = 8 << 10;
 const READ_BYTES: i64 = 1 << 20;
-/// The way back waits for the node, so a node that hangs must not hold it.
+/// The rollback waits for the node, so a hung node must not block it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pod that the verdict of a Deployment blames.
+/// The pod that a Deployment records as the cause of its failed rollout.
 pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
     ReleaseVerdict::of(deployment)?.failed_pod
 }
@@ -32,7 +33,7 @@ pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
 /// Stores the lines of a pod that still exists, unless they are stored already.
 ///
 /// # Errors
-/// When the store fails.
+/// When the datastore fails.
 pub async fn save(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: &FailedPod) -> Result<(), ApiError> {
     let key = format!("{namespace}/{}", pod.name);
     if registry.cache.has(Kind::Pod, &key) && stored(registry, &key).await?.is_none() {
@@ -42,7 +43,7 @@ pub async fn save(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: 
     Ok(())
 }
 
-/// The lines of a pod that a Deployment blames. They come from its node while none are stored.
+/// The log lines of a pod that failed a rollout. They come from its node until they are stored.
 pub(crate) async fn read(
     registry: &Registry,
     tunnels: &Tunnels,
@@ -57,21 +58,21 @@ pub(crate) async fn read(
         lines = of_node(registry, tunnels, &key, &blamed.container).await;
     }
 
-    // The way back may have stored the lines and deleted the pod meanwhile.
+    // The rollback may have stored the lines and deleted the pod meanwhile.
     if lines.is_empty() {
         lines = stored(registry, &key).await?.unwrap_or_default();
     }
     Ok(lines.into())
 }
 
-/// Deletes the lines of the pods that no Deployment blames any more.
+/// Deletes the lines of the pods that no Deployment refers to any more.
 ///
 /// # Errors
-/// When the store fails. The next call deletes these lines too.
+/// When the datastore fails. The next call deletes these lines too.
 pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
     let (items, _) = registry.storage.all(KEY_PREFIX, 0).await?;
     if !items.is_empty() {
-        // A verdict is older than its lines.
+        // A rollout's failure is recorded before its log lines are.
         registry.catch_up().await?;
     }
 
@@ -97,12 +98,12 @@ async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiEr
 }
 
 /// The last lines of a container of the pod with this key. Empty if the container has not run, or if its node does not
-/// answer within 5 s.
+/// respond within 5 s.
 pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
     let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
     let Some(pod) = object.as_ref().and_then(|object| object.as_pod()) else { return Vec::new() };
     let both_runs = async {
-        // The container may restart at any moment. If it has a previous run, that run has shown the fault.
+        // The container may restart at any moment. If it has a previous run, that run shows the failure.
         let current = of_run(tunnels, pod, container, false).await;
         of_run(tunnels, pod, container, true).await.or(current)
     };

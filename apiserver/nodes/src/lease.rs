@@ -2,13 +2,13 @@
 //!
 //! A *movable* pod is one that the API server creates again for another node when its node is lost (a *move*). A
 //! *lease* is the API server's promise not to move a node's pods for some time. The node's agent regularly asks for a
-//! renewal on its *session*, its stream to an API server. Without a renewal, the agent ends the pods before the lease
+//! renewal on its *session*, its stream to an API server. Without a renewal, the agent stops the pods before the lease
 //! expires.
 //!
-//! A renewal writes the node's lease key in the store, waits until this server's cache of the store shows that write,
-//! and covers the pods that are then bound to the node. The transaction of a move requires that the lease key is
-//! unchanged (`minipod_apiserver::tasks::lost`). So if the move comes first, the lease does not cover the pod. If the renewal
-//! comes first, the move fails.
+//! A renewal writes the node's lease key in the datastore, waits until this server's cache of the datastore shows that
+//! write, and covers the pods that are then bound to the node. The transaction of a move requires that the lease key is
+//! unchanged (`minipod_apiserver::tasks::lost`). So if the move comes first, the lease does not cover the pod. If the
+//! renewal comes first, the move fails.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -25,7 +25,7 @@ use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
-/// The lease requests of one session. Only the newest request needs an answer.
+/// The lease requests of one session. Only the newest request needs a response.
 pub(super) struct LeaseRenewals {
     /// The kernel's boot id of the agent's machine. It distinguishes two machines that use the same node name.
     pub(super) boot_id: String,
@@ -42,10 +42,10 @@ impl LeaseRenewals {
         self.newest_request.send_replace(Some(request));
     }
 
-    /// Answers lease requests until the session ends, and sends the answers to the agent through `control`.
+    /// Handles lease requests until the session ends, and sends the responses to the agent through `control`.
     ///
     /// `session` has the node's name, and a guard that makes writes fail once the node has a newer session. `grace` is
-    /// how long a node may be silent before it counts as not ready.
+    /// how long a node may go without a heartbeat before it counts as not ready.
     pub(super) async fn run(
         &self,
         registry: &Registry,
@@ -105,7 +105,7 @@ async fn renew(
     }
 
     // A renewal must never shorten the stored lease. An API server with a longer `grace` may have granted the previous
-    // lease, and the agent keeps those later deadlines if it does not get this server's answer.
+    // lease, and the agent keeps those later deadlines if it does not get this server's response.
     let (revision, rest) = previous_lease.map_or((0, Duration::ZERO), |lease| (lease.revision, lease.rest()));
     let record = LeaseRecord { lasts_ms: millis(rest.max(grace + MOVE_AFTER_GRACE)), boot_id: boot_id.to_owned() };
     let guards = vec![session.clone(), Guard::new(keys::node_lease(node), revision)];

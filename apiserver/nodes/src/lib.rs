@@ -1,37 +1,38 @@
-//! Registers nodes and talks to their agents. `minipod_apiserver::tasks::contact` notices nodes that are silent.
+//! The API server's side of the node protocol: registers nodes and communicates with their agents.
+//! `minipod_apiserver::tasks::contact` detects unreachable nodes.
 //!
-//! An agent first registers its node. Then it opens a session: one stream on which the API server sends the node's
-//! pods, and the agent reports their states. One API server holds the session. The next session may go to another
-//! server.
+//! An agent first registers its node. It then opens a *session*: a bidirectional gRPC stream on which the API server
+//! sends the node's pods, and the agent reports their status. One API server holds the session. The next session may go
+//! to another server.
 //!
-//! | module | what it does |
+//! | registration | purpose |
 //! |---|---|
-//! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
-//! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
-//! | [`volumes`] | tells nodes how to mount PersistentVolumes, and records their CSI drivers |
-//! | [`pod_streams`] | opens the streams of logs, exec, attach, copy and port-forward |
-//! | [`deleted_pods`] | finds and reads the logs that nodes keep of gone pods; `origins` tells the nodes whose these are |
-//! | [`last_lines`] | keeps the end of the log of the pod that has made a release fail |
-//! | `pod_compat` | gives pods the form for agents of earlier releases |
-//! | [`reports`] | the agent's reports while they wait for the store |
-//! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
-//! | [`encryption_stage`] | reads and changes the stage of the encryption between nodes |
-//! | [`peers`] | checks the keys and addresses of nodes, and describes each node for the WireGuard of the others |
-//! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
-//! | [`gateway`] | the table of the gateway, and the messages that send it to the agents |
-//! | [`vip_owners`] | finds the holder of each moving address |
-//! | [`virtual_ips`] | sends the addresses for which the nodes elect a holder |
-//! | `image_table` | sends the images that belong to the cluster |
-//! | `wakes` | wakes the stopped workloads for which a node holds connections |
-//! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
-//! | [`outage`] | records events about silent nodes |
-//! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
-//! | [`labels`] | refuses the labels that a node may not give itself |
-//! | [`control_plane`] | labels the nodes of API servers, and marks them as relays |
-//! | `extended_resources` | keeps the resources that users add to a node's status |
-//! | [`duplicates`] | refuses a second machine with the name of a node |
+//! | [`register`], [`cidr`], `ranges` | create and update Node objects, and allocate pod CIDRs |
+//! | [`labels`], [`duplicates`] | reject reserved labels, and a second machine with the same node name |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
-//! | [`pressure`] | taints nodes that run short of memory, disk space or process ids |
+//! | [`control_plane`] | labels the nodes that run API servers |
+//! | [`peers`], [`encryption_stage`] | WireGuard peers, and the rollout of encryption between nodes |
+//!
+//! | sent to agents | purpose |
+//! |---|---|
+//! | [`session`] | runs one agent's stream, and sends its pods |
+//! | [`sources`] | the ConfigMaps, Secrets and PVCs that those pods use |
+//! | `routes`, [`network`], [`policies`], [`gateway`] | node routes, Services, NetworkPolicies and ingress routes |
+//! | [`virtual_ips`], [`vip_owners`] | virtual IPs and their owners |
+//! | `image_table`, `origins` | cluster images, and metadata for log retention |
+//! | `pod_compat` | converts pods for older agents |
+//! | `lease` | leases: promises not to reschedule a node's pods for some time |
+//! | [`volumes`] | mount instructions for PersistentVolumes; also records CSI drivers |
+//!
+//! | received from agents | purpose |
+//! |---|---|
+//! | [`reports`] | queues status reports until they are stored |
+//! | [`outage`], `shutdown` | record node outages and shutdowns, and move pods after a shutdown |
+//! | [`pressure`] | taints nodes under memory, disk or PID pressure |
+//! | `extended_resources` | preserves the resources that users add to a node's status |
+//! | `wakes` | wakes sleeping workloads when connections arrive |
+//! | [`pod_streams`] | logs, exec, attach, copy and port-forward |
+//! | [`deleted_pods`], [`last_lines`] | logs of deleted pods, and of pods that failed a rollout |
 #![forbid(unsafe_code)]
 
 pub mod cidr;

@@ -13,10 +13,10 @@ use minipod_proto::v1::{NetworkRules, ReservedAddresses, ServiceRoute};
 use prost::Message;
 use tokio::sync::watch;
 
-/// The number of parts of a table. A change copies and compares one part: about 20 rows among 5,000 Services.
+/// The number of shards in a table. A change copies and compares one shard: about 20 rows with 5,000 Services.
 const PARTS: usize = 256;
 
-/// The newest table; `None` until the cache has caught up with the store.
+/// The newest table; `None` until the cache has caught up with the datastore.
 pub type RuleTables = watch::Receiver<Option<Arc<RuleTable>>>;
 
 type Part = BTreeMap<Arc<str>, Bytes>;
@@ -142,7 +142,7 @@ impl AgentRules {
         AgentRules { tables, node: node.to_owned(), sent: None }
     }
 
-    /// Waits for a table that has news for the agent, and returns the message for it. Cancel safe.
+    /// Waits for a table that has changes for the agent, and returns the message for it. Cancel safe.
     pub(super) async fn next(&mut self) -> EncodedMessage {
         loop {
             let sent = self.sent.as_ref().map(|sent| sent.number);

@@ -1,5 +1,5 @@
-//! Tells a node the facts that it needs to keep the logs of gone pods: the uid of each pod's namespace, the pod's top
-//! workload, and which namespaces are gone.
+//! Sends a node the metadata that it needs to retain the logs of deleted pods: each pod's namespace uid and top-level
+//! workload, and which namespaces were deleted.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use minipod_proto::{
     v1::{PodOrigins, ServerMessage, pod_origins::Origin, server_message, watch_event::Type},
 };
 
-/// The part of one session that sends [`PodOrigins`]. It remembers no pod.
+/// The part of one session that sends [`PodOrigins`]. It keeps no per-pod state.
 pub(super) struct AgentOrigins {
     cache: Arc<Cache>,
     namespaces: Subscription,

@@ -1,17 +1,17 @@
-//! Detects a node whose pods belong to a different cluster than the one in this API server's store. This happens when
-//! the store was replaced by an empty one.
+//! Detects a node whose pods belong to a different cluster than the one in this API server's datastore. This happens
+//! when the datastore was replaced by an empty one.
 
 use minipod_proto::{
     Resource,
     v1::{Node, RegisterRequest},
 };
 
-/// Whether the node has pods of another cluster. `cluster` is the cluster id in this store, or `None` if the store has
-/// none. `known` is the Node in the store.
+/// Whether the node has pods of another cluster. `cluster` is the cluster id in this datastore, or `None` if the
+/// datastore has none. `known` is the Node in the datastore.
 pub fn is_of_other_cluster(cluster: Option<&str>, known: Option<&Node>, request: &RegisterRequest) -> bool {
     let Some(cluster) = cluster else { return false };
-    // A node whose uid is in this store belongs here, even if the cluster ids differ. A store that is restored from a
-    // snapshot of version 0.1.0 gets a new cluster id, but keeps the uids of its Node objects.
+    // A node whose uid is in this datastore belongs here, even if the cluster ids differ. A datastore that is restored
+    // from a snapshot of version 0.1.0 gets a new cluster id, but keeps the uids of its Node objects.
     let is_known_here = known.is_some_and(|known| !request.node_uid.is_empty() && known.meta().uid == request.node_uid);
     !request.cluster_id.is_empty() && request.cluster_id != cluster && !is_known_here
 }
@@ -22,8 +22,8 @@ mod tests {
 
     use super::*;
 
-    /// Each row has the cluster id and the node's uid in the store, the cluster id and the uid that the agent sends,
-    /// and whether the node's pods belong to another cluster.
+    /// Each row has the cluster id and the node's uid in the datastore, the cluster id and the uid that the agent
+    /// sends, and whether the node's pods belong to another cluster.
     #[test]
     fn nodes_of_other_clusters() {
         for (cluster, uid, clusters, uids, other) in [
@@ -34,7 +34,7 @@ mod tests {
             (Some("b"), None, "a", "u1", true),
             (Some("b"), Some("u2"), "a", "u1", true),
             (Some("b"), Some(""), "a", "", true),
-            // The store was restored from a snapshot without an id.
+            // The datastore was restored from a snapshot without an id.
             (Some("b"), Some("u1"), "a", "u1", false),
             (None, None, "a", "u1", false),
         ] {

@@ -1,7 +1,7 @@
-//! Tells users when a node was silent: by events, and by the transition times of the node's conditions.
+//! Makes node outages visible to users, through events and the transition times of node conditions.
 //!
-//! A node is *silent* when no API server hears from its agent. An API server *marks* it by setting its Ready condition
-//! to `Unknown`.
+//! A node is unreachable when no API server hears from its agent. An API server then marks it by setting its Ready
+//! condition to `Unknown`.
 
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{
@@ -16,14 +16,14 @@ pub const CONNECTED_MESSAGE: &str = "the node's agent is connected";
 /// That reason and message as a pair.
 pub const CONNECTED: (&str, &str) = (CONNECTED_REASON, CONNECTED_MESSAGE);
 
-/// For how many seconds the node has been marked as silent; `None` if it is not marked.
+/// For how many seconds the node has been marked as unreachable; `None` if it is not marked.
 pub fn unreachable_seconds(node: &Node, now: Time) -> Option<i64> {
     let since = node.condition("Ready").filter(|_| is_marked_silent(node))?.last_transition_time?;
     Some(now.seconds.saturating_sub(since.seconds).max(0))
 }
 
-/// Records the event that a silent node is connected again. `seconds` is how long the node was marked; with `None`,
-/// nothing is recorded.
+/// Records the event that an unreachable node is connected again. `seconds` is how long the node was marked; with
+/// `None`, nothing is recorded.
 pub fn record_reconnect(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
     if let Some(seconds) = seconds {
         let message = format!("the node's agent is connected again, {seconds} s after the node was marked as silent");
@@ -33,7 +33,7 @@ pub fn record_reconnect(recorder: &Recorder, node: &ObjectMeta, seconds: Option<
 }
 
 /// Corrects the transition times in an agent's report. The agent does not know which conditions API servers have
-/// written meanwhile, for example that the node was silent.
+/// written meanwhile, for example that the node was unreachable.
 pub fn correct_transition_times(reported: &mut NodeStatus, before: &NodeStatus, now: Time) {
     let order = |time: Option<Time>| time.map(|time| (time.seconds, time.nanos));
     for condition in &mut reported.conditions {
@@ -50,13 +50,13 @@ pub fn correct_transition_times(reported: &mut NodeStatus, before: &NodeStatus, 
 mod tests {
     use super::*;
 
-    /// Each row has the status and transition time in the store, those in the agent's report, and the right transition
-    /// time. The present time is 100.
+    /// Each row has the status and transition time in the datastore, those in the agent's report, and the right
+    /// transition time. The current time is 100.
     #[test]
     fn a_condition_is_dated_by_its_last_change() {
         let at = |seconds| Time::from_unix(seconds, 0);
         for (old, reported, right) in [
-            // The agent was stopped for a while, and does not know that the node was marked as silent.
+            // The agent was stopped for a while, and does not know that the node was marked as unreachable.
             (("Unknown", 90), ("True", 5), 100),
             // The agent has restarted so quickly that the node was not marked.
             (("True", 5), ("True", 95), 5),

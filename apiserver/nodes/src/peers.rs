@@ -1,5 +1,5 @@
-//! Checks a node's claims in `status.network`, adds the facts that only the API server knows, and describes the node
-//! for the WireGuard of the others.
+//! Validates what a node reports in `status.network`, adds the fields that only the API server knows, and describes the
+//! node as a WireGuard peer for the others.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -17,14 +17,14 @@ use crate::{RouteTable, control_plane};
 /// The end of each message about two nodes with one key.
 pub(crate) const SHARED_KEY_REMEDY: &str = "delete the node that does not exist any more, or remove the file \
      wireguard.key from the data directory of one agent and restart that agent";
-/// Maximum length of a text that a node writes, in bytes.
+/// Maximum length of a string that a node reports, in bytes.
 const MAX_TEXT_BYTES: usize = 4_096;
 
-/// Checks the claims of the node `name`. `stored` has its last valid ones. `table` has the keys of the other nodes,
-/// unless the stage is Off.
+/// Validates the network status that node `name` reports. `stored` is its last valid one. `table` has the other nodes'
+/// keys, unless encryption is off.
 ///
 /// # Errors
-/// With all invalid fields, or with the node that has the key.
+/// Lists all invalid fields, or the node that already has the key.
 pub(crate) fn check(
     name: &str,
     claimed: &NodeNetwork,
@@ -48,7 +48,7 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
         problems.push(Problem::found(format!("status.network.{field}"), value, wanted));
     };
 
-    // An agent that cannot write its key has none, and names that as its problem.
+    // An agent that cannot write its key has none, and reports that as its problem.
     if !network.public_key.is_empty() && !is_key(&network.public_key) {
         refuse("publicKey", &network.public_key, "want 32 bytes in base64 that are not all zero");
     }
@@ -82,7 +82,7 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
     problems
 }
 
-/// Each key has one valid text, so that equal keys have equal texts.
+/// Accepts only the canonical encoding, so that equal keys are equal strings.
 fn is_key(text: &str) -> bool {
     base64::decode(text).is_some_and(|key| key.len() == 32 && key != [0; 32] && base64::encode(&key) == text)
 }
@@ -103,8 +103,9 @@ pub(crate) fn record_registration(given: &mut Node, known: Option<&Node>, source
     add_server_fields(given.status_mut(), &server_fields);
 }
 
-/// The status that an agent reports, with the API server's fields of the stored node. Invalid claims stay as they are
-/// stored, so that the rest of the status is written. Only a registration adds the field, because it brings the facts.
+/// The status that an agent reports, with the server-owned fields of the stored node. An invalid `status.network` keeps
+/// its stored value, so that the rest of the status is still written. Only a registration can add that field, because
+/// it determines the server-owned values.
 pub(crate) fn after_report(mut reported: NodeStatus, stored: &Node, table: Option<&RouteTable>) -> NodeStatus {
     if let (Some(claimed), Some(server_fields)) = (reported.network.as_deref(), stored.network()) {
         match check(stored.name(), claimed, Some(server_fields), table) {
@@ -119,19 +120,19 @@ pub(crate) fn after_report(mut reported: NodeStatus, stored: &Node, table: Optio
     NodeStatus { network: stored.status().network.clone(), ..reported }
 }
 
-/// Copies the API server's fields from `facts`, whatever the agent has written there.
+/// Copies the server-owned fields, overwriting whatever the agent reported there.
 fn add_server_fields(status: &mut NodeStatus, server_fields: &NodeNetwork) {
     let Some(network) = status.network.as_deref_mut() else { return };
     network.registered_from.clone_from(&server_fields.registered_from);
     network.has_api_server = server_fields.has_api_server;
     let is_own = network.addresses.iter().any(|own| is_same_machine(own, &server_fields.seen_address));
     network.seen_address = if is_own { String::new() } else { server_fields.seen_address.clone() };
-    // A node that names its router's address says that the router passes packets on, as with 1:1 NAT.
+    // A node that reports its router's address declares that the router forwards packets to it, as with 1:1 NAT.
     let is_named = status.addresses.iter().any(|named| named.address == network.seen_address);
     network.is_behind_nat |= !network.seen_address.is_empty() && !is_named;
 }
 
-/// A machine calls from a temporary IPv6 address (RFC 8981), and reports the lasting one of the same /64.
+/// A machine connects from a temporary IPv6 address (RFC 8981), and reports the stable one of the same /64.
 fn is_same_machine(own: &str, seen: &str) -> bool {
     let prefix = |address: &str| address.parse::<Ipv6Addr>().ok().map(|address| address.to_bits() >> 64);
     own == seen || prefix(own).is_some_and(|own| Some(own) == prefix(seen))

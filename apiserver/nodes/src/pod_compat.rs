@@ -1,7 +1,8 @@
-//! Gives pods the form for an agent that does not know `spec.additions`.
+//! Converts pods for older agents that do not support `spec.additions`.
 //!
-//! Such an agent would take the volume of the token for a projected volume, and would run a pod whatever its
-//! RuntimeClass. It mounts the token without any volume, and starts no pod with a volume of an unknown type.
+//! Such an agent would mistake the ServiceAccount token volume for an ordinary projected volume, and would ignore a
+//! pod's RuntimeClass. It mounts the token without needing a volume, and refuses to start a pod that has a volume of
+//! unknown type.
 
 use minipod_apiserver_cache::{entry::CachedObject, wire::EncodedMessage};
 use minipod_proto::{
@@ -9,7 +10,7 @@ use minipod_proto::{
     v1::{Pod, PodList, ServerMessage, Volume, server_message::Message},
 };
 
-/// The agent names this volume in the pod's events.
+/// A volume that keeps an old agent from starting the pod. Its name appears in the pod's events.
 const BLOCKING_VOLUME: &str = "this-pod-needs-a-newer-agent";
 
 pub(crate) fn convert(message: EncodedMessage) -> EncodedMessage {

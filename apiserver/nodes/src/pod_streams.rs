@@ -1,5 +1,5 @@
-//! Carries out logs, exec, attach, copy and port-forward for both APIs. The data flows through tunnels to the nodes'
-//! agents, see `minipod_apiserver_tunnels`.
+//! Implements logs, exec, attach, copy and port-forward for the gRPC and Kubernetes APIs. The data flows through
+//! tunnels to the nodes' agents, see `minipod_apiserver_tunnels`.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub struct Outputs {
 }
 
 impl Outputs {
-    /// A client of gRPC gets all output. A terminal has only one.
+    /// A gRPC client gets all output streams. With a TTY there is only one.
     pub fn all(tty: bool) -> Outputs {
         Outputs { stdout: true, stderr: !tty, tty }
     }
@@ -47,9 +47,9 @@ impl Outputs {
 /// Says whether an attach may end before its container does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Detach {
-    /// Only the user ends it.
+    /// Only the user detaches.
     Never,
-    /// As in Kubernetes: it ends with the user's input, if the container's input stays open.
+    /// As in Kubernetes: detach when the user's stdin closes, if the container's stdin stays open.
     AfterInput,
 }
 
@@ -65,7 +65,7 @@ impl PodStreams {
         PodStreams { chain, tunnels }
     }
 
-    /// Runs a program in a container.
+    /// Runs a command in a container.
     pub async fn open_exec(
         &self,
         user: &User,
@@ -163,7 +163,7 @@ impl PodStreams {
             let lines = last_lines::read(&self.chain.registry, &self.tunnels, &request.namespace, &request.pod);
             let chunk = LogChunk { data: Box::pin(lines).await?, missed_lines: 0 };
             let (out, receiver) = mpsc::channel(1);
-            // The channel has room for it.
+            // The channel has capacity for it.
             let _ = out.try_send(Ok(chunk));
             return Ok(ReceiverStream::new(receiver));
         }
@@ -174,7 +174,7 @@ impl PodStreams {
         Ok(log_chunks(tunnel))
     }
 
-    /// Opens a tunnel for a request, if the pod has not ended and the webhooks allow it.
+    /// Opens a tunnel for a request, if the pod has not terminated and the webhooks allow it.
     async fn enter(
         &self,
         user: &User,

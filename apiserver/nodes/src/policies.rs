@@ -25,10 +25,10 @@ const MAX_RECENT_BYTES: usize = 8 << 20;
 /// the node's policies each time.
 const OLD_AGENT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The table, and the follower that it is made from.
+/// The policy table, and the cache listener that feeds it.
 #[derive(Clone)]
 pub struct PolicyTables {
-    /// The present table.
+    /// The current table.
     pub table: watch::Receiver<PolicyTable>,
     /// Says how many changes of policies the cache has seen.
     pub follower: Arc<ChangeListener>,
@@ -54,7 +54,7 @@ struct Change {
 }
 
 impl PolicyTable {
-    /// Applies changes. Returns whether the sessions have to look at the table.
+    /// Applies changes. Returns whether the sessions have to reread the table.
     pub fn advance(&mut self, changes: PolicyChanges, policy_changes: u64) -> bool {
         let has_new_count = std::mem::replace(&mut self.policy_changes, policy_changes) != policy_changes;
         if changes == PolicyChanges::default() {
@@ -135,8 +135,8 @@ impl AgentPolicies {
         AgentPolicies { tables, sent: None, must_confirm_pods: false, old_agent }
     }
 
-    /// The messages that must go before the pods that the session has got from the cache. They have all policies that
-    /// the cache has seen by now. This waits only if a policy has changed a moment ago.
+    /// The messages that must go before the pods that the session has received from the cache. They have all policies
+    /// that the cache has seen by now. This waits only if a policy has changed a moment ago.
     pub(super) async fn before_pods(&mut self) -> Vec<Bytes> {
         let wanted = self.tables.follower.policy_changes();
         // The sender is dropped only when the server shuts down.
@@ -149,7 +149,8 @@ impl AgentPolicies {
     /// Waits for the next messages. The caller must prefer changes of pods that are ready. Cancel safe.
     pub(super) async fn next(&mut self) -> Vec<Bytes> {
         if self.must_confirm_pods {
-            // A task that has used up its budget finds no queue ready, although changes of pods may wait there.
+            // Once a task has used up its tokio coop budget, all queues appear empty, although pod changes may be
+            // waiting.
             tokio::task::coop::consume_budget().await;
             self.must_confirm_pods = false;
             return vec![encode(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() })];

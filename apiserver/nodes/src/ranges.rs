@@ -1,6 +1,6 @@
-//! Remembers which node owns each range of pod addresses. So when many nodes register at once, this server reads the
-//! ranges from the store only once, and proposes a different range to each node. The remembered state is only a hint:
-//! the transaction that claims a range fails if the range's key in the store has changed.
+//! Remembers which node owns each pod CIDR (*range*). So when many nodes register at once, this server reads the ranges
+//! from the datastore only once, and proposes a different range to each node. The remembered state is only a hint: the
+//! transaction that claims a range fails if the range's key in the datastore has changed.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -15,7 +15,7 @@ pub type RangeOwners = BTreeMap<u32, (String, i64)>;
 /// The ranges with an owner, as this server remembers them.
 #[derive(Debug, Default)]
 pub struct Ranges {
-    /// `None` if the store must be read first.
+    /// `None` if the datastore must be read first.
     known: Mutex<Option<RangeOwners>>,
 }
 
@@ -31,13 +31,13 @@ pub struct ChosenRange {
 }
 
 impl Ranges {
-    /// Whether the ranges are in memory, so that the caller of [`Ranges::choose`] need not read the store first.
+    /// Whether the ranges are in memory, so that the caller of [`Ranges::choose`] need not read the datastore first.
     pub fn is_known(&self) -> bool {
         lock(&self.known).is_some()
     }
 
-    /// The number of the range that this server remembers for a node. In the store, that range may still be free, or
-    /// may belong to another node.
+    /// The number of the range that this server remembers for a node. In the datastore, that range may still be free,
+    /// or may belong to another node.
     pub fn remembered(&self, node: &str) -> Option<u32> {
         lock(&self.known).as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
     }
@@ -48,7 +48,7 @@ impl Ranges {
     }
 
     /// Chooses a range from memory. If the memory is empty, it is first filled from `read`, the ranges that the caller
-    /// has just read from the store. Returns `None` if the caller must read the store and call again.
+    /// has just read from the datastore. Returns `None` if the caller must read the datastore and call again.
     ///
     /// A free range is reserved in memory, so that no other node gets it. If the memory is outdated, the transaction
     /// that claims the range fails, so no two nodes get the same range. Any other choice is made only from a fresh

@@ -1,4 +1,4 @@
-//! Registers nodes: creates or refreshes the Node object, and gives each node a range of pod addresses of its own.
+//! Registers nodes: creates or updates the Node object, and allocates each node its own pod CIDR (*range*).
 
 use std::{
     net::IpAddr,
@@ -49,7 +49,7 @@ pub struct Registrar {
 }
 
 impl Registrar {
-    /// A registrar that gives nodes parts of the cluster's pod addresses.
+    /// Creates a registrar that allocates pod CIDRs from the cluster CIDR.
     pub fn new(
         chain: Arc<WriteChain>,
         sessions: Arc<Sessions>,
@@ -71,7 +71,7 @@ impl Registrar {
     ///
     /// # Errors
     /// When the node is invalid, another machine has its name, the agent cannot encrypt although the cluster does, no
-    /// range is left, or the store cannot be written.
+    /// range is left, or the datastore cannot be written.
     pub async fn register(
         &self,
         request: RegisterRequest,
@@ -96,7 +96,8 @@ impl Registrar {
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
 
-        // A restored store may be older than the encryption. A node's word must not raise the cluster's stage.
+        // A restored datastore may predate network encryption. A node's report must not raise the cluster's encryption
+        // stage.
         if stage == EncryptionStage::Off && given.encryption_stage().sends_encrypted() && !is_of_other_cluster {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
@@ -118,7 +119,7 @@ impl Registrar {
 
     /// Creates or refreshes the Node object. Returns it, and whether the node's pods belong to another cluster. The
     /// node gets its former range back, unless another node has that range. So pods keep their addresses after the
-    /// store was lost or restored.
+    /// datastore was lost or restored.
     async fn create_or_refresh(
         &self,
         name: &str,
@@ -167,7 +168,7 @@ impl Registrar {
         Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
     }
 
-    /// The last contact with the node's present agent. A connected agent sends a heartbeat in each interval.
+    /// The last contact with the node's current agent. A connected agent sends a heartbeat in each interval.
     fn agent_contact(&self, name: &str) -> AgentContact {
         let interval = Duration::from_millis(u64::try_from(self.heartbeat_interval_ms).unwrap_or(0));
         AgentContact {
@@ -289,7 +290,7 @@ impl Registrar {
     }
 
     /// Claims the range that an earlier registration attempt of this node has chosen, unless another node has it now.
-    /// An agent repeats its call when a busy server answers late, and that must not make the server read all ranges
+    /// An agent repeats its call when a busy server responds late, and that must not make the server read all ranges
     /// again.
     async fn remembered_range(&self, cidr: ClusterCidr, name: &str) -> Result<Option<(String, Guard)>, ApiError> {
         let Some(index) = self.ranges.remembered(name).filter(|index| *index < cidr.capacity()) else {
@@ -322,7 +323,7 @@ impl Registrar {
     }
 }
 
-/// Sets or removes the annotation from which `minictl why` learns that the node's part is not in the range `pods`.
+/// Sets or removes the annotation from which `minictl why` learns that the node's pod CIDR is not in the range `pods`.
 fn mark_if_outside(node: &mut Node, pods: ClusterCidr) {
     let first = node.spec().pod_cidr.split('/').next().and_then(|address| address.parse().ok());
     let annotations = &mut node.meta_mut().annotations;

@@ -1,4 +1,4 @@
-//! The reports of a node's agent, from their arrival until they are written into the store.
+//! The reports of a node's agent, from their arrival until they are written into the datastore.
 //!
 //! A pod's status stays encoded while its report waits. The write decodes it and frees it at once. So the hundred small
 //! parts of a decoded status stay in the processor's cache, and a long queue takes little memory.

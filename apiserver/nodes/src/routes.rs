@@ -1,4 +1,4 @@
-//! The table of routes between the nodes, and the messages that send it to the agents.
+//! The table of pod network routes between nodes, and the messages that send it to the agents.
 //!
 //! With 5,000 nodes, sending the whole table to every node would take a gigabyte. So an agent gets the whole table only
 //! if it lacks the current table when its session begins. After that it gets the changes.
@@ -13,7 +13,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-/// The newest table; `None` until this server has read the store.
+/// The newest table; `None` until this server has read the datastore.
 pub type RouteTables = watch::Receiver<Option<Arc<RouteTable>>>;
 
 /// The routes to all nodes.
@@ -22,7 +22,7 @@ pub struct RouteTable {
     pub(crate) stage: StoredStage,
     /// In the order of the nodes' names.
     routes: Vec<Route>,
-    /// The holder of each moving address.
+    /// The owner of each virtual IP.
     moving: BTreeMap<String, String>,
     /// A digest of the fields above, so all API servers give equal tables the same version.
     version: String,
@@ -68,7 +68,7 @@ impl RouteTable {
         self.routes.iter().filter(has_key).map(|route| route.node.as_str()).find(|owner| *owner != node)
     }
 
-    /// Whether the table has peers, and a route without one to this node.
+    /// Whether the table uses WireGuard peers, but its route to this node has none.
     pub(crate) fn lacks_peer(&self, node: &str) -> bool {
         self.stage.stage != EncryptionStage::Off && self.position(node).is_some_and(|at| self.routes[at].peer.is_none())
     }
@@ -77,7 +77,7 @@ impl RouteTable {
         self.routes.binary_search_by(|route| route.node.as_str().cmp(node)).ok()
     }
 
-    /// The message with the routes to all nodes except `node`, in two pieces that share the memory of `encoded`.
+    /// The message with the routes to all nodes except `node`, in two slices that share the memory of `encoded`.
     fn all_but(&self, node: &str) -> [Bytes; 2] {
         let (start, end) = self.position(node).map_or((0, 0), |at| (self.offsets[at], self.offsets[at + 1]));
         [self.encoded.slice(..start), self.encoded.slice(end..)]

@@ -1,13 +1,16 @@
-//! The session of one node's agent: the API server sends the node's pods, and the agent reports their states.
+//! A node agent's *session*: the long-lived gRPC stream on which the API server sends the node's pods, and the agent
+//! reports their status.
 //!
-//! One task runs these loops. When one of them ends, the session ends:
-//! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
-//! - `store` writes the agent's reports into the store.
-//! - `send` sends pods (from the cache's watch), their NetworkPolicies, the cluster's images, and acknowledgements.
-//! - `send_tables` sends changes of routes, Services, the table of the gateway and the addresses of API servers.
-//! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
-//! - `grant` grants resizes of pods that wait for free resources.
-//! - [`wakes::run`] wakes stopped workloads.
+//! One task runs these loops. When any of them exits, the session closes:
+//! - `read` receives the agent's messages. It echoes heartbeats immediately, even while the datastore is slow.
+//! - `store_reports` writes the agent's status reports to the datastore.
+//! - `send` sends pods (from a watch on the cache), their NetworkPolicies, cluster images and acknowledgements.
+//! - `send_tables` sends changes to node routes, Services, ingress routes and API server addresses.
+//! - `renewals` renews the lease under which the node runs pods that can fail over, see [`super::lease`].
+//! - `grant_resizes` grants in-place pod resizes that are waiting for free resources.
+//! - [`wakes::run`] wakes sleeping workloads.
+//!
+//! Each loop returns the error to close the stream with, or `None` if there is none to send.
 
 use std::{
     collections::HashMap,
@@ -74,16 +77,16 @@ pub type MessageStream = ReceiverStream<Result<EncodedMessage, Status>>;
 /// Maximum number of messages that wait for the connection to the agent. Further changes of pods wait in the cache's
 /// bounded queue.
 const MAX_QUEUED_MESSAGES: usize = 32;
-/// Maximum number of a node's reports that are written at the same time.
+/// Maximum number of a node's reports that are written concurrently.
 const MAX_CONCURRENT_WRITES: usize = 8;
-/// Pause between two checks whether a waiting resize fits now.
+/// How often to check whether a pending resize fits.
 const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum time for which the acknowledgement of a report waits for the pod's change, see [`Session::until_sent`].
 const ACK_DELAY: Duration = Duration::from_millis(50);
-/// Time limit for the first message of a session.
+/// Timeout for the first message of a session.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The parts of the server that every session uses.
+/// The server components that all sessions share.
 pub struct SessionContext {
     /// Writes the reports.
     pub registry: Arc<Registry>,
@@ -91,7 +94,7 @@ pub struct SessionContext {
     pub sessions: Arc<Sessions>,
     /// Records events.
     pub recorder: Recorder,
-    /// Takes the name of each node whose session begins.
+    /// Receives the name of each node whose session starts.
     pub begun_sessions: mpsc::Sender<String>,
     /// Routes to all nodes.
     pub routes: RouteTables,
@@ -101,9 +104,9 @@ pub struct SessionContext {
     pub policies: PolicyTables,
     /// The routes of the gateway.
     pub gateway: GatewayTables,
-    /// The addresses that move between the nodes.
+    /// The virtual IPs.
     pub addresses: VirtualIpLists,
-    /// A session ends when its agent is silent for this long.
+    /// A session closes when its agent sends nothing for this long.
     pub grace: Duration,
 }
 
@@ -131,8 +134,8 @@ pub async fn open(
     let hello = read_hello(&mut inbound).await?;
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
 
-    // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
-    // So the cache must have caught up with the store before the snapshot is taken.
+    // The session first sends a snapshot: the list of all pods of the node. The agent stops every pod that is not in
+    // it. So the cache must have caught up with the datastore before the snapshot is taken.
     let revision = shared.registry.storage.revision().await?;
     shared.registry.cache.wait_for_revision(revision).await?;
 
@@ -169,7 +172,7 @@ async fn read_hello(inbound: &mut InboundStream) -> Result<AgentHello, ApiError>
     Ok(hello)
 }
 
-/// Writes into the store that a node's session begins on this server. Returns a guard that makes transactions fail
+/// Writes into the datastore that a node's session begins on this server. Returns a guard that makes transactions fail
 /// once another session of the node has begun, on any API server.
 async fn write_record(shared: &SessionContext, node: &str) -> Result<Guard, ApiError> {
     let write = KeyWrite::Put(keys::session(node), shared.sessions.encoded_record());
@@ -177,8 +180,7 @@ async fn write_record(shared: &SessionContext, node: &str) -> Result<Guard, ApiE
 
     match shared.registry.write_batched(transaction).await? {
         CommitOutcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
-        // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
-        // guards.
+        // Cannot happen: a transaction conflicts only if one of its guards fails, and this one has none.
         CommitOutcome::Conflict { .. } => {
             Err(ApiError::Unavailable(format!("the session of node {node} was not written")))
         }
@@ -243,8 +245,8 @@ async fn run(
     };
 
     // `FuturesUnordered` polls only the loop that was woken. There are thousands of sessions, and a new pod must not
-    // poll all loops of its session. When one loop ends, the others are dropped. A transaction that is under way then
-    // may or may not happen, so the agent repeats its reports in the next session.
+    // poll all loops of its session. When one loop exits, the others are dropped. A transaction that is in flight may
+    // or may not commit, so the agent repeats its reports in the next session.
     let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
     loops.push(Box::pin(session.read(inbound)));
     loops.push(Box::pin(session.send(&mut slot, pods, tables)));
@@ -302,10 +304,10 @@ struct Session<'a> {
     renewals: LeaseRenewals,
     wakes: mpsc::Sender<WakeRequest>,
     control: mpsc::Sender<Box<ServerMessage>>,
-    /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
-    /// that they cannot overwrite reports of the next session.
+    /// A transaction precondition that fails once the node opens another session on any API server. Reports are written
+    /// with it, so that they cannot overwrite those of the next session.
     guard: &'a Guard,
-    /// Notified when `guard` does not hold any more.
+    /// Notified when `guard` has failed.
     superseded: &'a Notify,
     /// The revision of the last change of a pod that `send` has passed on.
     sent_revision: watch::Sender<i64>,
@@ -376,7 +378,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Answers a heartbeat. A full channel drops the answer, but then other messages show that the server is alive.
+    /// Echoes a heartbeat. A full channel drops the echo, but then other messages show that the server is alive.
     fn echo(&self, sequence: u64) {
         let reply = Heartbeat { sequence, server_time_ms: self.shared.registry.now().unix_ms() };
         let echo = Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(reply)) });
@@ -388,12 +390,12 @@ impl Session<'_> {
         }
     }
 
-    /// Sends the routes and rules, the snapshot of the node's pods, and then everything else.
+    /// Sends the node routes, Services and NetworkPolicies, then the snapshot of the node's pods, and then all changes.
     async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, tables: AgentTables) -> Option<Status> {
         let AgentTables { mut routes, mut rules, mut policies, gateway } = tables;
 
-        // The first pods must find the other nodes. The table may lag behind the cache, and an earlier stage would let
-        // the agent send plain packets.
+        // Routes go first, so that pods can reach other nodes. The table may lag behind the cache, and an outdated
+        // encryption stage would let the agent send unencrypted packets.
         let cache = &self.shared.registry.cache;
         let mut route_tables = self.shared.routes.clone();
         let table = route_tables
@@ -407,10 +409,10 @@ impl Session<'_> {
 
         self.send_all([routes.update(table, self.node)]).await?;
 
-        // The first pods must find the names of Services, and their policies.
+        // Service names and NetworkPolicies must be in place before the first pods start.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
             let mut first = rules.next().await;
-            // This message makes the agent forget all that it lacks, so it has both tables. Protobuf merges
+            // This message replaces the agent's entire state, so it must contain both tables. Protobuf merges
             // concatenated messages.
             if let EncodedMessage::NetworkRules(message) = &mut first {
                 let mut parts = policies.before_pods().await;
@@ -420,7 +422,7 @@ impl Session<'_> {
             self.send_all([first]).await?;
         }
 
-        // A pod must not look for a loaded image in a registry.
+        // Cluster images go before the pods, so that the agent does not try to pull them from a registry.
         let mut images = match AgentImages::new(cache, self.node) {
             Ok(images) => images,
             Err(error) => return Some(error.into()),
@@ -447,8 +449,8 @@ impl Session<'_> {
         loops.next().await.flatten()
     }
 
-    /// Sends the changes of the pods, of their sources, policies, images and namespaces, and the messages of
-    /// other tasks.
+    /// Sends changes to the pods and to their ConfigMaps, Secrets, PVCs, policies, images and namespaces, as well as
+    /// messages from other tasks.
     async fn send_changes(
         &self,
         slot: &mut SessionSlot,
@@ -536,8 +538,8 @@ impl Session<'_> {
         }
     }
 
-    /// The end of the session, if an API server of an earlier release has written the node, and so has dropped
-    /// `status.network`. Only a registration brings that field back.
+    /// The error that closes the session if an older API server has rewritten the Node and dropped `status.network`,
+    /// which has its WireGuard key. Only a new registration restores that field.
     fn lost_key_status(&self, table: &RouteTable) -> Option<Status> {
         if !table.lacks_peer(self.node) {
             return None;
@@ -548,7 +550,7 @@ impl Session<'_> {
         has_lost_key.then(|| Status::unavailable("the node's key was lost in the store: register again"))
     }
 
-    /// `None`: the stream has ended.
+    /// Returns `None` if the stream is closed.
     async fn send_all(&self, messages: impl IntoIterator<Item = EncodedMessage>) -> Option<()> {
         for message in messages {
             self.out.send(Ok(message)).await.ok()?;
@@ -593,8 +595,8 @@ impl Session<'_> {
         }
     }
 
-    /// Whether the Node object had a Ready condition and no mark of silence after the session's record was
-    /// written. A mark that another server has prepared before then cannot be written any more.
+    /// Whether the Node had a Ready condition and was not marked unreachable after the session record was written. If
+    /// another server was about to mark it unreachable before then, that write can no longer succeed.
     async fn is_stored_as_connected(&self) -> bool {
         let cache = &self.shared.registry.cache;
         let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_silent(node);
@@ -603,7 +605,8 @@ impl Session<'_> {
     }
 
     /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the waiting
-    /// resizes or the node's ledger (the store's record of its used resources) have changed. Runs until it is dropped.
+    /// resizes or the node's ledger (the datastore's record of its used resources) have changed. Runs until it is
+    /// dropped.
     async fn grant_resizes(&self) -> Option<Status> {
         let registry = &self.shared.registry;
         let mut last_attempt = (0, 0);
@@ -637,7 +640,7 @@ impl Session<'_> {
                 Err(
                     ApiError::Unavailable(_)
                     | ApiError::Stale { .. }
-                    // A full store will have space again, and then the report must be written.
+                    // A full datastore will have space again, and then the report must be written.
                     | ApiError::Store(
                         StoreError::Unavailable { .. } | StoreError::Uncertain { .. } | StoreError::Full { .. },
                     ),
@@ -713,7 +716,8 @@ impl Session<'_> {
         Box::pin(self.write_any_report(key, report)).await
     }
 
-    /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
+    /// Prepares the fast path for a routine status update. `None` if the report needs [`Session::write_any_report`],
+    /// which also determines why a report is rejected.
     fn as_routine(&self, key: &str, report: &Report) -> Option<RoutineReport> {
         let pod = self.shared.registry.cache.get(Kind::Pod, key)?;
         if report.finished || *pod.summary.uid != report.uid || pod.node() != self.node {
@@ -755,9 +759,9 @@ impl Session<'_> {
             return Ok(());
         }
 
-        // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
-        // deletion mark. `modify_without_admission_while` ensures that: before it accepts `Keep`, it checks the pod in
-        // the store.
+        // The agent reports a pod's termination only once, so this decision must not rely on a cache that lacks the
+        // pod's deletion timestamp. `modify_without_admission_while` ensures that: before it accepts `Keep`, it checks
+        // the pod in the datastore.
         let removed = registry.modify_without_admission_while(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
             if !pod.is_terminating() {
@@ -777,7 +781,7 @@ impl Session<'_> {
     /// Waits up to `ACK_DELAY` until the session sends the pod's change with this revision to the agent. The change and
     /// the report's acknowledgement can then share one packet.
     async fn until_sent(&self, revision: i64) {
-        // After the time limit the acknowledgement goes alone.
+        // After the timeout, the acknowledgement is sent on its own.
         let mut sent_revision = self.sent_revision.subscribe();
         let _ = tokio::time::timeout(ACK_DELAY, sent_revision.wait_for(|sent| *sent >= revision)).await;
     }

@@ -1,7 +1,8 @@
 //! Handles the shutdown of a node's machine: records events about it, and moves the movable pods at once, without
 //! waiting until the node counts as lost.
 //!
-//! A *movable* pod must never run twice. Its agent reports that the pod is stopped only after it has given up the pod's
+//! A *movable* pod, one that is recreated elsewhere when its node is lost, must never run twice. Its agent reports that
+//! the pod is stopped only after it has given up the pod's
 //! *lease*, the permission to run, and that agent never starts the pod again. A later agent needs a new lease, and gets
 //! one only in a new *session*. The transaction of the move fails once such a session has begun.
 
@@ -46,7 +47,7 @@ pub(super) async fn move_pod(
     let leaves = |pod: &Pod, node: &Node| node_loss::leaves_at_shutdown(pod, node, now) == Ok(true);
     let mut is_moved = false;
     let written = registry.modify_without_admission_while(Kind::Pod, key, Some(session), |object| {
-        // A pod that is being deleted is not moved. It is removed when the agent reports that it has ended.
+        // A pod that is being deleted is not moved. It is removed when the agent reports that it has terminated.
         let pod = object.as_pod().filter(|pod| pod.uid() == uid && !pod.is_terminating());
         let pod = pod.filter(|pod| entry.object.as_node().is_some_and(|node| leaves(pod, node)));
         is_moved = pod.is_some();

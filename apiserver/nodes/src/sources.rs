@@ -1,5 +1,5 @@
-//! Sends a node the *sources* of its pods: the ConfigMaps, Secrets and volume claims that they refer to. A source is
-//! sent before its pod, and again whenever it changes.
+//! Sends a node the *sources* of its pods: the ConfigMaps, Secrets and PersistentVolumeClaims that they refer to. A
+//! source is sent before its pod, and again whenever it changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Sources {
     cache: Arc<Cache>,
     /// The objects that each pod refers to, by the pod's uid.
     wanted: HashMap<String, BTreeSet<Source>>,
-    /// The number of pods that refer to each object. With it, the end of a pod takes no search through the others.
+    /// The number of pods that refer to each object, so that removing a pod needs no scan of the others.
     reference_counts: BTreeMap<Source, usize>,
     /// The objects that have lost their last pod since the last call of [`Sources::remove_unreferenced`].
     released: BTreeSet<Source>,
@@ -70,7 +70,7 @@ impl Sources {
             self.released.remove(source);
         }
 
-        // The references of the pod's previous version end.
+        // Release the references of the pod's previous version.
         self.release_pod(uid);
         if !wanted.is_empty() {
             self.wanted.insert(uid.to_owned(), wanted);
@@ -104,7 +104,7 @@ impl Sources {
         }
     }
 
-    /// Forgets the sources that were sent and that no pod needs any more, and ends unneeded watches. Returns the
+    /// Forgets the sources that were sent and that no pod needs any more, and closes unneeded watches. Returns the
     /// messages that tell the agent to drop these sources.
     pub fn remove_unreferenced(&mut self) -> Vec<EncodedMessage> {
         if self.released.is_empty() {
@@ -172,7 +172,7 @@ impl Sources {
             Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let mut claim = claim.clone();
-                // Agents before 0.1.2 would make an empty directory for a lost claim. Without the uid they cannot.
+                // Agents before 0.1.2 would make an empty directory for a lost PVC. Without the uid they cannot.
                 if claim.is_lost() {
                     claim.metadata.get_or_insert_default().uid.clear();
                 }

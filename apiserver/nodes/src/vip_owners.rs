@@ -1,22 +1,22 @@
-//! Finds the holder of each moving address, so that the other nodes can encrypt the packets for it.
+//! Tracks which node owns each virtual IP (VIP), so that other nodes can encrypt packets addressed to it.
 
 use std::collections::BTreeMap;
 
 use minipod_proto::v1::{MovingAddresses, Node};
 
-/// The nodes that say that they hold moving addresses.
+/// The nodes that report owning VIPs.
 #[derive(Debug, Default)]
 pub struct VipOwners(BTreeMap<String, HeldAddresses>);
 
 #[derive(Debug)]
 struct HeldAddresses {
     addresses: Vec<String>,
-    /// A lost holder still lists its addresses. Its successor is ready, or else has reported later.
+    /// A lost owner still lists its VIPs. The new owner wins because it is ready, or else because it reported later.
     rank: (bool, i64),
 }
 
 impl VipOwners {
-    /// Takes a node's state, with the revision of its last write. `None`: the node is gone.
+    /// Updates a node's state, with the revision of its last write. `None` means that the node was deleted.
     pub fn set(&mut self, name: &str, state: Option<(&Node, i64)>) {
         let held = state.and_then(|(node, revision)| {
             let addresses = node.status().moving_addresses.as_ref()?.held.clone();
@@ -28,8 +28,8 @@ impl VipOwners {
         };
     }
 
-    /// The holder of each address of `list`, or an empty text. The API's address is left out: its packets are TLS, and
-    /// must find a new holder while no API server can name that.
+    /// The owner of each VIP in `list`, or an empty string. The API's VIP is omitted: its traffic is TLS, and must
+    /// reach a new owner even while no API server can announce one.
     #[must_use]
     pub fn of(&self, list: &MovingAddresses) -> BTreeMap<String, String> {
         let listed = list.of_services.values().chain(&list.of_classes).chain([&list.of_gateway]);
@@ -66,7 +66,7 @@ mod tests {
         };
 
         let mut holders = VipOwners::default();
-        // A node, its condition Ready or `None` if it is deleted, and its addresses; then the holders of 1 and 2.
+        // A node, its condition Ready or `None` if it is deleted, and its addresses; then the owners of 1 and 2.
         for (revision, (name, ready, held, want)) in (1..).zip([
             ("b", Some("True"), "1 3 4", ["b", ""]),
             ("a", Some("True"), "1 2", ["a", "a"]),

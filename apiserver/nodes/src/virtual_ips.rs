@@ -1,4 +1,4 @@
-//! Sends the list of the moving addresses to the agents.
+//! Sends node agents the list of virtual IPs, for which the nodes elect owners.
 
 use minipod_apiserver_cache::wire::EncodedMessage;
 use minipod_proto::v1::{MovingAddresses, ServerMessage, server_message};

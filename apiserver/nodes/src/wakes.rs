@@ -1,5 +1,5 @@
-//! Wakes the stopped workloads for which a node holds connections. The session's own server writes the new state, so a
-//! wake does not wait for the leader of the controllers.
+//! Wakes sleeping (scaled-to-zero) workloads when a node has connections waiting for them. The API server that holds
+//! the node's session writes the new state itself, so waking does not wait for the controller leader.
 
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_decisions::sleep::{self, WakeDecision};
@@ -8,7 +8,7 @@ use minipod_proto::v1::{Object, ServerMessage, Time, WakeRequest, server_message
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// The requests of one node that wait. A node repeats a dropped one after a second.
+/// Maximum number of queued wake requests per node. A node resends a dropped request after a second.
 pub(super) const MAX_WAITING: usize = 1_024;
 
 /// Handles the requests of a node until the session ends.
@@ -44,7 +44,7 @@ async fn write(
 ) {
     let changed = |workload: &Object| change(workload, message, registry.now());
     for (kind, key) in keys {
-        // A client that is denied again and again must not cause reads of the store.
+        // A client that is denied again and again must not cause reads of the datastore.
         if registry.cache.get(kind, &key).is_none_or(|cached| changed(&cached.object).is_none()) {
             continue;
         }

@@ -17,9 +17,9 @@ use tonic::{
 
 use crate::{Outbound, aggregated::AggregatedServer, dial};
 
-/// Time limit for one metric, with the wait for its turn. It is shorter than the period of the autoscalers.
+/// Timeout for one metric, including queueing. It is shorter than the autoscalers' sync period.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of open requests to one adapter: an eighth of the connections that a node gives one party.
+/// Maximum number of open requests to one adapter: an eighth of the connections that a node gives one tenant.
 const REQUESTS_AT_ONCE: usize = 64;
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -62,7 +62,7 @@ struct Answer {
 #[serde(rename_all = "camelCase")]
 struct Item {
     described_object: Option<Reference>,
-    /// A quantity, as a text or as a number.
+    /// A quantity, as a string or a number.
     value: Json,
 }
 
@@ -75,10 +75,10 @@ impl Item {
 }
 
 impl Outbound {
-    /// The present values of a metric in a namespace.
+    /// The current values of a metric in a namespace.
     ///
     /// # Errors
-    /// The message for the autoscaler's condition, when there is no adapter, or it gives no valid answer in time.
+    /// The message for the autoscaler's condition, when there is no adapter, or it gives no valid response in time.
     pub async fn read_metric(
         &self,
         extensions: &Extensions,
@@ -109,7 +109,7 @@ impl Outbound {
     }
 
     async fn fetch_samples(&self, server: &AggregatedServer, path: &str) -> Result<Vec<Sample>, String> {
-        // The charts of adapters bind their roles to this account, which Kubernetes' controller has.
+        // The adapters' Helm charts bind their roles to this ServiceAccount, which Kubernetes' HPA controller uses.
         let user = User::service_account("kube-system", "horizontal-pod-autoscaler");
         let request = Request::get(path).header(header::ACCEPT, "application/json").body(Body::empty());
         let response = self.forward(server, &user, request.map_err(|error| error.to_string())?).await;
@@ -163,7 +163,7 @@ fn resource_name(extensions: &Extensions, object: &Reference) -> Result<String, 
     }
 }
 
-/// A name as one part of a path. Earlier releases stored names such as `..`, which would leave the namespace.
+/// Encodes a name as one path segment. Older versions stored names such as `..`, which would escape the namespace.
 fn segment(name: &str) -> Result<String, String> {
     names::path_segment(name).map_err(|wanted| format!("found the name {name:?}: {wanted}"))?;
     Ok(utf8_percent_encode(name, ESCAPED).to_string())

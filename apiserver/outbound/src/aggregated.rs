@@ -1,7 +1,8 @@
-//! Passes requests on to the servers of APIServices. Such a server runs in a pod, and adds an API group to the cluster.
+//! The aggregation layer: forwards requests to the extension API servers that APIServices register. Such a server runs
+//! in a pod, and adds an API group to the cluster.
 //!
-//! The API server authenticates and authorizes the caller. It names the caller in headers, and shows a certificate of
-//! the [front proxy](minipod_identity::front_proxy), so that the other server believes these headers.
+//! The API server authenticates and authorizes the caller. It identifies the caller in headers, and presents the [front
+//! proxy](minipod_identity::front_proxy) certificate so that the extension server trusts them.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +29,7 @@ use crate::{CallError, Outbound, dial, pool::Outgoing};
 pub const USER_HEADER: &str = "x-remote-user";
 /// The header with one of the caller's groups.
 pub const GROUP_HEADER: &str = "x-remote-group";
-/// The prefix of headers with more facts about the caller. minipod sends none.
+/// The prefix of headers with extra attributes about the caller. minipod sends none.
 pub const EXTRA_HEADERS: &str = "x-remote-extra-";
 /// The user as whom the API server asks for the list of resources. The name is Kubernetes'.
 const AGGREGATOR: &str = "system:kube-aggregator";
@@ -63,10 +64,10 @@ pub struct ServedResources {
     pub has_schemas: bool,
 }
 
-/// The resources of the servers that answer, by API group and version.
+/// The resources of the servers that respond, by API group and version.
 pub type ResourcesByVersion = BTreeMap<String, Arc<ServedResources>>;
 
-/// The API version and the resources of each server that answers, by the name of its APIService.
+/// The API version and the resources of each server that responds, by the name of its APIService.
 pub(crate) type AvailableServers = BTreeMap<String, (String, Arc<ServedResources>)>;
 
 impl Outbound {
@@ -85,7 +86,7 @@ impl Outbound {
         self.available().values().cloned().collect()
     }
 
-    /// Records the API version and the resources that a check has found; `None` if the server does not answer.
+    /// Records the API version and the resources that a check has found; `None` if the server does not respond.
     pub fn set_resources(&self, api_service: &str, found: Option<(String, ServedResources)>) {
         match found {
             Some((version, resources)) => self.available().insert(api_service.to_owned(), (version, resources.into())),
@@ -96,7 +97,7 @@ impl Outbound {
     /// Asks a server for its resources.
     ///
     /// # Errors
-    /// When it cannot be reached, or its answer is no list of resources.
+    /// When it cannot be reached, or its response is not a list of resources.
     pub async fn fetch_resources(&self, server: &AggregatedServer) -> Result<ServedResources, CallError> {
         let user = User::new(AGGREGATOR, [MASTERS.to_owned()]);
         let get = async |path: &str| {
@@ -112,7 +113,7 @@ impl Outbound {
     /// Sends the request of a user to a server.
     ///
     /// # Errors
-    /// When the server cannot be reached, or its certificate is wrong.
+    /// When the server cannot be reached, or its certificate is invalid.
     pub fn forward<'a>(
         &'a self,
         server: &'a AggregatedServer,

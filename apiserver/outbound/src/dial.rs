@@ -1,4 +1,4 @@
-//! Begins TLS, sends HTTP requests to a host or to a Service, and reads their answers.
+//! Sends the API server's outgoing HTTPS requests to a host or a Service, and reads the responses.
 
 use std::{error::Error, io, sync::Arc};
 
@@ -30,9 +30,9 @@ use crate::{
     pool::{Outgoing, Peer},
 };
 
-/// Maximum size of an answer that the API server reads itself.
+/// Maximum size of a response that the API server reads itself.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// Headers that are about one connection, and so are not passed on.
+/// Hop-by-hop headers, which a proxy must not forward.
 const HOP_BY_HOP_HEADERS: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
 /// A connection to a server.
@@ -84,7 +84,7 @@ impl CallError {
 pub(crate) struct TlsSettings<'a> {
     pub host: &'a str,
     pub trust: &'a Trust,
-    /// The certificate that the API server shows as a client.
+    /// The client certificate that the API server presents.
     pub own: Option<Arc<OwnCertificate>>,
 }
 
@@ -128,19 +128,19 @@ pub(crate) fn trust(bundle: &str) -> Trust {
     }
 }
 
-/// Begins TLS.
+/// Performs the TLS handshake.
 async fn secure(connection: impl Connection, tls: TlsSettings<'_>) -> Result<Box<dyn Connection>, CallError> {
     let TlsSettings { host, trust, own } = tls;
     let failed = |error: &dyn std::fmt::Display| CallError::Tls { host: host.to_owned(), reason: error.to_string() };
     let mut config = ClientConfig::clone(&*tls::client(trust, own).map_err(|error| failed(&error))?);
-    // The request is one of HTTP/1.1, so the client must not offer HTTP/2.
+    // The request uses HTTP/1.1, so the client must not offer HTTP/2.
     config.alpn_protocols.clear();
     let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, connection).await;
     Ok(Box::new(stream.map_err(|error| failed(&error))?))
 }
 
-/// Reads the body of a successful answer. `target` is for the error message.
+/// Reads the body of a successful response. `target` is for the error message.
 pub(crate) async fn read_json(target: &str, response: Response<Incoming>) -> Result<Json, CallError> {
     if !response.status().is_success() {
         return Err(CallError::Status { target: target.to_owned(), status: response.status() });
@@ -152,7 +152,7 @@ pub(crate) async fn read_body(response: Response<Incoming>) -> Result<Bytes, Cal
     Ok(Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(CallError::Body)?.to_bytes())
 }
 
-/// Removes the headers that `keep` refuses, and those that are about one connection.
+/// Removes hop-by-hop headers, and those for which `keep` returns false.
 pub fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
     let unwanted: Vec<_> = headers
         .keys()
@@ -164,13 +164,13 @@ pub fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
     }
 }
 
-/// Sends one request of HTTP/1.1, which may switch the connection to another protocol.
+/// Sends one HTTP/1.1 request, which may upgrade the connection.
 ///
 /// # Errors
-/// When the connection breaks before the answer begins.
+/// When the connection breaks before the response begins.
 pub async fn send(connection: impl Connection, request: Request<Body>) -> hyper::Result<Response<Incoming>> {
     let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await?;
-    // The task ends when the answer has ended or is dropped.
+    // The task ends when the response has ended or is dropped.
     tokio::spawn(driver.with_upgrades());
     sender.send_request(request).await
 }

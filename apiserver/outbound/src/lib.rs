@@ -1,13 +1,13 @@
-//! The API server's HTTP client. It calls webhooks, the servers of APIServices, metrics adapters and pods.
+//! The API server's HTTP client. It calls webhooks, aggregated API servers, metrics adapters and pods.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `webhooks.rs` | posts the reviews of the write chain |
-//! | `aggregated.rs` | passes requests on to the servers of APIServices |
+//! | `webhooks.rs` | posts review requests to webhooks |
+//! | `aggregated.rs` | forwards requests to the servers of APIServices |
 //! | `adapters.rs` | reads custom and external metrics for the autoscalers |
-//! | `dial.rs` | begins TLS, sends requests and reads answers |
-//! | `pod_connection.rs` | finds a pod of a Service, and connects to a pod through the tunnel of its node |
-//! | `pool.rs` | keeps the connections between two requests |
+//! | `dial.rs` | sets up TLS, sends requests and reads responses |
+//! | `pod_connection.rs` | picks a Service's pod, and connects to it through a tunnel to its node |
+//! | `pool.rs` | the connection pool |
 #![forbid(unsafe_code)]
 
 mod adapters;

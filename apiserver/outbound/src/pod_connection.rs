@@ -1,4 +1,4 @@
-//! Connects to pods. The machine of an API server may have no way to them. So a connection goes through the tunnel of
+//! Connects to pods. The machine of an API server may have no route to them. So a connection goes through the tunnel of
 //! the pod's node, as for port-forward. For a Service, the server finds a ready pod by the Service's selector.
 
 use std::{
@@ -26,7 +26,7 @@ use tokio_stream::StreamExt;
 
 use crate::Outbound;
 
-/// Maximum size of a piece of data on its way to a pod.
+/// Maximum size of a chunk of data on its way to a pod.
 const CHUNK_BYTES: usize = 32 << 10;
 
 /// The reason why the API server finds no pod of a Service.
@@ -64,7 +64,7 @@ impl Outbound {
         let key = keys::object_key(Kind::Service, namespace, name)?;
         let mut service = ParsedContent::<Service>::of(&self.registry.get_by_key(Kind::Service, &key).await?);
 
-        // A call also reaches the pods of an alias that has a selector.
+        // An ExternalName Service that has a selector is resolved to its pods too.
         service.value.spec.r#type = ServiceType::ClusterIP;
         let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
         let is_meant = |own: &&ServicePort| port.is_empty() || own.name == port || port.parse() == Ok(own.port);
@@ -107,8 +107,8 @@ impl Outbound {
             let (near, far) = tokio::io::duplex(2 * CHUNK_BYTES);
             let (from_near, to_near) = tokio::io::split(far);
 
-            // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any
-            // more.
+            // The sender lives as long as the local side is sending. Dropping it also cancels a pod's response that
+            // nobody is reading.
             let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
             let input = futures_util::stream::unfold((from_near, is_open), async |(mut from_near, is_open)| {
                 let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
@@ -140,7 +140,7 @@ async fn forward(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpi
         }
     }
 
-    // This fails if the reader is gone, which is no problem.
+    // Ignore the error if the reader has disconnected.
     let _ = to.shutdown().await;
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the connections to webhooks and to the servers of APIServices between two requests.
+//! A keep-alive connection pool for webhooks and aggregated API servers.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -20,7 +20,7 @@ use tonic::{
 
 use crate::dial::{CallError, Connection};
 
-/// Maximum number of idle connections to one peer: a small part of the connections that a node gives one party.
+/// Maximum number of idle connections to one peer: a small part of the connections that a node gives one tenant.
 const MAX_IDLE_PER_PEER: usize = 16;
 /// Maximum number of all idle connections. One to a pod has about 100 KiB of buffers.
 const MAX_IDLE: usize = 128;
@@ -29,21 +29,21 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// An older connection is not kept, so that new addresses of a host and the expiry of certificates take effect.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
-/// Everything that two requests must share to share a connection.
+/// The pool key: everything that must match for two requests to share a connection.
 #[derive(PartialEq)]
 pub(crate) struct Peer {
     /// The name that the server's certificate must have.
     pub host: String,
     pub port: String,
-    /// The uid of the pod, and the party whose tunnel leads there. `None` for a URL. Only connections of users show the
-    /// front proxy's certificate, so the party also keeps these apart from those of webhooks.
+    /// The uid of the pod, and the tenant whose tunnel leads there. `None` for a URL. Only connections of users present
+    /// the front proxy's certificate, so the tenant also keeps these apart from those of webhooks.
     pub tunnel: Option<(String, Tenant)>,
     pub trust: Trust,
 }
 
 /// A request to a peer.
 pub(crate) enum Outgoing {
-    /// A request that does no harm if the peer gets it twice.
+    /// An idempotent request, which is safe to retry.
     Repeatable(Request<Bytes>),
     /// Any other request. It gets a new connection, because the peer may just be closing an idle one.
     Once(Request<Body>),
@@ -57,7 +57,7 @@ struct Link {
 struct Idle {
     peer: Peer,
     link: Link,
-    /// Closed when the connection has been idle for too long. Dropping it ends the timer.
+    /// Closed when the connection has been idle for too long. Dropping it cancels the timer.
     timer: oneshot::Sender<()>,
 }
 
@@ -66,7 +66,7 @@ struct Idle {
 pub(crate) struct Pool(Arc<Mutex<Vec<Idle>>>);
 
 impl Pool {
-    /// Sends a request of HTTP/1.1. It awaits `connect` only if no kept connection brings an answer.
+    /// Sends an HTTP/1.1 request. It awaits `connect` only if no pooled connection yields a response.
     pub async fn send(
         &self,
         peer: Peer,
@@ -88,7 +88,7 @@ impl Pool {
         };
 
         let (mut sender, driver) = http1::handshake(TokioIo::new(connect.await?)).await?;
-        // The task ends when the sender is dropped, or an answer is dropped before its end.
+        // The task ends when the sender is dropped, or a response is dropped before its end.
         tokio::spawn(driver);
         sender.ready().await?;
         let opened = Instant::now();
@@ -110,7 +110,7 @@ impl Pool {
         Some(all.remove(position).link)
     }
 
-    /// Waits for the end of the answer, and then keeps the connection until a request takes it or its time is over.
+    /// Waits for the response to finish, and then pools the connection until it is reused or times out.
     async fn keep(self, peer: Peer, mut link: Link) {
         if link.sender.ready().await.is_err() || link.opened.elapsed() > MAX_AGE {
             return;
@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers two requests, and closes the connection after it has read the third.
+    /// Handles two requests, and closes the connection after it has read the third.
     async fn serve(stream: DuplexStream) {
         let mut stream = BufReader::new(stream);
         for response in ["HTTP/1.1 204 OK\r\n\r\n", "HTTP/1.1 204 OK\r\n\r\n", ""] {

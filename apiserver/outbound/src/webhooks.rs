@@ -29,7 +29,7 @@ impl WebhookSender for Outbound {
                 Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |full| full.as_str()));
             let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
 
-            // A webhook must expect a review twice anyway, because a write begins again after a conflict.
+            // Webhooks must tolerate duplicate reviews anyway, because a write is retried after a conflict.
             let request = Outgoing::Repeatable(request.body(Bytes::from(body))?);
             let tls = TlsSettings { host, trust: &dial::trust(&config.ca_bundle), own: None };
             let response = match &config.service {

@@ -1,9 +1,17 @@
-//! Opens tunnels: streams from a node's agent that carry a user's request, such as exec or logs.
+//! Opens *tunnels*: reverse streams from a node agent that carry one request, such as exec or logs.
 //!
-//! A node does not listen for API servers. So the API server makes a random id, and sends it on the node's *session*,
-//! the stream that the agent keeps open to one API server. The agent then opens a new stream that begins with this id.
-//! Frames flow through small bounded queues, so that a slow side slows down the other. If another API server holds the
-//! node's session, this server relays the request to that server ([`relay`]).
+//! Nodes do not accept connections from API servers. Instead, the API server sends a random id on the node's *session*,
+//! the stream that the agent keeps open to one API server. The agent then opens a new stream that starts with this id.
+//! Frames flow through small bounded queues, which provides backpressure.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `sessions` | the sessions on this server, and the last contact with each node |
+//! | [`relay`] | forwards a request to the API server that holds the node's session |
+//! | `streams` | copies messages between a user's stream and a tunnel |
+//! | `tenant` | identifies whose tunnel limit a request counts against |
+//! | `servers` | lists the running API servers |
+//! | `usage` | collects CPU and memory usage from nodes |
 #![forbid(unsafe_code)]
 
 pub mod relay;
@@ -35,7 +43,7 @@ use crate::sessions::{Identity, SessionLocation, Sessions};
 use relay::{Dialer, RelayError};
 pub use tenant::Tenant;
 
-/// Time limit for an agent to open its stream.
+/// Timeout for an agent to open its stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of frames that wait to be sent to an agent. A frame has up to 64 KiB, so the queue holds up to 1 MiB.
 const MAX_QUEUED_FRAMES: usize = 16;
@@ -44,12 +52,12 @@ const MAX_QUEUED_FRAMES: usize = 16;
 const SESSION_WAIT: Duration = Duration::from_secs(3);
 /// How long a request waits for a node that this server's cache lacks. The node may have just registered.
 const CACHE_DELAY: Duration = Duration::from_millis(500);
-/// Pause between two attempts to find the node's session.
+/// Interval between attempts to find the node's session.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of requests that wait for agents at the same time.
 const MAX_WAITING: usize = 1_024;
-/// So many requests of each party may wait even beyond [`MAX_WAITING`]. One party's requests to a node that hangs then
-/// lock nobody else out.
+/// Each tenant may have this many waiting requests even beyond [`MAX_WAITING`], so that one tenant's requests to a hung
+/// node cannot starve the others.
 const RESERVED_PER_TENANT: usize = 128;
 
 /// A stream from an agent, with both directions.
@@ -79,7 +87,7 @@ struct PendingTunnel {
     sender: oneshot::Sender<Tunnel>,
 }
 
-/// Whether one more request of this party may wait.
+/// Whether one more request of this tenant may wait.
 fn has_capacity(waiting: &HashMap<String, PendingTunnel>, tenant: &str) -> bool {
     waiting.len() < MAX_WAITING
         || waiting.values().filter(|expected| expected.tenant == tenant).count() < RESERVED_PER_TENANT
@@ -160,7 +168,7 @@ impl Tunnels {
     }
 
     /// The longest time to wait for a node's next session. There is no wait if the node's Ready condition is `Unknown`
-    /// or missing, because the agent is then silent. If the condition is `False`, the agent still runs and will
+    /// or missing, because the agent is then unreachable. If the condition is `False`, the agent still runs and will
     /// reconnect.
     fn session_wait(&self, node: &str) -> Duration {
         let Some(entry) = self.cache.get(Kind::Node, node) else { return CACHE_DELAY };
@@ -256,7 +264,7 @@ impl Tunnel {
         }
     }
 
-    /// Reads all frames, and returns the last answer that `extract` finds in one.
+    /// Reads all frames, and returns the last response that `extract` finds.
     ///
     /// # Errors
     /// As [`Tunnel::next`].

@@ -1,10 +1,10 @@
 //! Relays a request for a node to the API server that holds the node's *session*, the stream to its agent. That server
 //! never relays it further.
 //!
-//! The store has a record for each session ([`SessionRecord`]), with the address, id and key of its API server. API
-//! servers with a replicated embedded store use the peer addresses and certificates of the store. Other API servers use
-//! the address of the API. The sender must always send the key, which proves that the sender can read the store. The id
-//! shows whether the address leads to the right server.
+//! The datastore has a record for each session ([`SessionRecord`]), with the address, id and key of its API server. API
+//! servers with a replicated embedded datastore use the peer addresses and certificates of the datastore. Other API
+//! servers use the address of the API. The sender must always send the key, which proves that the sender can read the
+//! datastore. The id shows whether the address leads to the right server.
 
 use std::{pin::Pin, time::Duration};
 
@@ -33,9 +33,9 @@ use tonic::{
 use crate::sessions::Identity;
 use crate::{MAX_QUEUED_FRAMES, OPEN_TIMEOUT, Tunnel, Tunnels};
 
-/// Time limit for a connection to another server.
+/// Timeout for a connection to another server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between pings, and time limit for their answers. So a dead server is noticed within twice this time.
+/// Interval between pings, and timeout for their responses. So a dead server is noticed within twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The other server waits up to [`OPEN_TIMEOUT`] for its agent. This server waits longer by this margin.
 const MARGIN: Duration = Duration::from_secs(3);
@@ -43,16 +43,17 @@ const MARGIN: Duration = Duration::from_secs(3);
 /// Connects to other API servers.
 #[derive(Clone, Default)]
 pub struct Dialer {
-    /// The certificates of the store's members, for connections to their peer addresses.
+    /// The certificates of the datastore's members, for connections to their peer addresses.
     pub tls: Option<PeerTls>,
-    /// This server's certificate, for the secure ports of other API servers.
+    /// This server's certificate, for the TLS ports of other API servers.
     pub pki: PkiSlot,
 }
 
 /// Why a relay failed.
 #[derive(Debug)]
 pub(super) enum RelayError {
-    /// The other server cannot be reached, or does not hold the session (any more). The agent has not got the request.
+    /// The other server cannot be reached, or does not hold the session (any more). The agent has not received the
+    /// request.
     Elsewhere(String),
     /// The request failed on the other server. The agent may have begun it.
     Failed(Status),
@@ -103,7 +104,7 @@ impl Dialer {
         }
     }
 
-    /// Connects to the API server at this address. The error is a text, because nobody acts on its kind.
+    /// Connects to the API server at this address. The error is a string, because nobody acts on its kind.
     pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Channel, String>> {
         Box::pin(async move {
             let describe = |error: tonic::transport::Error| with_causes(&error);
@@ -134,7 +135,7 @@ fn set_up(endpoint: Endpoint) -> Endpoint {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
-/// The services Relays and KeyPeers, which other API servers call.
+/// The gRPC services Relays and KeyPeers, which other API servers call.
 #[derive(Clone)]
 pub struct RelayApi {
     tunnels: Arc<Tunnels>,
@@ -142,16 +143,16 @@ pub struct RelayApi {
 }
 
 impl RelayApi {
-    /// Makes the service.
+    /// Creates the service.
     pub fn new(tunnels: Arc<Tunnels>, pki: PkiSlot) -> RelayApi {
         RelayApi { tunnels, pki }
     }
 }
 
-/// Checks that a request is meant for this server, and that its sender can read the store.
+/// Checks that a request is meant for this server, and that its sender can read the datastore.
 fn check(replica: &str, key: &str, own: &Identity) -> Result<(), Status> {
     if replica != own.id {
-        // The server that had this address has ended, or several servers advertise the same address.
+        // The server that had this address has exited, or several servers advertise the same address.
         return Err(Status::not_found(format!(
             "another API server answers here ({}) than the one that holds the session: it has ended, or its --advertise is wrong",
             own.address

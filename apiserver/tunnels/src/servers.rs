@@ -10,11 +10,11 @@ use minipod_proto::v1::ServerFlags;
 
 use crate::sessions::Identity;
 
-/// Each API server writes its addresses into the store at least every five seconds. A server counts as gone when it has
-/// not done so for this long.
+/// Each API server writes its addresses into the datastore at least every five seconds. A server counts as gone when it
+/// has not done so for this long.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The addresses of the secure ports of all running API servers. This server's address comes first.
+/// The addresses of the TLS ports of all running API servers. This server's address comes first.
 pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     let is_other = |address: &String| *address != own.secure;
     let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT);
@@ -22,7 +22,7 @@ pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
 }
 
-/// The last summary of each other API server that runs. A server that has restarted counts once.
+/// The last heartbeat record of each other API server that runs. A server that has restarted counts once.
 pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     let mut fresh = Vec::from_iter(cache.replicas().into_values());
     fresh.retain(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT && seen.relay != own.relay);
@@ -31,7 +31,8 @@ pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     fresh
 }
 
-/// The addresses of the secure ports of all known API servers, also of silent ones. This server's address comes first.
+/// The addresses of the TLS ports of all known API servers, also of unreachable ones. This server's address comes
+/// first.
 pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
     let others = cache.replicas().into_iter().filter(|(id, _)| *id != own.id);
     let all = std::iter::once(own.secure.clone()).chain(others.map(|(_, seen)| seen.secure));
@@ -44,14 +45,13 @@ pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
     found
 }
 
-/// For the secure port of each known API server that has both IPv4 and IPv6: its address in the other family.
+/// For the TLS port of each known API server that has both IPv4 and IPv6: its address in the other family.
 pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, String> {
     let others = cache.replicas().into_values().map(|seen| (seen.secure, seen.second));
     others.chain([(own.secure.clone(), own.second.clone())]).filter(|(_, second)| !second.is_empty()).collect()
 }
 
-/// The addresses of the running API servers whose release has neither the encryption between nodes nor tokens for a
-/// machine.
+/// The addresses of running API servers that are too old for encryption between nodes and for machine join tokens.
 pub fn without_encryption(cache: &Cache) -> Vec<String> {
     let old =
         cache.replicas().into_values().filter(|seen| !seen.knows_encryption && seen.at.elapsed() < SUMMARY_TIMEOUT);
@@ -59,12 +59,12 @@ pub fn without_encryption(cache: &Cache) -> Vec<String> {
     addresses.into_iter().collect()
 }
 
-/// The address by which messages name a server.
+/// The address that identifies a server in messages.
 fn shown(secure: String, address: String) -> String {
     if secure.is_empty() { address } else { secure }
 }
 
-/// The flags of all running API servers, of those that should be equal on all. This server comes first.
+/// Each running API server's values for the flags that should match across servers. This server comes first.
 pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     let mut others = BTreeMap::new();
     // A server that was killed and has started again has two summaries for a while. The newer one counts.

@@ -1,5 +1,5 @@
 //! The list of the node sessions that this API server holds. A *session* is the stream between a node's agent and an
-//! API server. Other tasks use the list to reach an agent, and to learn when a node was last heard.
+//! API server. Other tasks use the list to reach an agent, and to learn when a node was last in contact.
 
 use std::{
     collections::HashMap,
@@ -32,7 +32,7 @@ pub struct Identity {
     pub relay: String,
     /// The secret that other API servers send with relayed requests. It is generated anew at every start.
     pub key: String,
-    /// The address of the secure port, `HOST:PORT`; empty if there is none.
+    /// The address of the TLS port, `HOST:PORT`; empty if there is none.
     pub secure: String,
     /// See [`ReplicaSummary::second`].
     pub second: String,
@@ -41,8 +41,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// This server's summary: the record in the store from which other API servers learn its addresses. `nodes` are the
-    /// nodes whose sessions it holds.
+    /// This server's summary: the record in the datastore from which other API servers learn its addresses. `nodes` are
+    /// the nodes whose sessions it holds.
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, second, flags, .. } = self.clone();
@@ -81,7 +81,7 @@ pub struct Sessions {
     open: Mutex<HashMap<String, Handle>>,
     /// The time of the last contact, by node. The clock is monotonic.
     contacts: Mutex<HashMap<String, Instant>>,
-    /// The addresses of the secure ports of all running API servers. Sessions send them to the agents.
+    /// The addresses of the TLS ports of all running API servers. Sessions send them to the agents.
     pub servers: watch::Sender<Vec<String>>,
     count: Arc<Gauge>,
 }
@@ -93,19 +93,19 @@ struct Handle {
     /// Whether the agent knows that its Node object was deleted.
     knows_deletion: bool,
     /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
-    /// session began. If that time changes, the session must end. `None`: the agent has shown no node certificate.
+    /// session began. If that time changes, the session must end. `None`: the agent has presented no node certificate.
     revoked_before_us: Option<i64>,
     control: mpsc::Sender<Box<ServerMessage>>,
     /// Receives the reason when the session must end.
     end: watch::Sender<Option<CloseReason>>,
 }
 
-/// Why this server ends a session whose agent is still connected.
+/// Why this server closes a session whose agent is still connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseReason {
     /// Another session of the node has begun here.
     Replaced,
-    /// This server cannot reach the store. Another API server may reach it.
+    /// This server cannot reach the datastore. Another API server may reach it.
     NoStore,
     /// The cluster's address ranges have changed, so the agent must register again.
     NewRanges,
@@ -176,7 +176,7 @@ impl Sessions {
         Ok(SessionSlot { sessions: Arc::clone(self), node: node.to_owned(), revision, control, sender, end: receiver })
     }
 
-    /// Notes a contact with the node.
+    /// Records a contact with the node.
     pub fn record_contact(&self, node: &str) {
         let mut contacts = lock(&self.contacts);
         match contacts.get_mut(node) {
@@ -186,7 +186,7 @@ impl Sessions {
     }
 
     /// How long ago any API server last heard from a node. A node that this server sees for the first time counts as
-    /// just heard.
+    /// just contacted.
     pub fn silence(&self, node: &str, now: Instant) -> Duration {
         let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
         let mut contacts = lock(&self.contacts);
@@ -196,7 +196,7 @@ impl Sessions {
         };
 
         // Remember the other server's contact here, because that server's next summary leaves out a node whose session
-        // has ended. Otherwise the node would seem silent at once, for example while its agent restarts.
+        // has ended. Otherwise the node would seem unreachable at once, for example while its agent restarts.
         *last = elsewhere.map_or(*last, |at| at.max(*last));
         now.saturating_duration_since(*last)
     }
@@ -211,14 +211,14 @@ impl Sessions {
         names
     }
 
-    /// Ends all sessions, so that their agents connect to other API servers.
+    /// Closes all sessions, so that their agents connect to other API servers.
     pub fn end_all(&self, why: CloseReason) {
         for handle in lock(&self.open).values() {
             handle.end.send_replace(Some(why));
         }
     }
 
-    /// Ends the sessions whose certificates were revoked after they began.
+    /// Closes the sessions whose certificates were revoked after they began.
     pub fn end_revoked(&self) {
         for (node, handle) in lock(&self.open).iter() {
             if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
@@ -227,12 +227,12 @@ impl Sessions {
         }
     }
 
-    /// The addresses of the secure ports of the API servers that run now.
+    /// The addresses of the TLS ports of the API servers that run now.
     pub fn running_servers(&self) -> Vec<String> {
         servers::running(&self.identity, &self.cache)
     }
 
-    /// Follows the addresses of the running API servers.
+    /// Watches the addresses of the running API servers.
     pub fn watch_servers(&self) -> watch::Receiver<Vec<String>> {
         self.servers.subscribe()
     }
@@ -250,7 +250,7 @@ impl Sessions {
     }
 
     /// Sets the last contact with every node to now. Call it after a period in which this server could not notice
-    /// contacts, because the old times would make all nodes seem silent.
+    /// contacts, because the old times would make all nodes seem unreachable.
     pub fn reset_contacts(&self) {
         let now = Instant::now();
         lock(&self.contacts).values_mut().for_each(|at| *at = now);
@@ -311,8 +311,8 @@ pub enum SessionLocation {
     Nowhere,
 }
 
-/// Compares the session that is open here (`here` is the revision at which it began) with the record in the store. The
-/// later of the two is the node's session. `stored` comes from the cache, so it may lag. `own` is this server's id.
+/// Compares the session that is open here (`here` is the revision at which it began) with the record in the datastore.
+/// The later of the two is the node's session. `stored` comes from the cache, so it may lag. `own` is this server's id.
 fn locate(here: Option<i64>, stored: Option<(Arc<SessionRecord>, i64)>, own: &str) -> SessionLocation {
     match (here, stored) {
         (Some(here), Some((_, stored))) if here >= stored => SessionLocation::Here,
@@ -342,7 +342,7 @@ mod tests {
         let there = || SessionLocation::There(record("other"));
         for (here, stored, found) in [
             (None, None, SessionLocation::Nowhere),
-            // The session has ended. Its record stays in the store and still names this server.
+            // The session has ended. Its record stays in the datastore and still names this server.
             (None, Some(("own", 5)), SessionLocation::Nowhere),
             (None, Some(("other", 5)), there()),
             // The session began here, and the cache does not show its record yet.

@@ -1,4 +1,4 @@
-//! Carries messages between a user's stream and the tunnel to a node's agent, so that a slow side slows down the other.
+//! Copies messages between a user's stream and the tunnel to a node agent, with backpressure in both directions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,12 +14,12 @@ use crate::{Tunnel, frame};
 /// Maximum number of messages that wait for a user in this server. Additional messages wait in the buffers of the
 /// connections, and finally on the node.
 pub const OUTPUT_QUEUE_CAPACITY: usize = 16;
-/// Time limit for the first message of a user's stream. That message must be the `start` message.
+/// Timeout for the first message of a user's stream. That message must be the `start` message.
 pub const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of bytes of a user's input that the agent has not passed on to the program yet. The agent's stream
-/// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the program reads nothing.
+/// Maximum number of bytes of a user's input that the agent has not passed on to the process yet. The agent's stream
+/// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the process reads nothing.
 const INPUT_BYTES: usize = 256 << 10;
-/// If an attach ends with its input, the program has this time to answer the last input.
+/// When an attach detaches at the end of its input, the process has this long to produce its last output.
 const LAST_OUTPUT: Duration = Duration::from_secs(1);
 
 /// The stream of messages from a user. An error ends the stream.
@@ -27,14 +27,14 @@ pub trait Input<T>: Stream<Item = Result<T, Status>> + Send + Unpin + 'static {}
 
 impl<T, S: Stream<Item = Result<T, Status>> + Send + Unpin + 'static> Input<T> for S {}
 
-/// The stream of messages for a user. Dropping it ends the request on the node.
+/// The stream of messages for a user. Dropping it cancels the request on the node.
 pub type Output<T> = ReceiverStream<Result<T, Status>>;
 
 /// A type of message that flows in both directions between a user and an agent.
 pub trait TwoWay: Sized + Send + 'static {
     /// Takes the message out of a tunnel's frame, if the frame has one of this type.
     fn from_agent(frame: Frame) -> Option<Self>;
-    /// Makes a frame for the tunnel, if users may send this message.
+    /// Creates a frame for the tunnel, if users may send this message.
     fn into_frame(self) -> Option<Frame>;
     /// Number of input bytes in the message.
     fn weight(&self) -> usize;
@@ -131,7 +131,7 @@ pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
 }
 
 /// As [`connect`], for an attach. If the container's input stays open, the user gets `end` soon after the container has
-/// got all of the user's input.
+/// received all of the user's input.
 pub fn connect_with_end<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>, end: Option<T>) -> Output<T> {
     let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     tokio::spawn(pump(tunnel, input, out, end));
@@ -181,7 +181,7 @@ async fn pump<T: TwoWay>(
             }
             Ok(None) => break,
             Err(status) => {
-                // This fails if the user is gone, which is no problem.
+                // Ignore the error if the user has disconnected.
                 let _ = out.send(Err(status)).await;
                 break;
             }

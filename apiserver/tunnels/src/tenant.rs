@@ -1,17 +1,17 @@
-//! Says for whom a tunnel is opened. Nodes and API servers limit the tunnels of each party apart, so that one party
-//! cannot use up what the others need.
+//! Identifies the *tenant* on whose behalf a tunnel to a node is opened. Nodes and API servers limit tunnels per
+//! tenant, so that one tenant cannot starve the others.
 
 use minipod_identity::user::{SERVICE_ACCOUNT, User};
 
-/// The party for which a tunnel is opened, in the words of error messages.
+/// A tunnel's tenant, worded as it appears in error messages. The protobuf field for it is `party`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenant(pub(super) String);
 
 impl Tenant {
-    /// The API server itself, which measures and inspects nodes and manages their images and claims.
+    /// The API server itself, which measures and inspects nodes and manages their images and PVCs.
     pub const SERVER: Tenant = Tenant(String::new());
 
-    /// All service accounts of a namespace are one party, because a user with the role `edit` can make any number.
+    /// All service accounts of a namespace are one tenant, because a user with the role `edit` can make any number.
     pub fn user(user: &User) -> Tenant {
         match user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':')) {
             Some((namespace, _)) => Tenant(format!("the service accounts of namespace {namespace:?}")),
@@ -24,7 +24,7 @@ impl Tenant {
         Tenant(format!("the claims of namespace {namespace:?}"))
     }
 
-    /// The nodes that read the blobs of loaded images from a keeper.
+    /// The nodes that read the blobs of cluster images from a replica holder.
     pub fn blobs() -> Tenant {
         Tenant("the nodes that fetch images".to_owned())
     }

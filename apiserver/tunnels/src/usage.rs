@@ -14,16 +14,16 @@ use tonic::{Code, Status};
 
 use crate::Tunnels;
 
-/// Time limit for the answers of all nodes. It is shorter than the time limit of clients.
+/// Timeout for the responses of all nodes. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that measure at the same time. With this number, 5,000 nodes fit into the time limit.
+/// Maximum number of nodes that measure concurrently. With this number, 5,000 nodes fit into the timeout.
 const NODES_AT_ONCE: usize = 512;
 
 impl Tunnels {
     /// The usage of the machines that a request selects.
     ///
     /// # Errors
-    /// When the request is invalid, names a node that does not exist, or the store cannot be read.
+    /// When the request is invalid, names a node that does not exist, or the datastore cannot be read.
     pub async fn usage_of_nodes(&self, storage: &Storage, request: &UsageRequest) -> Result<UsageReport, Status> {
         let nodes = self.to_measure(storage, Kind::Node, request).await?;
         Ok(UsageReport { nodes: self.measure(nodes.iter().map(|node| (node.key.clone(), Vec::new())).collect()).await })
@@ -40,7 +40,7 @@ impl Tunnels {
                 uids_by_node.entry(entry.node().to_owned()).or_default().push(entry.object.meta().uid.clone());
             }
         }
-        // Hide the figures of the whole machine, because the caller may be allowed to read only pods.
+        // Hide the usage of the whole machine, because the caller may be allowed to read only pods.
         let without_machine = |usage| NodeUsage { used: None, capacity: None, ..usage };
         Ok(UsageReport { nodes: self.measure(uids_by_node).await.into_iter().map(without_machine).collect() })
     }

@@ -1,4 +1,4 @@
-//! Lets a node save a group of claims.
+//! Has a node agent back up a group of PersistentVolumeClaims (PVCs) into a repository.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -21,12 +21,13 @@ use crate::{
     protect::ClaimsJob,
 };
 
-/// Time limit for measuring a claim, which only the display of the progress needs.
+/// Time budget for measuring a PVC's size, which is only needed for progress reporting.
 const MEASURE_MS: u64 = 2_000;
 const DEFAULT_MAX_PAUSE_SECONDS: u32 = 30;
-/// A node that reads no byte for this long hangs. Agents of earlier releases count nothing in their second pass.
+/// A node that reads nothing for this long is considered hung. Older agents report no progress during their second
+/// pass.
 const STALLED: Duration = Duration::from_secs(6 * 3_600);
-/// Pause between two looks at the progress and at the plan.
+/// How often to check the progress and the plan.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCopy>> {
@@ -36,7 +37,7 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
     let _guard = cluster.locks.take(backup_lock_names(job.claims)).await;
     let _step = run.destination.step(namespace, "a node reads claims");
 
-    // The claims may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
+    // The PVCs may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
     let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));
     let claims =
         present.collect::<JobResult<Vec<Claim>>>().map_err(|gone| JobError::Retry(gone.message().to_owned()))?;
@@ -50,7 +51,7 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
         max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
     };
 
-    // A node knows the use of a claim's disk without a walk.
+    // A node knows the usage of a PVC's own disk without walking the directory tree.
     let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
     let nodes = [node];
     let report = cluster.while_reachable(&nodes, async {
@@ -67,7 +68,7 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
     });
     let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(unexpected_response(node)) };
 
-    // A directory that the claim has left lacks the writes on the new node.
+    // If the PVC has moved, the directory that was read lacks the writes made on the new node.
     cluster.registry().catch_up().await?;
     let has_stayed =
         |seen: &Claim| cluster.claim(namespace, seen.name()).is_ok_and(|now| now.copy_id() == seen.copy_id());
@@ -84,7 +85,7 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
         bytes: saved.bytes,
         files: saved.files,
         disk_bytes: saved.disk_bytes,
-        // An agent of an earlier release reports no such number, and leaves nothing out.
+        // An older agent does not report this size, and does not support exclusions.
         excluded: if saved.disk_bytes.is_some() { source.exclude } else { Vec::new() },
         ..ClaimCopy::default()
     });
@@ -101,7 +102,7 @@ fn source(run: &BackupRun, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) ->
     }
 }
 
-/// A slow part of the cluster's backup outlives its job, so it has to notice the end of its plan by itself.
+/// A slow namespace in a cluster backup outlives its job, so it has to detect the deletion of its plan itself.
 async fn until_report(run: &BackupRun, agent: &mut NodeTask) -> JobResult<Option<Report>> {
     let mut seen_bytes = 0;
     let mut since = Instant::now();

@@ -1,4 +1,4 @@
-//! Runs the programs of a plan in pods, as an exec of the plan's author.
+//! Runs a backup plan's hook commands in pods, as an exec with the permissions of the plan's author.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use super::run::BackupRun;
 use crate::error::{JobError, JobResult};
 
 const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
-/// A message has this much of the end of a failed program's standard error.
+/// How much of the tail of a failed command's stderr the error message includes.
 const SHOWN_BYTES: usize = 300;
 
 pub async fn run_hook(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> {
@@ -27,7 +27,7 @@ pub async fn run_hook(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> 
     ran.unwrap_or_else(|_| Err(JobError::Fail(format!("it has not ended within {seconds} s"))))
 }
 
-/// Returns the plan's author, if that user may run programs in the pod. The empty name stands for all pods.
+/// Returns the plan's author, if that user may exec into the pod. An empty name means all pods.
 pub fn permit_exec(run: &BackupRun, namespace: &str, pod: &str) -> JobResult<User> {
     let namespace = namespace.to_owned();
     let name = pod.to_owned();

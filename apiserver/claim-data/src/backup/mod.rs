@@ -1,13 +1,14 @@
-//! The jobs of a BackupPlan or a ClusterBackupPlan. [`crate::protect`] has their procedures.
+//! Runs the jobs of a BackupPlan or ClusterBackupPlan against the real cluster. The backup logic is in
+//! [`crate::protect`]; this module supplies its I/O.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `run.rs` | the rights of the plan's author, and the progress |
-//! | `claims.rs` | lets a node save claims |
-//! | `objects.rs` | saves the objects of a namespace |
-//! | `store.rs` | saves the cluster's store and keys |
+//! | `run.rs` | checks the permissions of the plan's author, and reports progress |
+//! | `claims.rs` | has a node back up PVCs |
+//! | `objects.rs` | backs up a namespace's API objects |
+//! | `store.rs` | backs up the datastore and the cluster's keys |
 //! | `exec.rs` | runs a hook in a pod |
-//! | `wake.rs` | wakes a workload for its hooks |
+//! | `wake.rs` | wakes a sleeping workload for its hooks |
 
 mod claims;
 mod exec;
@@ -31,16 +32,16 @@ use crate::{
     protect,
 };
 
-/// Pause between two writes of the progress.
+/// How often to write the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-/// Pause between two looks at the claims of a plan that rests.
+/// How often a suspended plan checks whether its PVCs have data again.
 const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The event about an overdue backup is repeated this often, because events are kept for an hour.
 const OVERDUE_EVERY: Duration = Duration::from_secs(1_800);
 
 /// Sets the time of the next backup after a change of the plan or of the clock.
 pub async fn schedule(cluster: &Cluster, object: &Object) -> JobResult<()> {
-    // The other objects of the plan's manifest may follow it.
+    // Other objects from the same manifest may be created just after the plan.
     tokio::time::sleep(PROGRESS_EVERY).await;
     let Some(plan) = read_again(cluster, object).await? else { return Ok(()) };
     let mut status = scheduled(cluster.cache(), &plan, cluster.registry().now());
@@ -51,7 +52,7 @@ pub async fn schedule(cluster: &Cluster, object: &Object) -> JobResult<()> {
     cluster.write_status(plan.kind(), &plan.metadata, &status).await
 }
 
-/// The plan as the store has it now.
+/// Reads the plan's current state from the datastore.
 async fn read_again(cluster: &Cluster, seen: &Object) -> JobResult<Option<BackupPlan>> {
     cluster.registry().catch_up().await?;
     let entry = seen.kind_of().and_then(|kind| cluster.cache().get(kind, &seen.key()));
@@ -68,7 +69,7 @@ fn configuration_error(cluster: &Cluster, plan: &BackupPlan) -> Option<String> {
     error.map(|it| format!("at the plan's last change: {}", it.message())).or(never)
 }
 
-/// Returns the pause until the next report.
+/// Returns the delay until the next report.
 pub fn report_overdue(cluster: &Cluster, object: &Object) -> Duration {
     let plan = BackupPlan::read(object).unwrap_or_default();
     let Some(due) = plan.status.due_at.filter(|_| plan.is_overdue(cluster.registry().now())) else {
@@ -79,9 +80,9 @@ pub fn report_overdue(cluster: &Cluster, object: &Object) -> Duration {
     OVERDUE_EVERY
 }
 
-/// Makes one attempt.
+/// Runs one backup attempt.
 pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
-    // If the plan has changed meanwhile, the next agenda says whether a backup is still due.
+    // If the plan has changed meanwhile, the runner's next pass decides whether a backup is still due.
     let seen = BackupPlan::read(object);
     let Some(plan) = read_again(cluster, object).await?.filter(|now| Some(now) == seen.as_ref()) else { return Ok(()) };
     let run = Arc::new(BackupRun::new(cluster, plan.clone()));

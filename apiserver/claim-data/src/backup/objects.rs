@@ -1,4 +1,4 @@
-//! Saves the objects of a namespace, together with the manifest.
+//! Writes a namespace's API objects into a backup, together with the backup's manifest.
 
 use std::{collections::BTreeSet, io::Cursor};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::run::BackupRun;
 use crate::{cluster::at_step, error::JobResult, protect::LockedRepository};
 
-/// A line of the file with the objects. The group and the resource say which right a reader needs.
+/// One line of a backup's objects file. The group and resource determine which permission a reader needs.
 #[derive(Serialize, Deserialize)]
 pub struct SavedObject {
     pub group: String,
@@ -20,7 +20,7 @@ pub struct SavedObject {
 }
 
 impl SavedObject {
-    /// The right that lets a user read this object of a namespace.
+    /// The permission needed to read this object in a namespace.
     pub fn permission(&self, namespace: &str) -> Permission {
         read_permission(&self.group, &self.resource, namespace)
     }
@@ -38,7 +38,7 @@ pub async fn save(run: &BackupRun, into: &LockedRepository, mut manifest: Manife
     into.call(move |repository| repository.finish(&manifest, vec![(OBJECTS_FILE.to_owned(), Box::new(lines))])).await
 }
 
-/// The objects that the author may read, one a line. A backup of chosen claims has only those.
+/// The objects that the plan's author may read, one per line. A backup of selected PVCs contains only those PVCs.
 fn objects(run: &BackupRun, author: &User, manifest: &mut Manifest) -> Vec<u8> {
     let cache = run.cluster.cache();
     let namespace = manifest.namespace.clone();

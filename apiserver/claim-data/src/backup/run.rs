@@ -1,4 +1,4 @@
-//! The real cluster as the [`BackupEnvironment`] of one attempt, and the attempt's progress.
+//! Implements [`BackupEnvironment`] on the real cluster for one backup attempt, and tracks the attempt's progress.
 
 use std::{
     sync::{
@@ -32,20 +32,20 @@ use crate::{
     protect::{BackupEnvironment, ClaimsJob, Destination, LockedRepository, WakeOutcome},
 };
 
-/// Time limit for a node's answer whether it has a claim's directory.
+/// Timeout for asking a node whether it has a PVC's directory.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The status names the steps of so many namespaces.
+/// Maximum number of namespaces whose current step appears in the status.
 const SHOWN_STEPS: usize = 3;
 
 pub struct BackupRun {
     pub cluster: Arc<Cluster>,
     pub plan: BackupPlan,
     pub destination: Arc<ClusterDestination>,
-    /// The destination's place when the attempt began.
+    /// The destination's location when the attempt began.
     location: String,
     /// The status that was written last. The lock keeps the writes in order.
     status: tokio::sync::Mutex<PlanStatus>,
-    /// For each group of claims that has begun: the counter of its bytes that are read, and all its bytes.
+    /// For each PVC group that has started: a counter of the bytes read, and the total size.
     parts: Mutex<Vec<(Arc<AtomicU64>, u64)>>,
 }
 
@@ -64,7 +64,7 @@ impl BackupRun {
         }
     }
 
-    /// The backup has the rights that this user has now.
+    /// The backup runs with this user's current permissions.
     pub fn author(&self) -> JobResult<User> {
         self.cluster.author(&self.plan.metadata)
     }
@@ -73,7 +73,7 @@ impl BackupRun {
         lock(&self.parts).push((counter, total_bytes));
     }
 
-    /// The bytes that are read, and those of all claims that have begun.
+    /// The bytes read so far, and the total size of all PVCs that have started.
     fn progress(&self) -> (u64, u64) {
         let parts = lock(&self.parts);
         // A node also counts its second pass.

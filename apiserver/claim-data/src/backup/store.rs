@@ -1,4 +1,4 @@
-//! Saves the cluster's store, its keys and the passwords of all namespaces in the cluster's repository.
+//! Backs up the datastore, the cluster's keys and every namespace's repository password into the cluster repository.
 
 use std::io::{Cursor, Read};
 
@@ -18,12 +18,12 @@ use crate::{
     protect::LockedRepository,
 };
 
-/// The pieces of the store's snapshot that wait to be saved.
+/// Maximum number of datastore snapshot chunks queued for saving.
 const QUEUED_CHUNKS: usize = 16;
 
 pub async fn save(run: &BackupRun, into: &LockedRepository, manifest: Manifest) -> JobResult<Manifest> {
     let cluster = &*run.cluster;
-    // A namespace that this backup lacks may have earlier ones.
+    // A namespace that is missing from this backup may still have earlier backups.
     let namespaces = cluster.cache().all(Kind::Namespace);
     let line = |namespace: &str| format!("{namespace} {}\n", namespace_password(&into.password.0, namespace));
     let passwords: String = namespaces.iter().map(|entry| line(&entry.key)).collect();
@@ -35,10 +35,10 @@ pub async fn save(run: &BackupRun, into: &LockedRepository, manifest: Manifest) 
         (KEYS_FILE.to_owned(), Box::new(Reader::new(key_chunks))),
     ];
 
-    // If this fails, a file lacks the mark of its end, and the backup does not complete.
+    // If this fails, a file lacks its end marker, and the backup does not complete.
     let feed = async move {
         let unreadable = |why: String| JobError::Wait(format!("read the store: {why}"));
-        // This read fails on a member of the store that is cut off, and whose snapshot would be outdated.
+        // This read fails on a partitioned datastore member, whose snapshot would be stale.
         cluster.registry().catch_up().await?;
         let mut chunks = cluster.key_manager.members.snapshot().await.map_err(|error| unreadable(chain(&error)))?;
         while let Some(chunk) = chunks.message().await.map_err(|error| unreadable(chain(&error)))? {

@@ -1,4 +1,4 @@
-//! Wakes a workload for the hooks of a plan, and keeps it awake.
+//! Wakes a sleeping (scaled-to-zero) workload so that backup hooks can run in its pods, and keeps it awake.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,9 +20,9 @@ use crate::{
     protect::WakeOutcome,
 };
 
-/// A third of the hold, so that the hold outlasts a change of the leading API server.
+/// A third of the keep-awake period, so that the workload stays awake across a leader change.
 const RENEW_EVERY: Duration = Duration::from_secs(DEFAULT_HOLD_S as u64 / 3);
-/// Pause between two looks at the pods.
+/// How often to check the pods.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub async fn wake(run: &BackupRun, placeholder: &Pod) -> WakeOutcome {
@@ -33,7 +33,7 @@ pub async fn wake(run: &BackupRun, placeholder: &Pod) -> WakeOutcome {
 
 async fn wake_and_renew(run: &BackupRun, placeholder: &Pod, renewal: &mut JoinSet<()>) -> JobResult<()> {
     let Some((kind, name)) = templates::workload_of(placeholder) else { return Ok(()) };
-    // Only the pods of a StatefulSet have names that a role can know.
+    // Only StatefulSet pods have predictable names that an RBAC role can list.
     permit_exec(run, placeholder.namespace(), if kind == Kind::StatefulSet { placeholder.name() } else { "" })?;
     let key = format!("{}/{name}", placeholder.namespace());
     let cluster = Arc::clone(&run.cluster);
@@ -59,7 +59,7 @@ async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> JobResult<()> {
     Ok(cluster.cache().wait_for_revision(written.revision).await?)
 }
 
-/// Each pod gets the longest time of a wake, because a StatefulSet starts them one after the other.
+/// Allows the full wake timeout for each pod, because a StatefulSet starts them one after the other.
 async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> JobResult<()> {
     let mut fewest = usize::MAX;
     let mut since = Instant::now();
@@ -82,7 +82,7 @@ async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> 
     Ok(())
 }
 
-/// The number of stand-ins that no ready pod has replaced yet.
+/// The number of expected pods that are not ready yet.
 fn count_missing_pods(view: &dyn ClusterView, workload: &Object) -> usize {
     // Until the controller has seen the wake, a ready pod may be one that it is about to delete.
     let is_stopped = templates::stopped_state(workload).is_some();
@@ -92,7 +92,7 @@ fn count_missing_pods(view: &dyn ClusterView, workload: &Object) -> usize {
     templates::stand_ins([workload], &ready).len()
 }
 
-/// The reason of a failed wake, unless its pods may only be slow.
+/// Why the workload failed to wake, unless its pods may just be slow.
 fn permanent_wake_error(workload: &Object) -> Option<String> {
     templates::stopped_state(workload).filter(|state| *state == State::WakeFailed)?;
     let CannotWake { cause, message, .. } = CannotWake::of(&workload.to_json()["status"])?;

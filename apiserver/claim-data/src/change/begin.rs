@@ -1,4 +1,5 @@
-//! Checks a request, and begins a move or a promotion.
+//! Validates a VolumeMove or VolumeRestore, and plans a move or the promotion of a standby copy. Restores are planned
+//! in `restore.rs`.
 
 use minipod_apiserver_storage::{Guard, injected_bugs::Bug};
 use minipod_proto::{
@@ -29,9 +30,9 @@ use crate::{
     slots::JobSlot,
 };
 
-/// Time limit for measuring a claim before its move. A larger claim shows too small a total at first.
+/// Timeout for measuring a PVC before its move. A larger PVC shows too small a total at first.
 const MEASURE_MS: u64 = 20_000;
-/// All claims change in one transaction of the store, which has at most 128 operations.
+/// All PVCs change in one transaction of the datastore, which has at most 128 operations.
 const MAX_CLAIMS: usize = 100;
 
 pub enum ChangeRequest {
@@ -39,32 +40,32 @@ pub enum ChangeRequest {
     Restore(RestoreSpec),
 }
 
-/// A change that can begin.
+/// A validated move, promotion or restore that is ready to run.
 pub struct Change {
-    /// The claim that the request names first.
+    /// The first PVC listed in the request.
     pub subject: String,
     pub group: ClaimGroup,
     /// The node that gets the data.
     pub target: String,
     pub source: Source,
-    /// `Some` if the claims' node cannot end their pods, but they are known to have ended. The guards fail if that
-    /// changes.
+    /// `Some` if the PVCs' node cannot stop their pods, but the pods are known to have stopped (the node is fenced).
+    /// These transaction guards fail if that changes.
     pub ended: Option<Vec<Guard>>,
-    /// The role of the present directories after the change.
+    /// The role of the current directories after the change.
     pub former: Role,
     /// The reason and the message of the event.
     pub event: (&'static str, String),
-    /// The place for the first copy.
+    /// The concurrency slot for the first copy pass.
     pub slot: Option<JobSlot>,
-    /// A sentence for each image that the node of a restore cannot get.
+    /// A message for each image that the restore's target node cannot get.
     pub missing_images: Vec<String>,
 }
 
 pub enum BeginOutcome {
     Change(Box<Change>),
-    /// The claim is as the user wants it.
+    /// The PVC is already in the requested state.
     Done(String),
-    /// The cause of an automatic move has passed.
+    /// The reason for an automatic move no longer applies.
     Unnecessary,
 }
 
@@ -80,7 +81,8 @@ impl ChangeRequest {
         matches!(self, ChangeRequest::Move(MoveSpec { promote: true, .. }))
     }
 
-    /// The requests of one sort wait for the same things. A restore need not wait for the node that a move waits for.
+    /// Requests of the same category wait for the same things, so they queue together. A restore need not wait for the
+    /// node that a move waits for.
     pub fn category(&self) -> String {
         match self {
             ChangeRequest::Move(spec) => if spec.promote { PROMOTION } else { MOVE }.to_owned(),
@@ -89,7 +91,7 @@ impl ChangeRequest {
         }
     }
 
-    /// The claims that change together.
+    /// The PVCs that change together.
     pub fn group(&self, cluster: &Cluster, status: &ChangeStatus) -> JobResult<ClaimGroup> {
         let read = |name: &str| {
             let claim = cluster.claim(&status.meta.namespace, name)?;
@@ -162,7 +164,7 @@ pub async fn begin(
         return Err(JobError::Fail(format!("persistentvolumeclaim {:?} {why}", spec.claim)));
     };
 
-    // Another move has taken the claim along with a second claim of its pod.
+    // Another move has already relocated this PVC together with another PVC of its pod.
     let has_left = spec.node.is_empty() && node != status.get().from_node;
     if has_left || (node == spec.node && !spec.promote) {
         status.change(|progress| node.clone_into(&mut progress.to_node));
@@ -175,7 +177,7 @@ pub async fn begin(
 pub struct ChangePlanner<'a> {
     pub cluster: &'a Cluster,
     pub status: &'a ChangeStatus,
-    /// The claim that the request names first.
+    /// The first PVC listed in the request.
     pub first: Claim,
     pub group: ClaimGroup,
     /// The images of the group's pods.
@@ -279,17 +281,18 @@ impl ChangePlanner<'_> {
         }
 
         if !survivors.is_empty() {
-            // These claims leave good data behind, because their pods also have a claim that is lost.
+            // These PVCs still have good data. They are promoted only because their pods also use a lost PVC.
             let group = &ClaimGroup { claims: survivors, pods: Vec::new() };
             let verification = Verification { cluster, group, target: &copy.node, holds_lock: true };
             cluster.while_reachable(&[&from, &copy.node], verification.run()).await?;
         }
 
-        // A node may be away without being marked as silent. After the hold, that would use up an attempt.
+        // A node may be down without being marked unreachable yet. Finding that out after locking the PVCs would use up
+        // an attempt.
         let found = cluster.inspect(&copy.node, &self.copies(), 0).await?;
         let copies = idle::copies_to_promote(cluster, &self.group.claims).await?;
 
-        // A store that comes from a backup names a snapshot that the node has replaced since.
+        // A datastore restored from a backup refers to a snapshot that the node has since replaced.
         let newer = found.newest_snapshot.filter(|newest| recorded.iter().all(|copy| copy.snapshot < *newest));
         let recorded_ms = copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default();
         let since = Time::from_unix_ms(recorded_ms.max(self.time_of_snapshot_ms(newer)));
@@ -305,7 +308,7 @@ impl ChangePlanner<'_> {
         Ok(BeginOutcome::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
     }
 
-    /// The claims whose directories their node still has.
+    /// The PVCs whose directories their node still has.
     async fn claims_with_data(&self) -> JobResult<Vec<Claim>> {
         let inspection = NodeTask::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
         let claims = self.group.claims.iter().zip(inspection.claims);

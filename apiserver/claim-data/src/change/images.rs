@@ -1,4 +1,4 @@
-//! Brings the images of some pods to the node that gets their data.
+//! Pre-pulls pod images on the target node of a volume move or restore.
 
 use minipod_apiserver_tunnels::Tenant;
 use minipod_proto::{
@@ -14,14 +14,14 @@ use crate::{
     error::{JobError, JobResult},
 };
 
-/// Time limit for the pulls of a move. A team may control the registry.
+/// Timeout for the pulls of a move. A tenant may control the registry.
 pub const MOVE_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// The same for a restore, which goes on without the images.
+/// Timeout for the pulls of a restore, which then continues without the images.
 pub const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pull policy that asks no registry.
+/// The pull policy that never contacts a registry.
 const NEVER: &str = "Never";
 
-/// The images for the pods of one namespace.
+/// Pulls the images for the pods of one namespace.
 pub struct ImagePuller<'a> {
     pub cluster: &'a Cluster,
     pub namespace: &'a str,
@@ -31,7 +31,7 @@ pub struct ImagePuller<'a> {
 }
 
 impl ImagePuller<'_> {
-    /// Lets a node pull the images that it lacks. Returns a sentence for each one that it cannot get.
+    /// Has a node pull its missing images. Returns a message for each one that it cannot get.
     pub async fn missing_on(&self, node: &str) -> JobResult<Vec<String>> {
         let mut missing = Vec::new();
         for image in self.wanted {
@@ -66,7 +66,7 @@ impl ImagePuller<'_> {
 
     async fn provide_by_earlier_agent(&self, node: &str, image: &WantedImage) -> JobResult<Option<String>> {
         let is_listed = self.cluster.node_state(node).node.is_some_and(|node| images::is_on(&node, &image.reference));
-        // A node's status has no ids.
+        // A node's status does not list image ids.
         if (is_listed && image.policy != "Always") || image.reference.starts_with("sha256:") {
             return Ok(None);
         }
@@ -87,7 +87,7 @@ impl ImagePuller<'_> {
         Ok(first_refusal)
     }
 
-    /// Waits for the end of a request, and returns the agent's error.
+    /// Waits for a request to finish, and returns the agent's error, if any.
     async fn refusal(&self, node: &str, request: Request) -> JobResult<Option<Status>> {
         let tunnel = self.cluster.tunnels.open_for(Tenant::claims(self.namespace), node, request, "").await?;
         Ok(tunnel.last_response(|_| Some(())).await.err())

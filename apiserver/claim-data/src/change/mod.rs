@@ -1,21 +1,23 @@
-//! Performs a VolumeMove or a VolumeRestore. Both give some claims a new directory, and differ only in its source:
+//! Performs a VolumeMove or VolumeRestore, together called a *change*. Both give a group of PersistentVolumeClaims
+//! (PVCs) new directories, and differ only in where the data comes from:
 //!
 //! ```text
-//!  copy while the pods run ▸ hold the claims ▸ end the pods ▸ copy the rest, seal ▸ commit ▸ the pods start
+//!  copy while the pods run ▸ lock the PVCs ▸ stop the pods ▸ copy the rest, sync ▸ commit ▸ the pods start
 //! ```
 //!
-//! Until the commit, the old directory is the claim's. After any failure the hold ends, the pods start on the old
-//! directory again, and the next attempt begins from the left.
+//! The lock (`Hold`) is stored on each PVC and keeps pods from using it. Until the commit, the old directory remains
+//! the live one. After any failure the lock is released, the pods restart on the old directory, and the next attempt
+//! starts from the first step.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `begin.rs`, `restore.rs` | check the request, and open the source |
-//! | `choice.rs`, `images.rs` | choose the node, and bring the images there |
-//! | `source.rs` | fills the new directories: from a node, a standby copy, a backup or a replaced copy |
+//! | `begin.rs`, `restore.rs` | validate the request, and open the source |
+//! | `node_selection.rs`, `images.rs` | select the node, and pull the images there |
+//! | `source.rs` | fills the new directories from a node, a standby copy, a backup or a replaced copy |
 //! | `verify.rs` | verifies a standby copy before it replaces good data |
-//! | `switch.rs` | the steps from the hold to the commit |
-//! | `placement.rs` | warns if the data ends up on the node with its backups |
-//! | `status.rs` | shows the progress |
+//! | `switch.rs` | the cutover, from the lock to the commit |
+//! | `placement.rs` | warns if the data ends up on the same node as its backups |
+//! | `status.rs` | reports progress |
 
 mod begin;
 mod images;
@@ -51,9 +53,9 @@ use crate::{
     named_locks::NamedLockGuard,
 };
 
-/// So many attempts may fail with an error, or after they have ended the pods.
+/// Maximum number of attempts that fail with an error, or that fail after stopping the pods.
 const MAX_ATTEMPTS: u32 = 3;
-/// The shortest and the longest pause between two attempts, and between two questions to a disruption budget.
+/// Minimum and maximum delay between attempts, and between PodDisruptionBudget checks.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The operation waits this long for its pods. A pod that takes longer has a problem of its own.
@@ -72,7 +74,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     };
     let stored = status.get();
 
-    // The writer of the status never ends by itself.
+    // The status writer never completes on its own.
     let outcome = tokio::select! {
         outcome = Box::pin(attempts(cluster, &request, &status)) => outcome,
         () = status.keep_written(cluster, stored) => return Ok(()),
@@ -101,12 +103,12 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     }
 }
 
-/// Returns the last message. `None` means that the cluster has made the request by itself, and needs it no longer.
+/// Returns the final status message. `None` means that the request was automatic and is no longer needed.
 async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> Result<Option<String>, String> {
     let mut first_in_line = None;
     // After a change of the leader, a request that has committed must notice that before the next one commits.
     if !is_committed(cluster, request, status) {
-        // This records the claims and their node before the wait. The first attempt reports an error.
+        // This records the PVCs and their node before the wait. The first attempt reports an error.
         let _ = request.group(cluster, status);
         let category = request.category();
         let name = request_lock_name(&category, &status.meta.namespace, request.first_claim());
@@ -123,7 +125,7 @@ async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeSta
         tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change claims has failed");
         failures += u32::from(matches!(error, JobError::Retry(_)) || status.get().phase == Phase::Switching);
 
-        // The transaction may have succeeded although its answer was lost. The next attempt finds that out.
+        // The transaction may have succeeded although its response was lost. The next attempt finds that out.
         let is_certain = cluster.registry().catch_up().await.is_ok() && !is_committed(cluster, request, status);
         if is_certain && (failures >= MAX_ATTEMPTS || matches!(error, JobError::Fail(_))) {
             return Err(error.message().to_owned());
@@ -134,7 +136,7 @@ async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeSta
     }
 }
 
-/// The pause grows with the wait, so that a request which waits for days costs little.
+/// The delay grows with the time already waited, so that a request which waits for days costs little.
 fn retry_delay(begun: Instant) -> Duration {
     (begun.elapsed() / 20).clamp(RETRY_DELAY, MAX_RETRY_DELAY)
 }
@@ -175,7 +177,7 @@ async fn attempt(
             status.suspect_parts.get_or_init(|| parts);
         }
         if switched.is_err() {
-            // If this fails too, the next attempt or the upkeep ends the hold.
+            // If this fails too, the next attempt or the cleanup job unlocks the PVCs.
             let _ = switch::release(cluster, &group, request.is_promotion()).await;
         }
 
@@ -189,7 +191,7 @@ async fn attempt(
     Ok(Some(until_started(cluster, &first, stopped, status).await))
 }
 
-/// Waits until the pods run on the new node. Returns the last message.
+/// Waits until the pods run on the new node. Returns the final status message.
 async fn until_started(
     cluster: &Cluster,
     first: &Claim,
@@ -215,7 +217,7 @@ async fn until_started(
         }
 
         let is_running = |pod: &Pod| pod.phase() == minipod_proto::Phase::Running;
-        // A controller needs a moment for the successor of a pod. A user may also have scaled it down meanwhile.
+        // A controller needs a moment to replace a pod. A user may also have scaled the workload down meanwhile.
         let is_complete =
             pods.len() >= stopped.as_ref().map_or(0, |it| it.pods) || begun.elapsed() > START_TIMEOUT / 10;
         if is_complete

@@ -1,4 +1,4 @@
-//! Chooses the node of a move or a restore, and prepares it for the copy.
+//! Selects the target node of a volume move or restore, and prepares it for the copy.
 
 use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase};
 use tokio::time::Instant;
@@ -20,11 +20,11 @@ use crate::{
 /// The node that gets the data.
 pub struct ChosenNode {
     pub name: String,
-    /// A sentence for each image that the node cannot get.
+    /// A message for each image that the node cannot get.
     pub missing_images: Vec<String>,
 }
 
-/// The effect of an image that no node can get.
+/// What to do if no node can get an image.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MissingImagePolicy {
     /// A move would only stop a pod that works.
@@ -47,7 +47,7 @@ impl ChangePlanner<'_> {
             NodeSearch { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }
                 .rank();
 
-        // A restore must remain possible after the loss of the node that had the host paths.
+        // A restore must remain possible after the loss of the node that had the hostPath volumes.
         let is_move = !except.is_empty();
         let home = group.anchor().and_then(|anchor| cluster.node_state(anchor.node).node);
         if is_move || home.is_some_and(|node| node.is_ready()) {
@@ -69,7 +69,7 @@ impl ChangePlanner<'_> {
         ImagePuller { cluster: self.cluster, namespace: self.first.namespace(), wanted: &self.images, deadline }
     }
 
-    /// The first node that has the room and gets the images. `data_bytes` has the amount of each claim.
+    /// The first node that has enough space and can get the images. `data_bytes` gives the size of each PVC.
     pub async fn choose(
         &self,
         mut ranking: NodeRanking,
@@ -94,7 +94,7 @@ impl ChangePlanner<'_> {
         }
     }
 
-    /// Deletes the copies that a new one would bring above the limit, and records that `target` gets that one.
+    /// Deletes old copies so that a new one stays within the limit, and records that `target` will get the new copy.
     pub async fn announce(&self, target: &str, total_bytes: u64) -> JobResult<()> {
         let ChangePlanner { cluster, status, group, .. } = self;
         housekeeping::remove_surplus(cluster, &group.claims, Some(target)).await?;

@@ -1,4 +1,4 @@
-//! Warns when a move or a restore has left claims on the node that stores their backups.
+//! Warns when a move or a restore has left PersistentVolumeClaims (PVCs) on the node that stores their backups.
 
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
@@ -7,7 +7,7 @@ use minipod_proto::{Kind, Resource, data_kinds::PLACEMENT_WARNING, v1::Object};
 use super::status::ChangeStatus;
 use crate::{Cluster, decide::backup_nodes::shared_node_warning, error::JobResult};
 
-/// Records an event for each such claim, and annotates the operation so that minictl can print the warning. Teams
+/// Records an event for each such PVC, and annotates the operation so that minictl can print the warning. Tenants
 /// cannot read destinations, so their minictl could not find that out by itself.
 pub async fn warn_of_shared_node(cluster: &Cluster, status: &ChangeStatus) -> JobResult<()> {
     let mut first_warning = None;

@@ -1,4 +1,4 @@
-//! Begins a restore, or the undo of one.
+//! Validates and plans a VolumeRestore: a restore from a backup, or the undo of the last restore.
 
 use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::ClaimCopy;
@@ -55,7 +55,7 @@ impl ChangePlanner<'_> {
             self.check_standby_is_older(&saved).await?;
         }
 
-        // The restores of two claims of one pod must choose the same node.
+        // The restores of two PVCs of one pod must choose the same node.
         let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
         let names = of_pods.map(|claim| request_lock_name("choice", &status.meta.namespace, claim)).collect();
         let choosing = cluster.locks.take(names).await;
@@ -152,7 +152,7 @@ impl ChangePlanner<'_> {
         let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
         let ranking = self.rank(wanted, "", &[self.node(), saved.first().map_or("", |copy| &copy.node)])?;
 
-        // A backup of an earlier release has only the lengths of the files, and they may need far less room.
+        // Backups from older versions record only the apparent file sizes, and the files may need far less space.
         let most_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(copy.bytes)).collect();
         let least_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(0)).collect();
         match self.choose(ranking.clone(), &most_bytes, MissingImagePolicy::Continue).await {
@@ -163,7 +163,7 @@ impl ChangePlanner<'_> {
         }
     }
 
-    /// Refuses to restore a lost claim whose standby copy has more than the backup.
+    /// Refuses to restore a lost PVC whose standby copy is newer than the backup.
     async fn check_standby_is_older(&self, saved: &[ClaimCopy]) -> JobResult<()> {
         for (claim, saved) in self.group.claims.iter().zip(saved) {
             // A backup with a time in the future may be of any age.
@@ -193,7 +193,7 @@ impl ChangePlanner<'_> {
         Ok(())
     }
 
-    /// The node of the other claims of the group's pods. The pods can run nowhere else.
+    /// The node of the other PVCs of the group's pods. The pods can run nowhere else.
     fn node_of_siblings(&self) -> Option<String> {
         let names = self.group.names();
         let others = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
@@ -202,7 +202,7 @@ impl ChangePlanner<'_> {
         others.find_map(|claim| self.present_or_next_node(&claim))
     }
 
-    /// For a claim without data, this is the node on which a running restore has begun its copy.
+    /// For a PVC without data, this is the node on which a running restore has begun its copy.
     fn present_or_next_node(&self, claim: &Claim) -> Option<String> {
         if let Some(node) = claim.node().filter(|_| !claim.is_lost()) {
             return Some(node.to_owned());

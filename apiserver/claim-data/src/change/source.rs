@@ -1,4 +1,4 @@
-//! Fills the new directories of some claims on one node.
+//! Fills the new PVC directories on the target node of a move, promotion or restore.
 
 use std::{
     sync::{
@@ -29,10 +29,10 @@ use crate::{
 
 /// After a pass that took less than this, the pods can stop.
 const SHORT_PASS: Duration = Duration::from_millis(500);
-/// The passes while the pods run. If the data changes as fast as it is copied, more would not help.
+/// Maximum number of copy passes while the pods run. If the data changes as fast as it is copied, more would not help.
 const MAX_PASSES: u32 = 8;
 
-/// The origin of the data. Lists have the order of the group's claims.
+/// Where the data comes from. Lists are in the order of the group's PVCs.
 pub enum Source {
     Node(Box<FromNode>),
     /// The numbers of the snapshots of the standby copy.
@@ -43,30 +43,30 @@ pub enum Source {
 }
 
 pub struct FromNode {
-    /// `None` for a claim with a standby copy, which moves as snapshots.
+    /// `None` for a PVC with a standby copy, which moves as snapshots.
     pipes: Vec<Option<Pipe>>,
-    /// The claims with a standby copy.
+    /// The PVCs with a standby copy.
     disks: ClaimGroup,
     disk_progress: Arc<AtomicU64>,
 }
 
 pub struct FromBackup {
     restores: Vec<NodeTask>,
-    /// Keeps the way to the repository open; `None` when the data is restored.
+    /// Keeps the repository connection open; `None` once the data is restored.
     destination: Option<Box<DestinationClient>>,
 }
 
-/// Both ends of the copy of a plain directory.
+/// The sending and receiving tasks that copy an ordinary directory.
 struct Pipe {
     sender: NodeTask,
     receiver: NodeTask,
 }
 
 impl Pipe {
-    /// Makes a pass while the pods may run.
+    /// Runs one copy pass while the pods may still be running.
     async fn pass(&mut self) -> JobResult<()> {
         self.sender.order(Order::Pass { is_last: false }).await;
-        // The receiver's error is the cause of the sender's, and has the better code.
+        // The receiver's error is the cause of the sender's, and has the more useful status code.
         tokio::select! {
             biased;
             error = self.receiver.failure() => Err(error),
@@ -131,7 +131,7 @@ impl Source {
         Ok(Source::Backup(FromBackup { restores, destination: Some(Box::new(destination)) }))
     }
 
-    /// The counters of the bytes that are done.
+    /// The progress counters, in bytes.
     pub fn counters(&self) -> Vec<Arc<AtomicU64>> {
         let of = |agent: &NodeTask| Arc::clone(&agent.progress);
         match self {
@@ -149,17 +149,17 @@ impl Source {
         from.restores.iter().find_map(|agent| agent.suspect_parts.clone())
     }
 
-    /// Whether the new directory of this claim is made from its standby copy.
+    /// Whether the new directory of this PVC is made from its standby copy.
     pub fn takes_standby(&self, claim: &Claim) -> bool {
         has_standby(claim) && !self.is_restore()
     }
 
-    /// Whether the claims get another content.
+    /// Whether the PVCs' content is replaced, rather than just relocated.
     pub fn is_restore(&self) -> bool {
         matches!(self, Source::Backup(_) | Source::Replaced)
     }
 
-    /// Copies all that can be copied while the pods run. A further call copies what has changed since.
+    /// Copies all that can be copied while the pods run. Another call copies what has changed since.
     pub async fn catch_up(&mut self, cluster: &Cluster, target: &str) -> JobResult<()> {
         match self {
             Source::Node(from) => {
@@ -184,7 +184,7 @@ impl Source {
         Ok(())
     }
 
-    /// Copies the rest, after the pods have ended. Returns the new directories, which are complete and on the disk.
+    /// Copies the rest after the pods have stopped. Returns the new directories, which are complete and durable.
     pub async fn complete(
         &mut self,
         cluster: &Cluster,
@@ -232,7 +232,7 @@ impl Source {
     }
 }
 
-/// See [`Work::Revive`].
+/// Reactivates the copies that the last restore replaced. See [`Work::Revive`].
 pub async fn revive(
     cluster: &Cluster,
     group: &ClaimGroup,

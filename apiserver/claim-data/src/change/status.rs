@@ -24,17 +24,17 @@ use crate::{
     slots::{JobSlot, WHY_WAITING},
 };
 
-/// Pause between two writes of a status that changes.
+/// Minimum interval between status writes.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 
 pub struct ChangeStatus {
     pub kind: Kind,
     pub meta: ObjectMeta,
-    /// The parts of the repository in which an attempt has met damage.
+    /// The repository parts in which an attempt found corruption.
     pub suspect_parts: OnceLock<Vec<u8>>,
     progress: Mutex<Progress>,
     changed: Notify,
-    /// The bytes that each running copy has done.
+    /// The progress of each running copy, in bytes.
     counters: Mutex<Vec<Arc<AtomicU64>>>,
 }
 
@@ -69,7 +69,7 @@ impl ChangeStatus {
         });
     }
 
-    /// Takes a turn. If another job has it, the status names that `other` job.
+    /// Acquires the named locks. While it waits, the status says that it is waiting for the `other` job.
     pub async fn acquire_lock(&self, cluster: &Cluster, names: Vec<String>, other: &str) -> NamedLockGuard {
         if let Some(guard) = cluster.locks.try_take(names.clone()) {
             return guard;
@@ -78,7 +78,7 @@ impl ChangeStatus {
         cluster.locks.take(names).await
     }
 
-    /// Takes a place. If none is free, the status says so.
+    /// Acquires a concurrency slot. If none is free, the status says so.
     pub async fn acquire_slot(&self, cluster: &Cluster) -> JobSlot {
         if let Some(slot) = cluster.slots.try_take(Action::Change, &self.meta.namespace) {
             return slot;
@@ -87,13 +87,13 @@ impl ChangeStatus {
         cluster.slots.take(Action::Change, &self.meta.namespace).await
     }
 
-    /// Counts the done bytes with these counters, from zero.
+    /// Restarts progress reporting from zero, using these counters.
     pub fn count(&self, counters: Vec<Arc<AtomicU64>>) {
         *lock(&self.counters) = counters;
         self.change(|progress| progress.done_bytes = 0);
     }
 
-    /// `written` is the status in the store.
+    /// Writes the status whenever it changes. `written` is the status currently in the datastore.
     pub async fn keep_written(&self, cluster: &Cluster, mut written: Progress) {
         loop {
             if written.phase != Phase::Copying && self.get() == written {
@@ -113,7 +113,7 @@ impl ChangeStatus {
                 continue;
             }
 
-            // Thousands of new requests of one team must not fill the store's queue.
+            // Thousands of new requests of one tenant must not fill the datastore's queue.
             let _guard = cluster.locks.take(vec![format!("status in {}", self.meta.namespace)]).await;
             let present = self.get();
             if cluster.write_status(self.kind, &self.meta, &present).await.is_ok() {

@@ -1,4 +1,5 @@
-//! Copies the data, ends the pods, and gives the claims their new directories in one transaction.
+//! The cutover of a volume move or restore: copies the data, locks the PersistentVolumeClaims (PVCs) against new pods
+//! (`Hold`), stops the pods, and switches all PVCs to their new directories in one transaction.
 
 use std::time::{Duration, Instant};
 
@@ -36,16 +37,16 @@ use crate::{
     node_task::{NodeTask, unexpected_response},
 };
 
-/// Backups wait this long for pods that end. A team can make its pods take days.
+/// How long backups are blocked while pods terminate. A tenant can make its pods take days.
 const BACKUPS_WAIT: Duration = Duration::from_secs(5);
-/// The longest pause between two looks at pods that end.
+/// Maximum interval for polling terminating pods.
 const MAX_POLL: Duration = Duration::from_secs(2);
 /// A move that has waited this long, for example for a disruption budget, verifies the standby copies again.
 const VERIFICATION_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The result of a switch.
 pub struct SwitchOutcome {
-    /// The number of pods that had to end.
+    /// The number of pods that had to be stopped.
     pub pods: usize,
     pub since: Instant,
     /// The text for users.
@@ -54,7 +55,8 @@ pub struct SwitchOutcome {
     pub lacks_images: bool,
 }
 
-/// Ends the hold of the group's claims. A change has their turn during its hold, so this one is of an earlier attempt.
+/// Removes the `Hold` from the group's PVCs. A running change owns their named locks while its `Hold` is set, so this
+/// one was left by an earlier attempt.
 pub async fn release(cluster: &Cluster, group: &ClaimGroup, holds_lock: bool) -> JobResult<()> {
     let is_held = |seen: &Claim| cluster.claim(seen.namespace(), seen.name()).is_ok_and(|it| it.data().hold.is_some());
     if !group.claims.iter().any(is_held) {
@@ -119,7 +121,7 @@ impl Switch<'_> {
         Ok(SwitchOutcome { pods, since, message, lacks_images: !missing_images.is_empty() })
     }
 
-    /// The group's claims with the pods that they have now.
+    /// The group's PVCs with the pods that they have now.
     fn present(&self) -> ClaimGroup {
         ClaimGroup::of(self.cluster.cache(), self.change.group.claims.clone())
     }
@@ -128,8 +130,8 @@ impl Switch<'_> {
         self.change.ended.as_deref().unwrap_or_default()
     }
 
-    /// Returns the turn of the claims, and the one that keeps backups from them: a running backup would have to begin
-    /// again after a change. A promotion has the first one already, and no backup can read a lost claim.
+    /// Returns the PVCs' named lock, and the lock that excludes backups: a running backup would have to restart after a
+    /// change. A promotion already holds the first, and no backup can read a lost PVC.
     async fn copy_until_pods_may_stop(&mut self) -> JobResult<Option<(NamedLockGuard, NamedLockGuard)>> {
         if matches!(self.change.source, Source::Standby(_)) {
             return self.disruption_budget_violation().await?.map_or(Ok(None), |refusal| Err(JobError::Wait(refusal)));
@@ -147,7 +149,7 @@ impl Switch<'_> {
         }
     }
 
-    /// Copies all that can be copied while the pods run, and frees the place.
+    /// Copies all that can be copied while the pods run, and releases the concurrency slot.
     async fn copy(&mut self) -> JobResult<()> {
         let cluster = self.cluster;
         let status = self.status;
@@ -163,7 +165,7 @@ impl Switch<'_> {
 
         self.change.source.catch_up(cluster, &self.change.target).await?;
         if is_move {
-            // During a long copy the node may have collected an image, or the pods may have got another one.
+            // During a long copy the node may have garbage-collected an image, or the pods' images may have changed.
             let wanted = &wanted_by(cluster.cache(), &self.present().pods);
             let deadline = tokio::time::Instant::now() + MOVE_TIMEOUT;
             let supply = ImagePuller { cluster, namespace: &status.meta.namespace, wanted, deadline };
@@ -194,7 +196,7 @@ impl Switch<'_> {
         Ok(())
     }
 
-    /// If the pods may not end now, the status gets the reason.
+    /// If the pods may not be stopped now, the status reports why.
     async fn lock_if_pods_may_stop(&self) -> JobResult<Option<(NamedLockGuard, NamedLockGuard)>> {
         let cluster = self.cluster;
         let claims = &self.change.group.claims;
@@ -204,7 +206,8 @@ impl Switch<'_> {
         let mut refusal = self.disruption_budget_violation().await?;
         if refusal.is_none() {
             let guard = self.status.acquire_lock(cluster, uids(claims), "a standby round").await;
-            // A budget that refuses after the hold fails the change, so the answer must be a new one.
+            // A disruption budget that denies eviction after the PVCs are locked fails the change, so check it again
+            // now.
             refusal = self.disruption_budget_violation().await?;
             if let Some(reading) = cluster.locks.try_take(backup_lock_names(claims)).filter(|_| refusal.is_none()) {
                 return Ok(Some((guard, reading)));
@@ -257,7 +260,8 @@ impl Switch<'_> {
             epoch: used.into_iter().max().unwrap_or(0) + 1,
         };
 
-        // After a restore of the store, the node may have this epoch already. A failed attempt would delete that copy.
+        // After a datastore restore, the node may already have a directory with this epoch (generation number). A
+        // failed attempt would delete that copy.
         let next: Vec<CopyName> = group.claims.iter().map(|claim| CopyName::of(claim).at(hold.epoch)).collect();
         let inspection = NodeTask::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
         if inspection.claims.iter().any(|found| found.exists) {
@@ -278,7 +282,7 @@ impl Switch<'_> {
         };
         cluster.change_claims(&group.claims, self.guards(), set).await?;
 
-        // The cache has the hold now, and so every pod that was bound before it.
+        // The cache now shows the `Hold`, and therefore every pod that was bound before it.
         let moving = uids(&group.claims);
         let around = |claim: &Claim| uids(&ClaimGroup::around(cluster.cache(), claim, Claim::is_directory).claims);
         let is_move = matches!(change.source, Source::Node(_));
@@ -290,7 +294,7 @@ impl Switch<'_> {
         Ok(hold)
     }
 
-    /// Returns the number of pods that had to end.
+    /// Returns the number of pods that had to be stopped.
     async fn stop_pods(&self) -> JobResult<usize> {
         let cluster = self.cluster;
         let present = self.present();
@@ -316,7 +320,8 @@ impl Switch<'_> {
         Ok(count)
     }
 
-    /// `reading` keeps backups from the claims. A backup that begins without it fails at the commit, and is repeated.
+    /// `reading` locks backups out of the PVCs. A backup that starts while it is released fails at the commit, and is
+    /// retried.
     async fn wait_for_stopped_pods(&self, mut reading: Option<NamedLockGuard>) -> JobResult<Option<NamedLockGuard>> {
         let begun = Instant::now();
         while self.change.ended.is_none() {
@@ -336,7 +341,7 @@ impl Switch<'_> {
         Ok(reading.or_else(|| self.cluster.locks.try_take(backup_lock_names(&self.change.group.claims))))
     }
 
-    /// Asks the claims' node. A pod that a user has deleted by force runs for a moment without its object.
+    /// Asks the PVCs' node, because a force-deleted pod keeps running briefly without its object.
     async fn is_used(&self) -> JobResult<bool> {
         let claims = &self.change.group.claims;
         let Some(node) = claims.iter().find_map(Claim::node) else { return Ok(false) };
@@ -344,7 +349,7 @@ impl Switch<'_> {
         Ok(NodeTask::inspect(&self.cluster.tunnels, node, &copies, 0).await?.claims.iter().any(|it| it.is_used))
     }
 
-    /// The deliberate bug [`Bug::OldCopyDeletedEarly`].
+    /// Implements the injected bug [`Bug::OldCopyDeletedEarly`].
     async fn delete_old_copies(&self) -> JobResult<()> {
         for claim in &self.change.group.claims {
             let work = Work::Remove { claim: CopyName::of(claim), role: Role::Replaced, present_epoch: None };
@@ -371,7 +376,7 @@ impl Switch<'_> {
             }
 
             record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now });
-            // This server may lose the store or end right after the transaction, and a queued event would end with it.
+            // This server may lose the datastore or exit right after the transaction, which would lose a queued event.
             if loses_writes {
                 claim.change_data(|data| data.untold_losses.push(message.clone()));
             }

@@ -1,4 +1,5 @@
-//! Verifies standby copies before they replace good data, and sends damaged ones again. The pods keep running.
+//! Verifies standby copies (PVC replicas on a second node) before they replace good data, and resends corrupt ones. The
+//! pods keep running.
 
 use std::sync::atomic::AtomicU64;
 
@@ -19,17 +20,17 @@ use crate::{
     standby::{self, RoundScope},
 };
 
-/// The verification of the copies that `target` has of a group's claims.
+/// The verification of the copies that `target` has of a group's PVCs.
 pub struct Verification<'a> {
     pub cluster: &'a Cluster,
     pub group: &'a ClaimGroup,
     pub target: &'a str,
-    /// Whether the caller holds the turn of the claims. Otherwise their rounds continue while the copies are read.
+    /// Whether the caller holds the PVCs' named locks. If not, replication continues while the copies are read.
     pub holds_lock: bool,
 }
 
 impl Verification<'_> {
-    /// As [`Verification::run`], after a round with the result `copied`.
+    /// As [`Verification::run`], after a sync round with the result `copied`.
     pub async fn run_after(&self, copied: JobResult<()>) -> JobResult<()> {
         let Err(error) = copied else { return self.run().await };
         if matches!(error, JobError::Wait(_)) {
@@ -101,7 +102,7 @@ impl Verification<'_> {
         let now = cluster.registry().now();
         cluster.change_records(damaged, |data| record::withdraw_standby(data, target, now)).await?;
 
-        // The whole disk goes, because the damage may be in its metadata.
+        // Delete the whole disk, because the corruption may be in its metadata.
         for claim in damaged {
             let claim = CopyName::of(claim);
             let work = Work::Remove { present_epoch: Some(claim.epoch), claim, role: Role::Standby };
@@ -120,7 +121,7 @@ impl Verification<'_> {
         }
     }
 
-    /// Proves that the claim's node can send all of the data. Agents of every version can do this.
+    /// Proves that the PVC's node can send all of the data. Agents of every version can do this.
     async fn read_original(&self, claim: &Claim) -> JobResult<()> {
         let source = claim.node().unwrap_or_default();
         let stored = self.cluster.claim(claim.namespace(), claim.name())?;

@@ -1,4 +1,4 @@
-//! Finds the jobs that the objects of the cluster call for, each with the time from which it is due.
+//! Computes the *agenda*: every volume and backup job that the cluster's objects require, each with its due time.
 
 use std::{
     cmp::Reverse,
@@ -25,11 +25,11 @@ use super::{
     record::{may_be_last, needs_retiring, next_step_ms},
 };
 
-/// A failed move of a drain or a failover is kept for this long. The next one has the same name, and so has to wait.
+/// How long a failed drain or failover move is kept. The next one has the same name, so this is also the retry delay.
 const AUTOMATIC_RETRY_SECONDS: i64 = 60;
-/// A namespace keeps so many finished moves and restores, because no quota counts them.
+/// Maximum number of finished moves and restores kept per namespace, because no quota counts them.
 const MAX_FINISHED: usize = 500;
-/// The time between two cares of a destination, and that after a failed one.
+/// The interval between maintenance runs of a destination, and the retry delay after a failed run.
 const MAINTENANCE_INTERVAL_SECONDS: i64 = 24 * 3_600;
 const MAINTENANCE_RETRY_SECONDS: i64 = 3 * 3_600;
 /// The clocks of two API servers may differ by this much.
@@ -68,32 +68,32 @@ pub enum Action {
     Expire,
     /// Writes the time of a plan's next backup.
     Schedule,
-    /// Makes a backup of a plan.
+    /// Creates a backup of a plan.
     Backup,
     /// Reports that a plan's backup is overdue.
     ReportOverdue,
-    /// Checks and prunes the repositories of a destination.
+    /// Daily maintenance: verifies and prunes a destination's repositories.
     Care,
-    /// Brings the standby copy of a claim up to date.
+    /// Brings the standby copy of a PVC up to date.
     RenewStandby,
     /// Checks that an idle volume is still equal to its standby copy.
     CheckIdle,
     /// Stores the time of a standby copy that can no longer count as idle, without waiting for the next check.
     EndIdle,
-    /// Ends a hold that nobody needs, and retires or deletes spare copies.
+    /// Cleanup: releases a stale PVC lock, and retires (renames) or deletes spare copies.
     Tidy,
-    /// Writes the events about the writes that promotions have lost.
+    /// Records events about writes that promotions have lost.
     TellLosses,
-    /// Creates the promotion of a lost claim, when its time has come.
+    /// Creates the promotion of a lost PVC, when its time has come.
     FailOver,
-    /// Creates the move of a claim whose pod waits because the node is cordoned.
+    /// Creates the move of a PVC whose pod waits because the node is cordoned.
     Drain,
 }
 
-/// A job, and the time from which it is due in milliseconds since 1970.
+/// A job and its due time, in Unix milliseconds.
 pub type ScheduledJob = (Job, i64);
 
-/// Whether the job can be given up at any moment without a trace, and so needs no leader until it finds work.
+/// Whether the job can be cancelled at any point without side effects, and so needs no leadership until it finds work.
 pub fn is_read_only_check(action: Action) -> bool {
     matches!(action, Action::Drain | Action::FailOver | Action::CheckIdle)
 }
@@ -166,7 +166,8 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<ScheduledJob> {
     all
 }
 
-/// The end of a pause that has begun at `time`. If that lies in the future, a clock was wrong, and the pause is over.
+/// When a delay that started at `time` expires. If `time` is in the future, a clock was wrong, and the delay counts as
+/// expired.
 pub(super) fn after(time: Option<Time>, seconds: i64, now_ms: i64) -> i64 {
     time.filter(|time| time.unix_ms() <= now_ms + SKEW_MS).map_or(0, |time| time.plus_seconds(seconds).unix_ms())
 }
@@ -176,7 +177,7 @@ pub(super) fn expiry_ms(finished_at: Option<Time>, timers: Timers) -> i64 {
     finished_at.map_or(0, |time| timers.end_ms(time.unix_ms(), KEEP_SECONDS))
 }
 
-/// A cluster that only restores from a destination leaves its care to the cluster that writes there.
+/// A cluster that only restores from a destination leaves its maintenance to the cluster that writes there.
 fn maintenance_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
     let record = destination.care();
     let seconds = if record.problem.is_empty() { MAINTENANCE_INTERVAL_SECONDS } else { MAINTENANCE_RETRY_SECONDS };
@@ -184,12 +185,12 @@ fn maintenance_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64
     is_used(destination).then(|| after(last, seconds, now_ms))
 }
 
-/// Whether a node exists and is heard.
+/// Whether a node exists and is reachable.
 pub fn is_reachable(view: &dyn ClusterView, node: &str) -> bool {
     view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
 }
 
-/// Whether a node is cordoned, and its claims may follow their pods.
+/// Whether a node is cordoned, and its PVCs may follow their pods.
 pub fn is_drained(view: &dyn ClusterView, node: &str) -> bool {
     let node = view.get(Kind::Node, node).filter(|it| !it.meta().annotations.contains_key(LEAVE_CLAIMS));
     node.is_some_and(|it| it.as_node().is_some_and(|node| node.spec().unschedulable))
@@ -226,7 +227,7 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     jobs
 }
 
-/// A round begins after half of the wanted age, so that it may take the other half.
+/// A sync round starts at half of the copy's target age, which leaves it the other half to finish.
 fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
     if data.standby_idle {
         return None;
@@ -238,7 +239,7 @@ fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
     Some(copy.map_or(0, |copy| copy.time_ms() + pause_ms))
 }
 
-/// When a spare copy needs the next step. `has_live_directory` says whether the claim's own directory is known to be there.
+/// When a spare copy is due for its next cleanup step. `has_live_directory`: the PVC's own directory is known to exist.
 pub fn cleanup_at_ms(view: &dyn ClusterView, spare: &Spare, has_live_directory: bool, timers: Timers) -> Option<i64> {
     let is_node_reachable = is_reachable(view, &spare.node);
     if is_node_reachable && needs_retiring(spare) {

@@ -1,4 +1,4 @@
-//! Finds the author of a plan or a restore.
+//! Finds the author of a backup plan or restore: the user with whose permissions it runs.
 
 use minipod_api_types::ClusterView;
 use minipod_identity::User;
@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use crate::error::{JobError, JobResult};
 
-/// Fails if the author is a service account that no longer exists: its bindings may have stayed.
+/// Fails if the author is a deleted ServiceAccount, whose role bindings may still exist.
 pub fn author_of(view: &dyn ClusterView, meta: &ObjectMeta) -> JobResult<User> {
     let author = meta.annotations.get(AUTHOR).and_then(|json| serde_json::from_str(json).ok());
     let Author { name, groups, uid } =

@@ -1,4 +1,5 @@
-//! Finds the nodes that store the backups of claims. If a claim is on such a node, one failure can destroy both.
+//! Finds the nodes that store the backups of PersistentVolumeClaims (PVCs). If a PVC is on such a node, one failure can
+//! destroy both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +10,8 @@ use minipod_proto::{
     v1::PersistentVolumeClaim as Claim,
 };
 
-/// The nodes that have or will get backups of these claims, each with the name of its destination. The claims are of
-/// one namespace.
+/// The nodes that have or will get backups of these PVCs, each with the name of its destination. The PVCs are of one
+/// namespace.
 pub fn backup_nodes(view: &dyn ClusterView, claims: &[Claim]) -> BTreeMap<String, String> {
     let objects = view.list(Kind::BackupDestination, "");
     let destinations: Vec<_> = objects.iter().filter_map(|object| BackupDestination::read(object)).collect();
@@ -26,7 +27,7 @@ pub fn backup_nodes(view: &dyn ClusterView, claims: &[Claim]) -> BTreeMap<String
     nodes
 }
 
-/// The destinations of the claims' last backups, of the schedules that cover them, and of their running restores.
+/// The destinations of the PVCs' last backups, of the schedules that cover them, and of their running restores.
 fn destination_names(view: &dyn ClusterView, claims: &[Claim]) -> BTreeSet<String> {
     let Some(namespace) = claims.first().map(Resource::namespace) else { return BTreeSet::new() };
     let last_backups = claims.iter().filter_map(|claim| claim.data().backup);
@@ -40,7 +41,7 @@ fn destination_names(view: &dyn ClusterView, claims: &[Claim]) -> BTreeSet<Strin
         }
     }
 
-    // A claim that a restore has just created has no record of a backup yet.
+    // A PVC that a restore has just created has no record of a backup yet.
     let claim_names: BTreeSet<&str> = claims.iter().map(Resource::name).collect();
     for restore in view.list(Kind::VolumeRestore, namespace).iter().filter_map(|object| VolumeRestore::read(object)) {
         let fills_a_claim = restore.spec.claims.iter().any(|claim| claim_names.contains(claim.name.as_str()));
@@ -51,7 +52,7 @@ fn destination_names(view: &dyn ClusterView, claims: &[Claim]) -> BTreeSet<Strin
     names
 }
 
-/// The warning for a claim that is on the same node as its backups.
+/// The warning for a PVC that is on the same node as its backups.
 pub fn shared_node_warning(view: &dyn ClusterView, claim: &Claim) -> Option<String> {
     let node = claim.node()?;
     let destination = backup_nodes(view, std::slice::from_ref(claim)).remove(node)?;

@@ -1,4 +1,4 @@
-//! Chooses the claims that a backup of a namespace saves.
+//! Chooses the PersistentVolumeClaims (PVCs) that a backup of a namespace saves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,34 +11,34 @@ use minipod_proto::{
 
 use super::group::{ClaimGroup, is_ephemeral};
 
-/// The claims of one namespace, as a plan sees them.
+/// The PVCs of one namespace, as a plan sees them.
 #[derive(Default)]
 pub struct BackupContent {
-    /// The claims with data, in the groups that are saved as of one instant.
+    /// The PVCs with data, in groups that are backed up at a single point in time.
     pub groups: Vec<ClaimGroup>,
-    /// The claims that belong into the backup but have no data now, each with a sentence.
+    /// The PVCs that belong in the backup but currently have no data, each with the reason.
     pub absent: BTreeMap<String, String>,
-    /// A sentence for each other claim that the backup lacks.
+    /// A message for each other PVC that the backup lacks.
     pub notes: Vec<String>,
 }
 
-/// The claims of a namespace. The empty namespace stands for all.
+/// The PVCs of a namespace. The empty namespace means all.
 pub fn claims_of(view: &dyn ClusterView, namespace: &str) -> Vec<Claim> {
     view.list(Kind::PersistentVolumeClaim, namespace).iter().filter_map(|object| object.as_claim().cloned()).collect()
 }
 
-/// Whether a claim has no data until somebody restores it. Its backups and their retention rest meanwhile.
+/// Whether a PVC has no data until somebody restores it. Its backups and their retention are suspended meanwhile.
 pub fn awaits_data(claim: &Claim) -> bool {
     claim.is_directory() && !is_ephemeral(claim) && (claim.is_lost() || claim.data().awaits_restore)
 }
 
-/// Whether a plan names a claim of its namespaces, or takes it with all others.
+/// Whether a plan covers a PVC in its namespaces, by name or because it covers all PVCs.
 pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
     let is_chosen = spec.claims.is_empty() || spec.claims.iter().any(|name| name == claim.name());
     is_chosen && !spec.excludes(claim.namespace(), claim.name())
 }
 
-/// A deleted claim stays while it has a user. A backup may then be the last way to save its data.
+/// A deleted PVC remains while it is in use. A backup may then be the last chance to save its data.
 fn is_being_removed(view: &dyn ClusterView, claim: &Claim) -> bool {
     claim.meta().deletion_timestamp.is_some()
         && ClaimGroup::of(view, vec![claim.clone()]).bound_pods().next().is_none()
@@ -85,7 +85,7 @@ impl BackupContent {
                 });
                 taken.extend(group.names());
 
-                // A node makes a claim's directory when the first pod starts. Until it reports that, it may have one.
+                // A node creates a PVC's directory when the first pod starts. Until it reports that, it may have one.
                 let has_started = group.real_pods().any(|pod| pod.phase() != Phase::Pending);
                 group.claims.retain(|claim| has_started || claim.directory() != Directory::NotMade);
                 content.groups.extend((!group.claims.is_empty()).then_some(group));
@@ -95,10 +95,10 @@ impl BackupContent {
         content
     }
 
-    /// Keeps only the claims that a retry may add to a backup.
+    /// Keeps only the PVCs that a retry may add to a backup.
     ///
-    /// A retry replaces no copy, because the claim may be a new, empty one by now. It also skips a claim whose pod has
-    /// other claims in the backup, because their data would be from two instants.
+    /// A retry replaces no copy, because the PVC may be a new, empty one by now. It also skips a PVC whose pod has
+    /// other PVCs in the backup, because their data would be from two instants.
     pub fn retain_missing(&mut self, earlier: &Manifest) {
         self.groups.retain(|group| group.names().iter().all(|name| earlier.missing.contains(name)));
         self.absent.retain(|name, _| earlier.missing.contains(name));

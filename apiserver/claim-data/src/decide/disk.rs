@@ -1,4 +1,5 @@
-//! Decisions about a claim with a standby copy: the status of its size, and whether its copy is too old.
+//! Decisions about a PersistentVolumeClaim (PVC) with a standby copy (a replica on a second node): its resize status,
+//! and whether the copy is stale.
 
 use minipod_proto::{
     claim_data::{DataRecord, RESIZE_ERROR},
@@ -6,19 +7,19 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimCondition, Time},
 };
 
-/// The first copy has all data, and so may take at least this long.
+/// The first sync transfers all data, so it is allowed at least this long.
 const FIRST_COPY_MS: i64 = 60_000;
 
-/// A requested size that the claim's disks cannot get.
+/// A requested size that the PVC's disks cannot get.
 #[derive(Debug, Clone)]
 pub struct ResizeFailure {
-    /// The size, as the claim's spec has it.
+    /// The size, as the PVC's spec has it.
     pub request: String,
-    /// The reason and the way out, for users.
+    /// The cause and the remedy, for users.
     pub message: String,
 }
 
-/// Records the size that the claim's disk enforces. The status gets the fields of Kubernetes (KEP-1790).
+/// Records the size that the PVC's disk enforces. The status gets the fields of Kubernetes (KEP-1790).
 pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFailure>, now: Time) {
     claim.change_data(|data| data.disk_bytes = Some(disk_bytes));
     let capacity = claim.capacity();
@@ -45,8 +46,8 @@ pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFa
     });
 }
 
-/// Whether the standby copy is much older than wanted. The present round has run or waited for `round_ms`, which
-/// stands in for the age of a copy that is missing or has a time in the future.
+/// Whether the standby copy is much older than its target age. `round_ms` is how long the current sync round has run or
+/// waited. It is used as the age if the copy is missing or has a future timestamp.
 pub fn is_standby_old(data: &DataRecord, now_ms: i64, round_ms: i64) -> bool {
     let Some(policy) = data.standby_policy() else { return false };
     let limit_ms = policy.old_after_ms();

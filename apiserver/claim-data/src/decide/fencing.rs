@@ -1,4 +1,5 @@
-//! Decides whether the pods of a claim's node are known to have ended. Only then may another node get the claim.
+//! Fencing: decides whether the pods on a PVC's node are known to have stopped. Only then may another node take over
+//! the PVC.
 
 use std::time::Duration;
 
@@ -17,16 +18,16 @@ use super::group::ClaimGroup;
 /// The clocks of two API servers may differ by this much.
 const MAX_SKEW_MS: i64 = 10_000;
 
-/// How the API server can know that the pods have ended.
+/// How the API server can know that the pods have stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FencingProof {
-    /// The node is heard. Its agent can end the pods, and say so.
+    /// The node is reachable. Its agent can stop the pods and confirm it.
     FromAgent,
-    /// The lease of the pods has ended, or an administrator has said that the machine is off.
+    /// The pods' lease has expired, or an administrator has declared that the machine is off.
     Fenced,
-    /// The pods have a lease, which ends soon.
+    /// The pods have a lease that expires soon.
     AfterLease,
-    /// The pods may run for any time.
+    /// The pods may keep running indefinitely.
     Missing,
 }
 
@@ -48,7 +49,7 @@ pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGr
     }
 }
 
-/// The reason why the claims of a group on `node` must not fail over.
+/// The reason why the PVCs of a group on `node` must not fail over.
 pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) -> Option<String> {
     if let Some(pod) = pod_without_lease(node, group).map(Resource::name) {
         return Some(format!(
@@ -56,7 +57,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) 
         ));
     }
 
-    // A stopped workload needs no lease. But with its claims on two nodes it could never wake.
+    // A sleeping workload needs no lease. But with its PVCs on two nodes it could never wake.
     group.pods.iter().find_map(|pod| {
         let staying = claims::of_pod(pod).into_iter().find(|name| {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
@@ -67,7 +68,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) 
     })
 }
 
-/// A pod of the group that would go on running if its node were cut off.
+/// A pod of the group that would keep running if its node were cut off.
 fn pod_without_lease<'a>(node: &Node, group: &'a ClaimGroup) -> Option<&'a Pod> {
     group.bound_pods().find(|pod| {
         !node_loss::is_movable(pod)
@@ -84,7 +85,8 @@ pub fn why_missing(node: &str) -> String {
     )
 }
 
-/// Checks that a copy is new enough to be promoted without a user. `grace` is the time after which a node is silent.
+/// Checks that a copy is recent enough for automatic promotion. `grace` is the time after which a node counts as
+/// unreachable.
 pub fn check_loss(
     policy: StandbyPolicy,
     copy: &Standby,
@@ -95,7 +97,7 @@ pub fn check_loss(
     let silent_since = node.and_then(node_loss::unreachable).and_then(|taint| taint.time_added);
     let mut noticed_ms = silent_since.unwrap_or(now).unix_ms();
 
-    // If both times lie in the future, they are from the same wrong clock, and their difference is right.
+    // If both times are in the future, they are from the same wrong clock, and their difference is correct.
     if copy.time_ms() <= now.unix_ms() {
         noticed_ms = noticed_ms.min(now.unix_ms());
     }

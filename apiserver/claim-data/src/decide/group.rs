@@ -1,4 +1,4 @@
-//! Finds the claims that must stay together: all claims of a pod, and all pods of these claims.
+//! Finds the PersistentVolumeClaims (PVCs) that must stay together: all PVCs of a pod, and all pods of these PVCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use minipod_proto::{
 };
 use minipod_volume_binding::anchor::HostPathAnchor;
 
-/// Claims of one node, and the pods that use them.
+/// PVCs of one node, and the pods that use them.
 #[derive(Debug, Clone, Default)]
 pub struct ClaimGroup {
     /// In the order of their names.
     pub claims: Vec<Claim>,
-    /// The pods that have not ended, with or without a node, and the stand-ins of stopped workloads.
+    /// The pods that have not terminated, bound or not, and placeholder pods for sleeping workloads.
     pub pods: Vec<Pod>,
 }
 
 impl ClaimGroup {
-    /// The group of a claim. Leaves out the claims of other nodes, and those for which `counts` does not hold.
+    /// The group of a PVC. Leaves out the PVCs of other nodes, and those for which `counts` does not hold.
     pub fn around(view: &dyn ClusterView, first: &Claim, counts: impl Fn(&Claim) -> bool) -> ClaimGroup {
         let namespace = first.namespace();
         let mut rest = ClaimUsers::new(view, namespace);
@@ -44,7 +44,7 @@ impl ClaimGroup {
         ClaimGroup { claims: members.into_values().collect(), pods }
     }
 
-    /// The claims that move with `first`. A workload without pods could never start again with claims on two nodes.
+    /// The PVCs that move with `first`. A workload without pods could never start again with PVCs on two nodes.
     pub fn moving(view: &dyn ClusterView, first: &Claim) -> ClaimGroup {
         let mut group = ClaimGroup::around(view, first, Claim::is_directory);
         let templates = if group.pods.is_empty() { consumers::idle_templates(view, &group.claims) } else { Vec::new() };
@@ -62,7 +62,7 @@ impl ClaimGroup {
         group
     }
 
-    /// Exactly these claims of one namespace, with their pods.
+    /// Exactly these PVCs of one namespace, with their pods.
     pub fn of(view: &dyn ClusterView, members: Vec<Claim>) -> ClaimGroup {
         let mut rest = ClaimUsers::new(view, members.first().map_or("", Resource::namespace));
         let pods = members.iter().flat_map(|claim| rest.take(claim.name())).collect();
@@ -79,13 +79,13 @@ impl ClaimGroup {
         self.real_pods().filter(|pod| pod.node_name().is_some())
     }
 
-    /// The claim that binds the group to the host paths of its node.
+    /// The PVC that pins the group to the node with its hostPath volumes.
     pub fn anchor(&self) -> Option<HostPathAnchor<'_>> {
         HostPathAnchor::among(&self.claims, &self.pods)
     }
 
-    /// Why host paths keep the group from being promoted on this node. A promotion leaves claims without a standby copy
-    /// behind, and the pods would then wait for their anchor forever.
+    /// Why host paths keep the group from being promoted on this node. A promotion leaves PVCs without a standby copy
+    /// behind, and the pods would then wait for the PVC that pins them to the old node forever.
     pub fn host_path_obstacle(&self, node: &str) -> Option<String> {
         let anchor = self.anchor()?;
         if self.claims.iter().all(has_standby) {
@@ -101,23 +101,23 @@ impl ClaimGroup {
         ))
     }
 
-    /// The names of the claims, in order.
+    /// The names of the PVCs, in order.
     pub fn names(&self) -> Vec<String> {
         self.claims.iter().map(|claim| claim.name().to_owned()).collect()
     }
 }
 
-/// Whether the claim's class asks for a standby copy.
+/// Whether the PVC's StorageClass requests a standby copy.
 pub fn has_standby(claim: &Claim) -> bool {
     claim.data().standby_policy().is_some()
 }
 
-/// Whether the claim is that of a pod's ephemeral volume.
+/// Whether the PVC is that of a pod's ephemeral volume.
 pub fn is_ephemeral(claim: &Claim) -> bool {
     claim.meta().controller().is_some_and(|owner| owner.kind == Kind::Pod.name())
 }
 
-/// Whether a pod is a stand-in, or the template of a workload that is scaled down.
+/// Whether a pod is only a placeholder for a sleeping workload, or the template of one that is scaled down.
 pub fn is_template(pod: &Pod) -> bool {
     pod.uid().is_empty()
 }

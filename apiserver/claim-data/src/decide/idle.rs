@@ -1,4 +1,5 @@
-//! Decisions about standby volumes that do not change, and whose rounds are therefore skipped.
+//! Decisions about idle volumes: PersistentVolumeClaims (PVCs) whose data does not change, so that syncing their
+//! standby copy (the replica on a second node) can be skipped.
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
@@ -19,7 +20,7 @@ pub fn supports_checks(view: &dyn ClusterView, node: &str) -> bool {
     node.is_some_and(|node| node.declares(STANDBY_CHECKS))
 }
 
-/// Whether a claim needs no rounds as long as its data does not change.
+/// Whether a PVC needs no sync rounds as long as its data does not change.
 pub fn may_be_idle(view: &dyn ClusterView, claim: &Claim, now_ms: i64) -> bool {
     let data = claim.data();
     let Some((source, copy)) = claim.node().zip(data.standby.as_ref()) else { return false };
@@ -45,11 +46,11 @@ pub fn with_latest_time(copy: &Standby, confirmed_ms: &[Option<i64>], now_ms: i6
     }
 }
 
-/// Chooses snapshots of one instant for the claims of a pod, from those that the standby's node has (in ascending
-/// order). They differ from the recorded ones after a restore of the datastore, and are never older than those.
+/// Chooses snapshots of one instant for the PVCs of a pod, from those that the standby's node has (in ascending order).
+/// They differ from the recorded ones after a restore of the datastore, and are never older than those.
 ///
-/// The claims may have no number in common, because rounds skip unchanged claims. The last round may be incomplete,
-/// but each claim's oldest snapshot is from a complete one.
+/// The PVCs may have no number in common, because rounds skip unchanged PVCs. The last round may be incomplete, but
+/// each PVC's oldest snapshot is from a complete one.
 pub fn snapshots_of_one_instant(recorded: &[u64], available: &[Vec<u64>]) -> Vec<u64> {
     let complete_round = available.iter().filter_map(|numbers| numbers.first()).max();
 

@@ -1,4 +1,4 @@
-//! Finds the images without which the pods of some claims cannot start.
+//! Finds the images that the pods of a PVC group need, so that they can be pulled before a move or restore.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use minipod_proto::{
 /// Only these keys of a Secret go to a node.
 const DOCKER_CONFIG_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
-/// Each image once, with the logins of its pod. A pod starts without a helper that is not required.
+/// Each image once, with its pod's registry credentials. Optional injected sidecars are left out: the pod starts
+/// without them.
 pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     let mut all = Vec::new();
     for pod in pods {
@@ -35,7 +36,8 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     all
 }
 
-/// The image, its policy, and the keys of its Secrets. A helper gets the content that its revision has in other pods.
+/// An injected sidecar's image, pull policy and pull Secret keys. It gets the same image content as its revision has in
+/// other pods.
 fn sidecar_image(sidecar: &PodHelper) -> Option<(String, &str, &[String])> {
     let container = sidecar.container.as_ref()?;
     let tag = &container.image;

@@ -1,12 +1,12 @@
-//! The place of a destination, and whether this cluster writes there.
+//! The storage location (directory or S3 bucket) of a BackupDestination, and whether this cluster writes to it.
 
 use minipod_proto::data_kinds::{BackupDestination, DestinationSpec};
 
-/// The annotation of a destination with the last spec at which backups were made. An empty directory there is more
-/// likely a disk that is not mounted than a new place.
+/// The destination annotation that records where backups were last written. An empty directory there is more likely an
+/// unmounted disk than a new location.
 pub const USED_LOCATION: &str = "minipod.dev/used-place";
 
-/// Whether this cluster has made backups at the destination's present place.
+/// Whether this cluster has made backups at the destination's current location.
 pub fn is_used(destination: &BackupDestination) -> bool {
     destination.metadata.annotations.get(USED_LOCATION) == Some(&to_json(&destination.spec))
 }
@@ -17,7 +17,7 @@ pub fn to_json(spec: &DestinationSpec) -> String {
     serde_json::json!(location).to_string()
 }
 
-/// The place of a destination in one word. Two destinations with the same address share their locks.
+/// A destination's location as a single string. Destinations with the same address share their locks.
 pub fn address(spec: &DestinationSpec) -> String {
     let parts = match (&spec.directory, &spec.s3) {
         (Some(directory), _) => vec![&directory.node, &directory.path],

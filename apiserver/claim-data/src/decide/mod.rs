@@ -1,4 +1,4 @@
-//! The decisions about claims' data. They read a `ClusterView` of the cluster, and do no I/O.
+//! Pure decision logic for volume moves, standby copies and backups. It reads a `ClusterView` and does no I/O.
 
 pub mod agenda;
 pub mod author;

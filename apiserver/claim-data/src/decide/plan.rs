@@ -1,4 +1,4 @@
-//! The times and the status of a backup plan. No stored time is trusted: a clock may have been wrong.
+//! Computes a backup plan's schedule and status. Stored timestamps are never trusted: a clock may have been wrong.
 
 use minipod_api_types::ClusterView;
 use minipod_backup::Manifest;
@@ -16,17 +16,18 @@ use super::{
 };
 use crate::error::{JobError, mebibytes};
 
-/// The names of the cluster's backups begin so. No plan has a dot in its name, so no team's backup begins so.
+/// The name prefix of cluster backups. Plan names contain no dot, so a tenant's backup cannot have this prefix.
 pub const CLUSTER_PREFIX: &str = "cluster.";
-/// The attempts of a plan without a schedule.
+/// Maximum number of attempts for a plan without a schedule.
 const ONE_OFF_ATTEMPTS: u32 = 3;
-/// The pause after a failed attempt of a single backup, for which a user waits.
+/// The retry delay for a one-off backup, which a user is waiting for.
 const ONE_OFF_RETRY_SECONDS: i64 = 5;
-/// The longest pause after failed backups of a schedule. The first one is a minute.
+/// Maximum back-off after failed scheduled backups. It starts at one minute.
 const MAX_BACKOFF_SECONDS: i64 = 3_600;
-/// A claim that has exceeded its pause is left out for this long. A daily schedule tries it each day.
+/// A PVC whose pods were frozen for longer than `maxPauseSeconds` is skipped for this long. A daily schedule retries it
+/// every day.
 const TOO_SLOW_SECONDS: i64 = 20 * 3_600;
-/// The status has at most so many warnings. The backup's manifest has all.
+/// Maximum number of warnings in the status. The backup's manifest has all of them.
 const MAX_WARNINGS: usize = 20;
 
 /// The fields that a plan shares with a CronJob.
@@ -40,7 +41,7 @@ pub fn next_time(plan: &BackupPlan, time: Time) -> Option<Time> {
     timetable::next_time(&timetable(&plan.spec), time)
 }
 
-/// The jobs of a plan, with their times in milliseconds since 1970.
+/// The jobs of a plan, with their times in Unix milliseconds.
 pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) -> Vec<(Action, i64)> {
     let now_ms = timers.now_ms;
     let status = &plan.status;
@@ -63,14 +64,14 @@ pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) ->
     let failed_at = status.finished_at.filter(|_| status.phase == Phase::Failed);
     let backoff_seconds = (30_i64 << status.failures.min(10)).min(MAX_BACKOFF_SECONDS);
 
-    // The pause after one claim's failures must not delay the next backup of the others.
+    // The back-off after one PVC's failures must not delay the next backup of the others.
     let regular_ms = failed_at.and_then(|time| next_time(plan, time)).map_or(i64::MAX, |time| time.unix_ms());
     let retry_ms = after(failed_at, backoff_seconds, now_ms).min(regular_ms);
     vec![(Action::Backup, due.unix_ms().max(retry_ms)), (Action::ReportOverdue, overdue.plus_seconds(1).unix_ms())]
 }
 
-/// The right due time, if the stored one comes from a clock that was behind: it lies before the last backup, or before
-/// the plan's creation. An extra backup at each such boot would displace the older ones.
+/// The corrected due time, if the stored one comes from a clock that was behind: it is before the last backup, or
+/// before the plan's creation. An extra backup at each such boot would displace the older ones.
 fn corrected_due(plan: &BackupPlan, now_ms: i64) -> Option<Time> {
     let status = &plan.status;
     let due = status.due_at.filter(|_| status.failures == 0 && unfinished(status).is_empty())?;
@@ -91,7 +92,7 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
     status.due_at = due.filter(|due| due.unix_ms() <= now.unix_ms()).or_else(|| next_time(plan, now));
     if status.observed_generation != plan.metadata.generation {
         status.observed_generation = plan.metadata.generation;
-        // The change may have mended the cause of a failure, so the next attempt need not wait.
+        // The change may have fixed the cause of a failure, so the next attempt need not wait.
         status.finished_at = status.finished_at.filter(|_| status.failures == 0);
         if status.failures > 0 && status.phase == Phase::Succeeded {
             status.due_at = Some(now);
@@ -116,7 +117,7 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
     status
 }
 
-/// The name of the backup that the plan has begun and not completed. Earlier releases have it only in the message.
+/// The name of the backup that the plan has begun and not completed. Older versions have it only in the message.
 pub fn unfinished(status: &PlanStatus) -> &str {
     let in_message = status.message.strip_prefix("backup ").and_then(|rest| rest.strip_suffix(" is being made"));
     in_message.filter(|_| status.unfinished.is_empty()).unwrap_or(&status.unfinished)
@@ -137,7 +138,7 @@ pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanSt
         None => !plan.status.phase.is_finished(),
     });
 
-    // An attempt adds nothing to the backup from which the cluster comes, to a damaged one, or to an earlier release's.
+    // Never add to the backup that the cluster was restored from, to a corrupt one, or to one from an older version.
     let is_closed = name == status.restored_from || stored.is_some_and(|old| is_damaged(old) || old.sequence == 0);
     if is_current && (!is_closed || stored.is_some_and(is_complete)) {
         status.unfinished = name.to_owned();
@@ -172,9 +173,9 @@ pub struct AttemptOutcome {
     pub manifest: Option<Manifest>,
     /// The reasons for which the attempt counts as failed.
     pub failures: Vec<JobError>,
-    /// The lasting faults of teams in the cluster's schedule. They are counted, but cause no further attempt.
+    /// Persistent, tenant-caused failures in a scheduled cluster backup. They are counted, but trigger no retry.
     pub tolerated: Vec<JobError>,
-    /// The claims that have exceeded their pause in this attempt, as `NAMESPACE/NAME`.
+    /// The PVCs that have exceeded `maxPauseSeconds` in this attempt, as `NAMESPACE/NAME`.
     pub too_slow: Vec<String>,
     /// Failures that do not concern the backup's content, each with the reason of its event.
     pub warnings: Vec<(&'static str, String)>,
@@ -219,7 +220,7 @@ pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> 
         status.phase = Phase::Succeeded;
         status.message = format!("backup {} {state}; claims: {claims}, data: {}", manifest.name, mebibytes(bytes));
 
-        // A late attempt may end after the schedule's next time, at which the other claims need their next backup.
+        // A late attempt may end after the schedule's next time, at which the other PVCs need their next backup.
         let began = status.unfinished_at.filter(|began| status.failures > 0 && began.seconds < now.seconds);
         status.due_at = next_time(plan, began.unwrap_or(now));
         (status.done_bytes, status.total_bytes) = (bytes, bytes);

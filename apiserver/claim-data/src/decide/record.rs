@@ -1,4 +1,8 @@
-//! The changes of a claim's record.
+//! State transitions of a PVC's `DataRecord`, which tracks where copies of its data are.
+//!
+//! Each directory of a PVC has an *epoch*, a generation number that a move, promotion or restore increments. A *spare*
+//! is any copy besides the live directory and the standby copy (its replica on a second node), such as a partial or
+//! replaced one. A `Hold` locks pods out of the PVC while its directory changes.
 
 use minipod_clock::Timers;
 use minipod_proto::{
@@ -6,15 +10,15 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-/// A claim has at most so many replaced copies after a change. No quota counts them.
+/// Maximum number of replaced copies that a PVC keeps after a change. No quota counts them.
 const MAX_REPLACED: usize = 2;
-/// The time of a spare copy is counted down in these steps. A restart or a jump of the clock begins the step again.
+/// A spare copy's retention time is counted down in steps of this length. A restart or a clock jump restarts the step.
 const STEP_SECONDS: i64 = 3_600;
 
-/// The end of a move, a promotion or a restore.
+/// The final step of a move, promotion or restore.
 #[derive(Debug, Clone)]
 pub struct Commit<'a> {
-    /// The hold that the change has put on the claim.
+    /// The lock that the change has set on the PVC.
     pub hold: &'a Hold,
     /// The new directory.
     pub path: &'a str,
@@ -31,7 +35,7 @@ fn spare(node: &str, epoch: u64, role: Role, remaining_seconds: Option<i64>, now
     Spare { node: node.to_owned(), epoch, role, until, remaining_seconds, ..Spare::default() }
 }
 
-/// Records a copy before a node begins it, so that it is deleted some day whatever happens.
+/// Records a copy before a node starts it, so that it is eventually deleted whatever happens.
 pub fn announce_copy(data: &mut DataRecord, node: &str, role: Role, now: Time) {
     let announced = spare(node, data.epoch, role, Some(KEEP_SECONDS), now);
     if role != Role::Standby || data.standby.as_ref().is_none_or(|standby| standby.node != node) {
@@ -39,7 +43,7 @@ pub fn announce_copy(data: &mut DataRecord, node: &str, role: Role, now: Time) {
     }
 }
 
-/// Keeps pods from the claim, and uses up the hold's epoch.
+/// Locks pods out of the PVC, and consumes the lock's epoch.
 pub fn hold(data: &mut DataRecord, hold: &Hold, now: Time) {
     data.last_epoch = hold.epoch;
     data.add_spare(spare(&hold.node, hold.epoch, Role::Unused, Some(0), now));
@@ -47,8 +51,8 @@ pub fn hold(data: &mut DataRecord, hold: &Hold, now: Time) {
 }
 
 /// As [`hold`]. An undo renames the only copy of the replaced data, so a failure must not make it [`Role::Unused`]. The
-/// record gets an entry for each name. If the undo fails, the API server asks the node to retire both.
-/// The node answers with the one that it has.
+/// record gets an entry for each name. If the undo fails, the API server asks the node to retire both. The node
+/// responds with the one that it has.
 pub fn hold_for_undo(data: &mut DataRecord, hold: &Hold) {
     let entries = data.spares.extract_if(.., |spare| is_for_undo(&data.undo_epochs, spare));
     let mut entries: Vec<Spare> = entries.map(|spare| Spare { path: String::new(), ..spare }).collect();
@@ -59,12 +63,12 @@ pub fn hold_for_undo(data: &mut DataRecord, hold: &Hold) {
     data.hold = Some(hold.clone());
 }
 
-/// Whether a spare copy has the data that the claim's last restore has replaced.
+/// Whether a spare copy has the data that the PVC's last restore has replaced.
 pub fn is_for_undo(undo_epochs: &[u64], spare: &Spare) -> bool {
     matches!(spare.role, Role::Replaced | Role::SetAside) && undo_epochs.contains(&spare.epoch)
 }
 
-/// Records that a restore or an undo replaces the claim's data. Call it right before [`commit`].
+/// Records that a restore or an undo replaces the PVC's data. Call it right before [`commit`].
 pub fn record_restore(claim: &mut Claim, hold: &Hold) {
     let has_data = claim.node().is_some() && !claim.is_lost();
     claim.change_data(|data| {
@@ -76,8 +80,8 @@ pub fn record_restore(claim: &mut Claim, hold: &Hold) {
     });
 }
 
-/// The spare copies that have to go before a change. `target` is the node that gets a new copy; an undo has none.
-/// `has_live_directory` says whether the claim's own directory is known to be there.
+/// The spare copies to delete before a change. `target` is the node that gets a new copy; an undo has none.
+/// `has_live_directory`: the PVC's own directory is known to exist.
 pub fn surplus(data: &DataRecord, target: Option<&str>, has_live_directory: bool) -> Vec<Spare> {
     let replaced = surplus_of_replaced(data);
     let all = data.spares.iter().filter(|spare| match spare.role {
@@ -90,8 +94,9 @@ pub fn surplus(data: &DataRecord, target: Option<&str>, has_live_directory: bool
     all.filter(|spare| has_live_directory || !may_be_last(spare)).cloned().collect()
 }
 
-/// The replaced copies beyond the limit. The copy for an undo stays first. Then comes the oldest one that a restore has
-/// replaced: if a user tries several backups, only that one has the live data. Then come the newest.
+/// The replaced copies beyond the limit. The copy for an undo has the highest priority for retention. Next is the
+/// oldest one that a restore replaced: if a user tries several backups, only that one has the live data. Then come the
+/// newest.
 pub fn surplus_of_replaced(data: &DataRecord) -> Vec<Spare> {
     let limited = data.spares.iter().filter(|spare| spare.role == Role::Replaced && spare.by_restore.is_some());
     let (for_undo, mut others): (Vec<Spare>, Vec<_>) =
@@ -102,14 +107,15 @@ pub fn surplus_of_replaced(data: &DataRecord) -> Vec<Spare> {
     others
 }
 
-/// When the time of a spare copy needs [`count_down`], or 0 if it is over. `None` if the copy has no end.
+/// When a spare copy next needs [`count_down`]; 0 if it has expired, `None` if it never expires.
 pub fn next_step_ms(spare: &Spare, timers: Timers) -> Option<i64> {
     let until = spare.until?;
     let step_end_ms = |seconds: i64| timers.end_ms(until.plus_seconds(-seconds).unix_ms(), seconds.min(STEP_SECONDS));
     Some(spare.remaining_seconds.filter(|seconds| *seconds > 0).map_or(0, step_end_ms))
 }
 
-/// Takes a step that has passed off the time of each spare copy. A copy of an earlier release gets its count here.
+/// Subtracts an elapsed step from each spare copy's retention time. Starts the countdown for copies from older
+/// versions.
 pub fn count_down(data: &mut DataRecord, timers: Timers) {
     let now = Time::from_unix_ms(timers.now_ms);
     for spare in data.spares.iter_mut().filter(|spare| !is_expired(spare)) {
@@ -121,7 +127,7 @@ pub fn count_down(data: &mut DataRecord, timers: Timers) {
     }
 }
 
-/// Whether the time of a spare copy is over.
+/// Whether a spare copy's retention time is over.
 pub fn is_expired(spare: &Spare) -> bool {
     spare.remaining_seconds == Some(0)
 }
@@ -137,7 +143,7 @@ pub fn renew_standby(data: &mut DataRecord, copy: &Standby, now: Time) {
     data.standby_problem.clear();
 }
 
-/// Whether `node` has a standby copy of the claim's present epoch, complete or not.
+/// Whether `node` has a standby copy of the PVC's present epoch, complete or not.
 pub fn has_standby_disk(data: &DataRecord, node: &str) -> bool {
     data.standby.as_ref().is_some_and(|copy| copy.node == node)
         || data
@@ -155,7 +161,7 @@ pub fn withdraw_standby(data: &mut DataRecord, node: &str, now: Time) {
     announce_copy(data, node, Role::Standby, now);
 }
 
-/// Gives the claim its new directory.
+/// Gives the PVC its new directory.
 pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
     let Commit { hold, path, former, takes_standby, now } = *commit;
     let former_node = claim.node().map(str::to_owned);
@@ -190,12 +196,13 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
     claim.mark_found(path);
 }
 
-/// Whether a spare copy was the claim's directory, and still has a name that pods could get.
+/// Whether a spare copy used to be the live directory, and must still be renamed (*retired*) so that no pod can mount
+/// it.
 pub fn needs_retiring(spare: &Spare) -> bool {
     matches!(spare.role, Role::Replaced | Role::SetAside) && spare.path.is_empty()
 }
 
-/// Whether a spare copy may be all that is left of the data, if the claim's own directory is gone.
+/// Whether a spare copy may be all that is left of the data, if the PVC's own directory is gone.
 pub fn may_be_last(spare: &Spare) -> bool {
     spare.role != Role::Partial
 }

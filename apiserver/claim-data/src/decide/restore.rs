@@ -1,4 +1,4 @@
-//! Finds the data for a restore: in a backup, or for an undo on a node. The errors are texts for users.
+//! Locates the data for a VolumeRestore: in a backup, or on a node for an undo. Error messages are meant for users.
 
 use minipod_api_types::ClusterView;
 use minipod_backup::{ClaimCopy, Manifest};
@@ -10,7 +10,7 @@ use minipod_proto::{
 use super::{record, retention::copies_of};
 use crate::error::{JobError, JobResult, mebibytes};
 
-/// The copy of the claim `source` in a backup, if it is whole and fits `into`. `all` has the order of the repository.
+/// The copy of the PVC `source` in a backup, if it is intact and fits `into`. `all` is in repository order.
 pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> JobResult<ClaimCopy> {
     let name = &backup.name;
     let Some(found) = backup.claims.iter().find(|copy| copy.name == source) else {
@@ -25,10 +25,10 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
         return Err(JobError::Fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
     }
 
-    // An earlier release has recorded only the lengths of the files, which say nothing about holes and hard links.
+    // Older versions recorded only apparent file sizes, which ignore sparse files and hard links.
     let Some((size_bytes, needed_bytes)) = into.disk_bytes.zip(found.disk_bytes) else { return Ok(found.clone()) };
 
-    // A fast writer gets beyond the size of its claim. Its backup must still go back into that claim.
+    // A fast writer can exceed its PVC's size. Its backup must still be restorable into that PVC.
     let room_bytes = if found.name == into.name { ceiling(size_bytes) } else { size_bytes };
     if found.uid != into.uid && needed_bytes > room_bytes {
         let needed = mebibytes(needed_bytes);
@@ -45,7 +45,7 @@ fn advice(all: &[Manifest], claim: &str) -> String {
     }
 }
 
-/// The named claims of one namespace, and all others whose data the same restores have replaced.
+/// The named PVCs of one namespace, and all others whose data the same restores have replaced.
 pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<Claim> {
     let restores: Vec<String> =
         named.iter().map(|claim| claim.data().restored_by).filter(|by| !by.is_empty()).collect();
@@ -58,7 +58,7 @@ pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<C
     named
 }
 
-/// The node that has the replaced data of all these claims.
+/// The node that has the replaced data of all these PVCs.
 pub fn node_for_undo(claims: &[Claim]) -> JobResult<String> {
     let mut nodes = claims.iter().map(node_of_replaced).collect::<JobResult<Vec<String>>>()?;
     nodes.dedup();

@@ -1,7 +1,7 @@
-//! Chooses the backups that a schedule deletes.
+//! The retention policy: selects the backups that a schedule deletes.
 //!
-//! The plan's numbers count for each claim by itself, so backups that lack a claim never push out those that have it.
-//! The order of backups is that of their sequence numbers. Their times only say to which day they belong.
+//! The plan's retention counts apply per PVC, so backups that lack a PVC never displace those that contain it. Backups
+//! are ordered by sequence number. Their timestamps only determine which day they belong to.
 
 use std::collections::BTreeSet;
 
@@ -25,11 +25,11 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
     let plan_name = format!("{}/{}", plan.kind(), plan.metadata.name);
     let own: Vec<&Manifest> = all.iter().rev().filter(|backup| plan_of(backup) == plan_name).collect();
 
-    // A part of a cluster's backup stays with that backup, which the caller pins.
+    // A namespace's part of a cluster backup is kept as long as that backup, which the caller pins.
     let top_level = own.iter().copied().filter(|backup| backup.namespace == plan.metadata.namespace);
 
-    // A damaged backup does not displace a good one.
-    // The schedule does not delete it early either, because its files may be away only for a while.
+    // A corrupt backup does not displace a good one. It is not deleted early either, because its files may be only
+    // temporarily unavailable.
     let mut kept = choose(&plan.spec, top_level.clone());
     kept.extend(choose(&plan.spec, top_level.clone().filter(|backup| backup.damage.is_none())));
     kept.extend(top_level.filter(|backup| is_complete(backup)).take(1).map(name_of));
@@ -55,7 +55,7 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
     names.filter(|name| !kept.contains(name) && !pinned.contains(*name)).map(str::to_owned).collect()
 }
 
-/// The backups that the plan's numbers ask for.
+/// The backups that the plan's retention counts keep.
 fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>) -> BTreeSet<&'a str> {
     let by_age = [spec.keep_daily, spec.keep_weekly, spec.keep_monthly];
     let newest = spec.keep.unwrap_or(if by_age.iter().any(Option::is_some) { 1 } else { DEFAULT_KEEP });
@@ -76,7 +76,7 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
     kept
 }
 
-/// All copies of a claim with their backups, the newest first. `all` has the oldest first.
+/// All copies of a PVC with their backups, the newest first. `all` has the oldest first.
 pub fn copies_of<'a>(all: &'a [Manifest], claim: &str) -> Vec<(&'a Manifest, &'a ClaimCopy)> {
     let copies = all.iter().rev().flat_map(|backup| backup.claims.iter().map(move |copy| (backup, copy)));
     let mut copies: Vec<_> = copies.filter(|(_, copy)| copy.name == claim).collect();
@@ -92,7 +92,7 @@ fn concerns(backup: &Manifest, claim: &str) -> bool {
     backup.claims.iter().map(|copy| &copy.name).chain(&backup.missing).any(|name| name == claim)
 }
 
-/// Whether the backup's files or one of its claims are known to be damaged.
+/// Whether the backup's files or one of its PVCs are known to be damaged.
 pub fn is_damaged(backup: &Manifest) -> bool {
     backup.damage.is_some() || backup.claims.iter().any(|copy| copy.damage.is_some())
 }

@@ -1,5 +1,5 @@
-//! Chooses the node for some claims. Data is useless on a node on which its pods cannot run, so the checks are those of
-//! the scheduler's required rules.
+//! Ranks candidate nodes for a group of PersistentVolumeClaims (PVCs). Data is useless on a node where its pods cannot
+//! run, so this applies the scheduler's hard constraints.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,16 +24,16 @@ use super::{
 };
 use crate::error::mebibytes;
 
-/// A message names at most so many nodes.
+/// Maximum number of nodes listed in a message.
 const NAMED_NODES: usize = 5;
 
-/// The question: which nodes can have this group?
+/// A search for nodes that can host a PVC group.
 pub struct NodeSearch<'a> {
     /// The objects of the cluster.
     pub view: &'a dyn ClusterView,
-    /// The claims and pods that need a node.
+    /// The PVCs and pods that need a node.
     pub group: &'a ClaimGroup,
-    /// The record of a node's resources. `None` skips the check of its room, as for a standby copy.
+    /// Looks up a node's resource ledger (capacity and usage). `None` skips the capacity check, as for a standby copy.
     pub ledger_of: &'a dyn Fn(&str) -> Option<Arc<Ledger>>,
     /// The only node that may be chosen; empty for any.
     pub wanted: &'a str,
@@ -43,12 +43,12 @@ pub struct NodeSearch<'a> {
     pub preferred: &'a [&'a str],
 }
 
-/// The nodes that fit, the best first, and the reasons against the others.
+/// The feasible nodes, best first, and why the others were rejected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeRanking {
     /// The names of the nodes that fit.
     pub nodes: Vec<String>,
-    /// The reasons against the other nodes, for a message.
+    /// Why the other nodes were rejected, for an error message.
     pub refusals: Vec<String>,
 }
 
@@ -74,8 +74,8 @@ impl NodeRanking {
 }
 
 impl NodeSearch<'_> {
-    /// After the preferred nodes come those that lack the fewest images, and among them those with the fewest claims.
-    /// A node with the claims' backups comes last, even a preferred one, unless the group is tied to it.
+    /// After the preferred nodes come those that lack the fewest images, and among them those with the fewest PVCs. A
+    /// node with the PVCs' backups comes last, even a preferred one, unless the group is tied to it.
     pub fn rank(&self) -> NodeRanking {
         let mut counts = BTreeMap::<String, usize>::new();
         for claim in self.view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|it| it.as_claim()) {
@@ -144,7 +144,7 @@ impl NodeSearch<'_> {
         let is_there = |pod: &Pod| if is_template(pod) { is_home } else { pod.node_name() == Some(node.name()) };
         for pod in self.group.pods.iter().filter(|pod| !is_there(pod)) {
             let is_scaled_down = is_template(pod) && templates::workload_of(pod).is_none();
-            // A terminating pod and its successor would count twice.
+            // A terminating pod and its replacement would count twice.
             let room = room.as_mut().filter(|_| !pod.is_terminating() && !is_scaled_down);
             self.check_pod(pod, node, others, room).map_err(|why| format!("pod {} {why}", pod.name()))?;
         }
@@ -197,7 +197,7 @@ impl NodeSearch<'_> {
     }
 }
 
-/// Whether a node has a claim's data or its standby copy, which may still be incomplete.
+/// Whether a node has a PVC's data or its standby copy, which may still be incomplete.
 fn has_data_on(claim: &Claim, node: &str) -> bool {
     let data = claim.data();
     let has_standby = data.standby.as_ref().is_some_and(|copy| copy.node == node)
@@ -209,7 +209,7 @@ fn has_data_on(claim: &Claim, node: &str) -> bool {
 /// The rest of the cluster.
 struct RestOfCluster {
     inventory: Inventory,
-    /// The pods and stand-ins outside of the group that have a node.
+    /// The bound pods and placeholder pods outside the group.
     pods: Vec<SharedObject>,
 }
 
@@ -260,7 +260,7 @@ impl RestOfCluster {
     }
 }
 
-/// The stand-ins of the group's neighbours that can wake on only one node, each with that node.
+/// Placeholder pods for other sleeping workloads that can wake on only one node, each assigned to that node.
 fn stopped_neighbours(view: &dyn ClusterView, group: &ClaimGroup) -> Vec<SharedObject> {
     let Some(namespace) = group.pods.first().map(Resource::namespace) else { return Vec::new() };
     let is_other = |pod: &Pod| group.claims.iter().all(|claim| !claims::of_pod(pod).contains(claim.name()));
@@ -272,7 +272,7 @@ fn stopped_neighbours(view: &dyn ClusterView, group: &ClaimGroup) -> Vec<SharedO
     consumers::placeholder_pods(view, namespace).into_iter().filter(is_other).filter_map(placed).collect()
 }
 
-/// The node that the template of a pod's controller names. The pod's successor could run nowhere else.
+/// The `nodeName` in the template of a pod's controller. A replacement pod could run nowhere else.
 fn node_of_template(view: &dyn ClusterView, pod: &Pod) -> Option<String> {
     if is_template(pod) {
         return pod.node_name().map(str::to_owned);
@@ -282,7 +282,7 @@ fn node_of_template(view: &dyn ClusterView, pod: &Pod) -> Option<String> {
     templates::pod_of(&stored)?.node_name().map(str::to_owned)
 }
 
-/// Checks that a node has the disk space and the programs for some copies. `data_bytes` has the amount of each.
+/// Checks that a node has the disk space and tools for these copies. `data_bytes` gives the size of each.
 pub fn check_disk(copies: &[CopyName], data_bytes: &[u64], node: &Inspection) -> Result<(), String> {
     if let Some(why) = &node.why_no_disks {
         return Err(why.clone());
@@ -294,7 +294,7 @@ pub fn check_disk(copies: &[CopyName], data_bytes: &[u64], node: &Inspection) ->
     });
     let missing_bytes = missing.fold(0, u64::saturating_add);
 
-    // The data may grow during the copy, and the file system needs room for itself.
+    // The data may grow during the copy, and the file system needs space for itself.
     let needed_bytes = missing_bytes.saturating_add(missing_bytes / 10);
     if node.free_bytes < needed_bytes {
         let [free, needed] = [node.free_bytes, needed_bytes].map(mebibytes);

@@ -1,4 +1,4 @@
-//! One attempt of a plan.
+//! Runs one backup attempt of a plan, and computes the plan's next status.
 
 use std::sync::Arc;
 
@@ -18,17 +18,17 @@ use crate::decide::{
     retention::{is_complete, plan_id},
 };
 
-/// The API server probes this many claims at the same time.
+/// The API server probes this many PVCs at the same time.
 const CONCURRENT_PROBES: usize = 8;
 const SUSPENDED: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
 
-/// A backup that has begun.
+/// A backup attempt in progress.
 pub(super) struct BackupAttempt {
     pub destination: Arc<dyn Destination>,
     pub environment: Arc<dyn BackupEnvironment>,
-    /// With the status of the attempt's start.
+    /// The plan, with its status as of the start of the attempt.
     pub plan: BackupPlan,
-    /// Whether the attempt before has ended without a result.
+    /// Whether the previous attempt was interrupted before it had a result.
     pub was_interrupted: bool,
 }
 
@@ -57,7 +57,8 @@ impl BackupAttempt {
     }
 }
 
-/// Makes one attempt, and deletes old backups. Returns the plan's next status, and no outcome if the plan rests.
+/// Runs one attempt, and deletes expired backups. Returns the plan's next status, and no outcome if the plan is
+/// suspended.
 pub fn run_attempt(
     destination: Arc<dyn Destination>,
     environment: Arc<dyn BackupEnvironment>,
@@ -118,12 +119,12 @@ async fn save(attempt: Arc<BackupAttempt>, all: &[Manifest]) -> AttemptOutcome {
     outcome
 }
 
-/// A restored store has the cluster's plan as it was while it saved that store.
+/// In a restored datastore, the cluster's plan is still in the state that it had while backing up that datastore.
 fn suggests_restore(plan: &BackupPlan) -> bool {
     plan.metadata.namespace.is_empty() && (plan.status.awaits_claims || plan.status.phase == Phase::Copying)
 }
 
-/// Whether the cluster seems to be restored, and the backup would have no data. Notes that in the plan's status.
+/// Whether the cluster seems to be restored, and the backup would have no data. Records that in the plan's status.
 async fn must_suspend(
     destination: &dyn Destination,
     environment: &dyn BackupEnvironment,

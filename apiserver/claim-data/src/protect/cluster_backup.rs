@@ -1,5 +1,5 @@
-//! Saves all namespaces, the cluster's store and the loaded images. A slow namespace delays neither the others, nor the
-//! store, nor the schedule's next backup.
+//! Runs a cluster backup: all namespaces, the datastore and the cluster images. A slow namespace delays neither the
+//! others, nor the datastore, nor the next scheduled backup.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,11 +11,12 @@ use tokio::task::JoinSet;
 use super::{JobError, JobResult, UNLIMITED, attempt::BackupAttempt, images, namespace_backup};
 use crate::decide::plan::{AttemptOutcome, next_time};
 
-/// The next namespace begins when one ends, or after this time. So small namespaces do not load the nodes all at once.
+/// The next namespace starts when one finishes, or after this time, so that small namespaces do not all load the nodes
+/// at once.
 const HEAD_START: Duration = Duration::from_secs(15);
-/// If namespaces take longer after the last one has begun, the store is saved without them.
+/// If namespaces are still running this long after the last one started, the datastore is saved without them.
 const STORE_AFTER: Duration = Duration::from_secs(60);
-/// While a slow namespace goes on, the failed ones are tried again after this time.
+/// While a slow namespace continues, the failed ones are tried again after this time.
 const RETRY_EVERY: Duration = Duration::from_secs(900);
 
 struct ClusterBackup<'a> {
@@ -24,7 +25,7 @@ struct ClusterBackup<'a> {
     timeout: Duration,
     running: JoinSet<(String, AttemptOutcome)>,
     parts: BTreeMap<String, AttemptOutcome>,
-    /// The namespaces that have failed for a reason that may pass.
+    /// The namespaces that failed with a transient error.
     to_retry: Vec<String>,
     /// The manifest that the cluster's repository has.
     stored: Option<Manifest>,
@@ -56,7 +57,7 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
         remaining = remaining.saturating_sub(RETRY_EVERY);
     }
 
-    // A namespace that is still being saved goes on, so that a large claim gets its backup in the end.
+    // Unfinished namespaces continue in the background, so that a large PVC is eventually backed up.
     cluster_backup.running.detach_all();
     let failures = match cluster_backup.save_store().await {
         Ok(()) => cluster_backup.save_images().await.unwrap_or_else(|error| vec![error.context("the loaded images")]),
@@ -75,7 +76,7 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
     outcome
 }
 
-/// A schedule waits for its namespaces until its next time, and at least as long as a backup may take.
+/// A schedule waits for its namespaces until its next run, and at least as long as a backup may take.
 fn namespace_timeout(attempt: &BackupAttempt) -> Duration {
     let now = attempt.destination.now();
     let Some(next) = next_time(&attempt.plan, now) else { return UNLIMITED };
@@ -85,7 +86,7 @@ fn namespace_timeout(attempt: &BackupAttempt) -> Duration {
 }
 
 impl ClusterBackup<'_> {
-    /// A further attempt has the namespaces of the first one, whose store it keeps.
+    /// A retry covers the same namespaces as the first attempt, whose datastore snapshot it keeps.
     fn namespaces(&self) -> Vec<String> {
         if let Some(stored) = &self.stored {
             let lacking = stored.missing.iter().filter_map(|key| key.strip_suffix('/'));
@@ -106,13 +107,13 @@ impl ClusterBackup<'_> {
         });
     }
 
-    /// Waits until all namespaces have ended, but not for longer than this.
+    /// Waits up to `time` for all namespaces to finish.
     async fn wait(&mut self, time: Duration) {
         let mut deadline = self.attempt.destination.timer(time);
         while self.next_part(&mut deadline).await {}
     }
 
-    /// Returns whether a namespace has ended before the deadline.
+    /// Returns whether a namespace has finished before the deadline.
     async fn next_part(&mut self, deadline: &mut BoxFuture<'_, ()>) -> bool {
         let joined = tokio::select! {
             biased;
@@ -133,7 +134,7 @@ impl ClusterBackup<'_> {
         for (namespace, outcome) in &self.parts {
             let Some(part) = &outcome.manifest else {
                 let prefix = format!("{namespace}/");
-                // A manifest never says less than the one before it.
+                // A manifest always includes everything from the previous one.
                 if let Some(stored) = self.stored.as_ref().filter(|stored| stored.namespaces.contains(namespace)) {
                     cluster_backup.namespaces.push(namespace.clone());
                     cluster_backup
@@ -142,7 +143,7 @@ impl ClusterBackup<'_> {
                     continue;
                 }
 
-                // A namespace that is gone before the store is saved does not belong into the backup.
+                // A namespace that is gone before the datastore is saved does not belong in the backup.
                 if self.stored.is_none() && self.attempt.destination.view().get(Kind::Namespace, namespace).is_none() {
                     continue;
                 }
@@ -169,7 +170,8 @@ impl ClusterBackup<'_> {
         cluster_backup
     }
 
-    /// Writes a manifest of the namespaces that have ended, unless it would say nothing new. The first has the store.
+    /// Writes a manifest of the finished namespaces, unless nothing has changed. The first call also saves the
+    /// datastore.
     async fn save_store(&mut self) -> JobResult<()> {
         let new = self.manifest(images::unsaved(self.attempt.destination.view(), self.stored.as_ref()));
         if let Some(old) = &self.stored
@@ -190,7 +192,7 @@ impl ClusterBackup<'_> {
         Ok(())
     }
 
-    /// Adds the images to a stored backup that lacks some. Returns the failures that another attempt may get past.
+    /// Adds the images to a stored backup that lacks some. Returns the retryable failures.
     async fn save_images(&mut self) -> JobResult<Vec<JobError>> {
         let destination = &self.attempt.destination;
         let stored = self.stored.as_ref();
@@ -207,7 +209,8 @@ impl ClusterBackup<'_> {
             let written = locked.call(move |repository| repository.amend_with_blobs(&new, blobs)).await;
             locked.free_space().await;
             self.stored = Some(written?);
-            // This deletes the hidden manifest, which says that all images are missing. Any later deletion does so too.
+            // This deletes the superseded manifest, which says that all images are missing. Any later deletion does so
+            // too.
             let _ = locked.call(|repository| repository.forget(&[])).await;
         }
 

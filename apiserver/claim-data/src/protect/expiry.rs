@@ -26,7 +26,7 @@ pub(super) async fn apply(attempt: &BackupAttempt) -> JobResult<()> {
         return expire(attempt, &plan.metadata.namespace, pinned, UNLIMITED).await;
     }
 
-    // The whole goes before its parts, so that no listed backup lacks a part.
+    // Delete the cluster backup before its per-namespace parts, so that no listed backup is incomplete.
     let namespaces = attempt.destination.namespaces().await?;
     let mut outcome = expire(attempt, "", pinned.clone(), UNLIMITED).await;
     pinned.extend(attempt.destination.backups("").await?.into_iter().map(|cluster_backup| cluster_backup.name));
@@ -75,10 +75,10 @@ async fn forget(
     report::refresh(destination, locked, namespace, &BTreeMap::new()).await
 }
 
-/// Deletes a backup of a repository. A backup of the cluster goes in all namespaces too.
+/// Deletes a backup of a repository. A cluster backup is also deleted from all namespace repositories.
 ///
 /// # Errors
-/// When a repository cannot be changed. The parts go first, so that a second call still finds them.
+/// When a repository cannot be changed. The parts are deleted first, so that a second call still finds them.
 pub async fn delete(destination: &dyn Destination, namespace: &str, backup: &Manifest) -> JobResult<()> {
     let mut namespaces = if namespace.is_empty() { destination.namespaces().await? } else { Vec::new() };
     namespaces.retain(|name| backup.namespaces.contains(name) || backup.missing.contains(&format!("{name}/")));
@@ -86,7 +86,7 @@ pub async fn delete(destination: &dyn Destination, namespace: &str, backup: &Man
     for namespace in namespaces {
         let locked = destination.lock(&namespace, UNLIMITED).await?;
         forget(destination, &locked, &namespace, vec![backup.name.clone()]).await?;
-        // The backup is deleted all the same. The daily care prunes again, and reports a failure.
+        // The backup is deleted regardless. Daily maintenance prunes again, and reports any failure.
         let _ = locked.call(Repository::prune).await;
     }
 

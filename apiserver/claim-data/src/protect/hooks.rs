@@ -1,4 +1,5 @@
-//! Chooses the pods in which the hooks of one namespace run, and the claims that a failed hook costs.
+//! Runs a namespace's pre- and post-backup hooks: selects their pods, and determines which PersistentVolumeClaims
+//! (PVCs) a failed hook excludes from the backup.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,13 +18,13 @@ use super::{
 pub(super) struct Hooks {
     attempt: Arc<BackupAttempt>,
     namespace: String,
-    /// The claims that the attempt saves.
+    /// The PVCs that the attempt saves.
     pending: BTreeSet<String>,
-    /// The claims that are saved already, or cannot be saved. Their pods need no hook.
+    /// The PVCs that are saved already, or cannot be saved. Their pods need no hook.
     settled: BTreeSet<String>,
-    /// Whether the hooks after the backup have yet to run.
+    /// Whether the post-backup hooks still have to run.
     is_armed: bool,
-    /// A sentence for each failure that has cost no claim.
+    /// A message for each failure that did not exclude a PVC.
     warnings: Vec<String>,
     woken: WokenWorkloads,
 }
@@ -44,7 +45,7 @@ impl Hooks {
             namespace: namespace.to_owned(),
             pending: BTreeSet::new(),
             settled: BTreeSet::new(),
-            // The interrupted attempt may have left an application in its mode for backups.
+            // The interrupted attempt may have left an application in backup mode.
             is_armed: attempt.was_interrupted,
             warnings: Vec::new(),
             woken: WokenWorkloads::default(),
@@ -59,7 +60,7 @@ impl Hooks {
         self.attempt.plan.spec.hooks.iter().any(|hook| self.is_here(hook))
     }
 
-    /// Returns the claims whose hook has failed. Fails if it is not known which claims a failure concerns.
+    /// Returns the PVCs whose hook has failed. Fails if it is not known which PVCs a failure concerns.
     pub async fn before(&mut self) -> JobResult<BTreeMap<String, JobError>> {
         let mut failed = BTreeMap::new();
         let attempt = Arc::clone(&self.attempt);
@@ -98,7 +99,7 @@ impl Hooks {
         Ok(failed)
     }
 
-    /// An application that is scaled down, or that cannot wake, must not end the scheduled backups of its namespace.
+    /// An application that is scaled down, or that cannot wake, must not block the scheduled backups of its namespace.
     fn continue_without_pod(&mut self, error: JobError) -> JobResult<()> {
         if self.attempt.plan.spec.schedule.is_empty() {
             return Err(error);
@@ -111,7 +112,7 @@ impl Hooks {
         claims::of_pod(pod).into_iter().filter(|name| self.pending.contains(*name)).collect()
     }
 
-    /// Returns a sentence for each failure.
+    /// Returns a message for each failure.
     pub async fn after(mut self) -> Vec<String> {
         let failures = if std::mem::take(&mut self.is_armed) { self.run_after().await } else { Vec::new() };
         [std::mem::take(&mut self.warnings), failures].concat()
@@ -144,7 +145,7 @@ impl Hooks {
         !self.attempt.plan.metadata.namespace.is_empty() || hook.namespace == self.namespace
     }
 
-    /// Wakes the pods that sleep.
+    /// Selects a hook's pods, and wakes sleeping workloads if necessary.
     async fn pods(&mut self, hook: &Hook) -> JobResult<HookPods> {
         if !self.is_here(hook) {
             return Ok(HookPods::default());
@@ -178,7 +179,7 @@ impl Hooks {
 }
 
 impl Drop for Hooks {
-    /// A plan that is deleted during its backup has no next attempt that would run the hooks after the backup.
+    /// A plan that is deleted during its backup has no next attempt that would run the post-backup hooks.
     fn drop(&mut self) {
         let BackupAttempt { destination, plan, .. } = &*self.attempt;
         if std::mem::take(&mut self.is_armed)

@@ -1,7 +1,7 @@
-//! Adds the loaded images to a backup of the cluster, and reads their blobs back.
+//! Adds cluster images (from `minictl image load`) to a cluster backup, and reads their blobs back.
 //!
-//! The store is saved first, with a manifest that lacks all images. So images that are slow, away or too large for the
-//! destination never cost the store.
+//! The datastore is saved first, with a manifest that lists all images as missing. So images that are slow, unavailable
+//! or too large for the destination never prevent the datastore's backup.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,21 +23,21 @@ use tonic::Status;
 
 use super::{BackupEnvironment, JobError, JobResult, LockedRepository};
 
-/// The pieces of a blob that wait for a node: 1 MiB.
+/// Maximum number of blob chunks queued for a node: 1 MiB.
 const QUEUED_CHUNKS: usize = 4;
 
-/// The images that a backup lacks: the sentence for each key of [`Manifest::missing`].
+/// The images that a backup lacks: the reason for each key of [`Manifest::missing`].
 pub(super) type MissingImages = BTreeMap<String, String>;
 
 /// The result of [`save`].
 pub(super) struct SavedImages {
     pub blobs: SavedBlobs,
     pub lacking: MissingImages,
-    /// The reasons that may pass. An image without a keeper is none of them, like a claim that is Lost.
+    /// The transient failures. An image without any replica is not among them, just like a Lost PVC.
     pub failures: Vec<JobError>,
 }
 
-/// The images that a backup still needs: all before its first manifest.
+/// The images that a backup still needs: all of them until its first manifest is written.
 pub(super) fn unsaved(view: &dyn ClusterView, stored: Option<&Manifest>) -> MissingImages {
     match stored {
         Some(stored) => stored.reasons.clone().into_iter().filter(|(key, _)| key.starts_with(MISSING_IMAGE)).collect(),
@@ -60,7 +60,7 @@ fn images_in(view: &dyn ClusterView) -> Vec<ClusterImage> {
         .collect()
 }
 
-/// Stores the blobs of all images. The caller names them in a manifest before it drops `locked`.
+/// Stores the blobs of all images. The caller lists them in a manifest before it drops `locked`.
 pub(super) async fn save(
     view: &(dyn ClusterView + Sync),
     environment: &Arc<dyn BackupEnvironment>,
@@ -82,7 +82,7 @@ pub(super) async fn save(
     };
     let blobs = match locked.call(move |repository| repository.save_blobs(&wanted, &open)).await {
         Ok(blobs) => blobs,
-        // The images that earlier backups have still fit into a full destination.
+        // Images that earlier backups already contain still fit into a full destination.
         Err(error) => {
             locked.free_space().await;
             let refuse = move |_: &str| -> io::Result<Box<dyn Read>> { Err(io::Error::other(error.message())) };
@@ -93,7 +93,7 @@ pub(super) async fn save(
     let mut lacking = MissingImages::new();
     let mut failures = Vec::new();
     for image in &images {
-        // The newest version decides the sentence. Nobody can bring back an older version that has no keeper.
+        // The newest version determines the message. An older version without any replica cannot be recovered.
         let needed = image.status.versions.iter().filter(|version| version.current || !version.nodes.is_empty());
         for version in needed {
             let Some(reason) = version.blobs().iter().find_map(|blob| blobs.failures.get(&blob.digest)) else {
@@ -110,7 +110,7 @@ pub(super) async fn save(
     Ok(SavedImages { blobs, lacking, failures })
 }
 
-/// Lets the blocking code of a repository read a blob from a keeper.
+/// Lets the blocking code of a repository read a blob from a replica holder.
 struct BlobReader {
     chunks: BlobStream,
     rest: Bytes,
@@ -131,7 +131,7 @@ impl Read for BlobReader {
     }
 }
 
-/// A blob from the backups, for a keeper. The stream ends with an error if the backups lack a part of it.
+/// A blob from the backups, for a replica holder. The stream ends with an error if the backups lack a part of it.
 pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream {
     let (messages, chunks) = mpsc::channel(QUEUED_CHUNKS);
     let found = Arc::clone(found);

@@ -1,4 +1,4 @@
-//! Checks and prunes repositories: on request, and all of a destination each day.
+//! Verifies and prunes backup repositories, on request and in each destination's daily maintenance.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,11 +7,11 @@ use minipod_proto::data_kinds::{BackupDestination, CareRecord};
 
 use super::{Destination, JobResult, LockedRepository, UNLIMITED, report};
 
-/// The stored files are in so many parts, by the first byte of their hash.
+/// For verification, stored files are split into this many parts by the first byte of their hash.
 const PARTS: u16 = 256;
-/// One part is due after this time. That is ten parts a day, and all in 26 days.
+/// One part is verified per interval: ten parts a day, and all of them in 26 days.
 const PART_SECONDS: i64 = 8_640;
-/// A repository that is busy for longer gets its care the next time.
+/// A repository that stays busy for longer is skipped until the next maintenance run.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The `count` parts that come before the part `end`.
@@ -19,10 +19,10 @@ fn parts_before(end: u8, count: u16) -> Vec<u8> {
     (0..=u8::MAX).take(count.into()).map(|back| end.wrapping_sub(back).wrapping_sub(1)).collect()
 }
 
-/// Walks all backups of a repository, and reads a share of its bytes. Each call begins at another place.
+/// Walks all backups of a repository, and reads a percentage of its data. Each call starts at a different position.
 ///
 /// # Errors
-/// When the repository cannot be read. Damage is no error.
+/// When the repository cannot be read. Damage is not an error.
 pub async fn verify(destination: &dyn Destination, namespace: &str, percent: u8) -> JobResult<VerifyReport> {
     let first = destination.now().unix_ms() as u8;
     let locked = destination.lock(namespace, UNLIMITED).await?;
@@ -54,8 +54,8 @@ async fn sweep(locked: &LockedRepository) -> JobResult<PruneReport> {
     locked.call(|repository| repository.forget(&[]).and_then(|_| repository.prune())).await
 }
 
-/// Cares for all repositories, also for those of deleted namespaces. Returns the next record. Its `damage` is the old
-/// one, because [`Destination::record_damage`] keeps that field.
+/// Maintains all repositories, including those of deleted namespaces. Returns the next maintenance record. Its `damage`
+/// is unchanged, because [`Destination::record_damage`] owns that field.
 pub async fn maintain(destination: &dyn Destination, object: &BackupDestination) -> CareRecord {
     let mut record = object.care();
     let began = destination.now();
@@ -66,7 +66,7 @@ pub async fn maintain(destination: &dyn Destination, object: &BackupDestination)
 
     let mut due = None;
     if object.spec.verify == Some(true) {
-        // The care makes up for days on which it did not run.
+        // Catch up on days when maintenance did not run.
         let passed = record.verified_at.map(|last| began.seconds - last.seconds).filter(|seconds| *seconds > 0);
         let count = (passed.unwrap_or(86_400) / PART_SECONDS + 1).min(PARTS.into()) as u16;
         record.next_part = record.next_part.wrapping_add(count as u8);
@@ -96,7 +96,7 @@ pub async fn maintain(destination: &dyn Destination, object: &BackupDestination)
     CareRecord { cared_at: Some(destination.now()), ..record }
 }
 
-/// Reads the `owed` parts before `end`, and then clears that number. Returns the repository's size.
+/// Verifies the `owed` (overdue) parts before `end`, and then resets that count. Returns the repository's size.
 async fn maintain_repository(
     destination: &dyn Destination,
     namespace: &str,
@@ -104,8 +104,8 @@ async fn maintain_repository(
     owed: &mut Option<u16>,
 ) -> JobResult<u64> {
     let locked = destination.lock(namespace, LOCK_TIMEOUT).await?;
-    // The prune comes first, because a check needs room for its findings. A repository without any backup is spared:
-    // its first one may be half uploaded, or its directory of snapshots may be away.
+    // Prune first, because verification needs space for its findings. Skip a repository without backups: its first one
+    // may be half uploaded, or its snapshot directory may be unavailable.
     let pruned = match locked.call(Repository::backups).await?.is_empty() {
         true => locked.used_bytes().await,
         false => sweep(&locked).await.map(|pruned| pruned.used_bytes),

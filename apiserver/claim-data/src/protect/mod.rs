@@ -1,20 +1,21 @@
-//! The procedures that make, check and delete backups. They reach the world only through [`Destination`] and [`BackupEnvironment`], so
-//! a test plays months with them in seconds.
+//! The logic that creates, verifies and deletes backups. All I/O goes through the traits [`Destination`] and
+//! [`BackupEnvironment`], so tests can simulate months in seconds.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `attempt.rs` | one attempt of a plan, from its status to the next one |
-//! | `part.rs` | saves the claims and objects of a namespace |
-//! | `whole.rs` | saves all namespaces, and the cluster's store |
-//! | `images.rs` | saves the loaded images, and reads them back |
-//! | `hooks.rs` | chooses the pods of hooks, and the claims that a failed hook costs |
-//! | `sleepers.rs` | wakes the workloads that hooks need |
+//! | `attempt.rs` | runs one attempt of a plan, and computes its next status |
+//! | `namespace_backup.rs` | backs up a namespace's PVCs and objects |
+//! | `cluster_backup.rs` | backs up all namespaces and the datastore |
+//! | `images.rs` | backs up cluster images, and reads them back |
+//! | `hooks.rs` | runs pre- and post-backup hooks |
+//! | `wake.rs` | wakes the sleeping workloads that hooks need |
 //! | `expiry.rs` | deletes backups |
-//! | `unknown.rs` | finds the claims that are newer than a restored store |
-//! | `care.rs` | checks and prunes a destination each day |
-//! | `report.rs` | tells claims, destinations and lists what the repositories have |
+//! | `unknown.rs` | finds PVCs that are newer than a restored datastore |
+//! | `maintenance.rs` | verifies and prunes a destination daily |
+//! | `report.rs` | reports the repositories' state on PVCs and destinations, and in backup lists |
 //!
-//! In all functions the empty namespace stands for the cluster's repository.
+//! A destination has one repository per namespace, and one for the cluster. In all functions, the empty namespace means
+//! the cluster repository.
 
 mod attempt;
 mod cluster_backup;
@@ -57,7 +58,7 @@ pub use self::{
 pub use crate::error::{JobError, JobResult};
 use crate::{cluster::blocking, destination::used_bytes};
 
-/// A destination, and the objects that say what it has.
+/// A backup destination's repositories, and the API objects that record their state.
 pub trait Destination: Send + Sync {
     /// The name of the BackupDestination.
     fn name(&self) -> &str;
@@ -65,40 +66,41 @@ pub trait Destination: Send + Sync {
     fn view(&self) -> &(dyn ClusterView + Sync);
     /// The wall clock.
     fn now(&self) -> Time;
-    /// Ends when this time has passed since the call.
+    /// Sleeps for this long.
     fn timer(&self, time: Duration) -> BoxFuture<'_, ()>;
     /// The namespaces that have a repository, in order.
     fn namespaces(&self) -> BoxFuture<'_, JobResult<Vec<String>>>;
     /// The backups in a repository, the oldest first. It needs no lock.
     fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, JobResult<Vec<Manifest>>>;
-    /// Opens or creates a repository as its only writer. Waits at most `patience` for another writer.
+    /// Opens or creates a repository as its only writer. Waits at most `timeout` for another writer.
     fn lock<'a>(&'a self, namespace: &'a str, timeout: Duration) -> BoxFuture<'a, JobResult<LockedRepository>>;
-    /// Writes a claim's newest good backup and its problem into the claim's record.
+    /// Writes a PVC's newest good backup and its problem into the PVC's record.
     fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()>;
     /// Writes the damage of a repository into the destination's record.
     fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
 }
 
-/// The nodes, the pods and the store, as the author of one plan may use them.
+/// Access to nodes, pods and the datastore, with the permissions of a plan's author.
 pub trait BackupEnvironment: Send + Sync {
-    /// Whether the claim's node answers, and has the claim's directory.
+    /// Whether the PVC's node responds, and has the PVC's directory.
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool>;
     /// Checks that the plan may save a namespace.
     ///
     /// # Errors
-    /// When the author lacks a right, or the destination is not for this plan.
+    /// When the author lacks a permission, or the plan may not use the destination.
     fn permit(&self, namespace: &str) -> JobResult<()>;
     /// Stores the plan's status before the first byte is saved.
     fn begin(&self, status: PlanStatus) -> BoxFuture<'_, JobResult<()>>;
-    /// Wakes the workload of a stand-in, and waits until its pods are ready.
+    /// Wakes the sleeping workload that a placeholder pod represents, and waits until its pods are ready.
     fn wake<'a>(&'a self, placeholder: &'a Pod) -> BoxFuture<'a, WakeOutcome>;
     /// Runs a hook in a pod.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
-    /// Saves claims of one node as of one instant.
+    /// Backs up PVCs of one node at a single point in time.
     fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
-    /// Reads a blob of a loaded image from a node that keeps it.
+    /// Reads a blob of a cluster image from a node that keeps it.
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream;
-    /// Saves the namespace's objects or the cluster's store, and the manifest. Returns the manifest as it is written.
+    /// Saves the namespace's objects or the cluster's datastore, and the manifest. Returns the manifest as it is
+    /// written.
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, JobResult<Manifest>>;
 }
 
@@ -117,7 +119,7 @@ pub struct ClaimsJob<'a> {
     pub into: &'a LockedRepository,
     /// The backup's name.
     pub backup: &'a str,
-    /// The claims.
+    /// The PVCs.
     pub claims: &'a [Claim],
     /// The backups in the repository, the oldest first.
     pub earlier: &'a [Manifest],
@@ -127,13 +129,13 @@ pub struct ClaimsJob<'a> {
 pub struct LockedRepository {
     /// The repository.
     pub repository: Arc<Repository>,
-    /// Its files, for a node. They obey `limit_bytes`.
+    /// The storage to expose to a node. It enforces `limit_bytes`.
     pub files: SharedStorage,
     /// Its password.
     pub password: Password,
     /// The largest size that the destination allows.
     pub limit_bytes: Option<u64>,
-    /// A write sets this when it finds no room.
+    /// Set by a write that runs out of space.
     pub is_full: Arc<AtomicBool>,
     /// The lock, and the connection to the destination.
     pub guards: Box<dyn Send + Sync>,
@@ -156,14 +158,14 @@ impl LockedRepository {
         used_bytes(Arc::clone(&self.files)).await
     }
 
-    /// Frees the uploads of a save that has found no room, so that smaller claims still fit.
+    /// Prunes the uploads of a backup that ran out of space, so that smaller PVCs still fit.
     async fn free_space(&self) {
         if self.is_full.swap(false, Ordering::Relaxed) {
-            // The failed save is reported, and the daily care reports a prune that keeps failing.
+            // The failed save is reported, and daily maintenance reports a prune that keeps failing.
             let _ = self.call(Repository::prune).await;
         }
     }
 }
 
-/// The patience of a job that keeps no other namespace waiting: a year.
+/// The lock timeout of a job that blocks no other namespace: one year.
 const UNLIMITED: Duration = Duration::from_secs(365 * 86_400);

@@ -1,4 +1,5 @@
-//! Saves the claims and the objects of one namespace. A failure costs only the claims that it concerns.
+//! Backs up the PersistentVolumeClaims (PVCs) and API objects of one namespace. A failure affects only the PVCs
+//! involved.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,13 +24,13 @@ struct NamespaceBackup<'a> {
     namespace: &'a str,
     /// The copies of this attempt, and those that an earlier one has made.
     copies: Vec<ClaimCopy>,
-    /// The claims that this attempt has tried, each with its problem. That of a saved claim is empty.
+    /// The PVCs that this attempt has tried, each with its error message, which is empty on success.
     results: BTreeMap<String, String>,
     is_over_limit: bool,
     outcome: AttemptOutcome,
 }
 
-/// Waits at most `patience` for another job in the namespace's repository.
+/// Waits at most `timeout` for another job in the namespace's repository.
 pub(super) async fn save(attempt: &Arc<BackupAttempt>, namespace: &str, timeout: Duration) -> AttemptOutcome {
     let (copies, results, outcome) = Default::default();
     let mut part = NamespaceBackup { attempt, namespace, copies, results, is_over_limit: false, outcome };
@@ -51,10 +52,10 @@ impl NamespaceBackup<'_> {
         let earlier = self.attempt.earlier(&all);
 
         if let Some(earlier) = earlier {
-            // An attempt that could not open the repository has told these claims of a failure.
+            // Clear the failure that an attempt which could not open the repository has recorded on these PVCs.
             self.results.extend(earlier.claims.iter().map(|copy| (copy.name.clone(), String::new())));
             self.outcome.manifest = Some(earlier.clone());
-            // A second manifest would drop the damaged copies, whose files may be away only for a while.
+            // A second manifest would drop the damaged copies, whose files may be only temporarily unavailable.
             if is_damaged(earlier) {
                 return Err(JobError::Retry("this backup is damaged, and the next one begins anew".to_owned()));
             }
@@ -83,14 +84,14 @@ impl NamespaceBackup<'_> {
         }
 
         let finished = self.finish(&locked, content).await;
-        // This removes the snapshots that no manifest names. The daily care does that too, and reports a failure.
+        // Removes the snapshots that no manifest refers to. Daily maintenance does that too, and reports any failure.
         let _ = locked.call(|repository| repository.forget(&[])).await;
         locked.free_space().await;
         finished?;
         report::refresh(&**destination, &locked, self.namespace, &self.results).await
     }
 
-    /// Leaves only the groups that this attempt has to save. Returns the names of the other claims.
+    /// Leaves only the groups that this attempt has to save. Returns the names of the other PVCs.
     fn retain_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
         let plan = &self.attempt.plan;
         if !plan.spec.claims.is_empty() {
@@ -123,7 +124,7 @@ impl NamespaceBackup<'_> {
         }
     }
 
-    /// A lasting fault that a team has caused is only a warning for the cluster's schedule. The claims report it.
+    /// A persistent, tenant-caused failure is only a warning for a scheduled cluster backup. The PVCs report it.
     fn count(&mut self, error: JobError, is_caused_by_tenant: bool) {
         let plan = &self.attempt.plan;
         match is_caused_by_tenant && plan.metadata.namespace.is_empty() && !plan.spec.schedule.is_empty() {
@@ -138,7 +139,7 @@ impl NamespaceBackup<'_> {
         self.count(error.context(&format!("claim {}", names.join(", "))), is_caused_by_claim);
     }
 
-    /// Tells each claim that is not saved, because its team may not see the plan.
+    /// Records the failure on each unsaved PVC, because its tenant may not be able to read the plan.
     async fn fail_all_claims(&mut self, error: JobError) {
         let BackupAttempt { destination, plan, .. } = self.attempt;
         let mut content = BackupContent::of(destination.view(), &plan.spec, self.namespace);
@@ -160,7 +161,7 @@ impl NamespaceBackup<'_> {
             lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));
         }
 
-        // The remains of a namespace that is being deleted must not pass for its newest whole backup.
+        // The remains of a terminating namespace must not be mistaken for its newest complete backup.
         let namespace = self.attempt.destination.view().get(Kind::Namespace, self.namespace);
         let is_going = namespace.is_none_or(|object| object.meta().deletion_timestamp.is_some());
         let is_chosen = !self.attempt.plan.spec.claims.is_empty();

@@ -1,4 +1,5 @@
-//! Tells claims, destinations and lists what the repositories have.
+//! Reports the state of backup repositories on PersistentVolumeClaims (PVCs) and BackupDestinations, and in backup
+//! lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +17,19 @@ use crate::decide::{
     retention::{copies_of, is_damaged, plan_of},
 };
 
-/// A claim's problem begins so if it is about damage.
+/// The prefix of a PVC's backup error if it is about corruption.
 const DAMAGED: &str = "its newest backup is damaged";
-/// A sentence about damage names so many backups.
+/// Maximum number of backups listed in a corruption message.
 const NAMED_BACKUPS: usize = 3;
-/// The repositories that a list of the cluster's backups reads at the same time.
+/// How many repositories are read concurrently when listing cluster backups.
 const CONCURRENT_LISTS: usize = 4;
 
 pub(super) fn owner(namespace: &str) -> String {
     if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
 }
 
-/// Brings the records of a destination and of a namespace's claims up to date. `results` has the claims that an attempt
-/// has just tried, each with its problem or with the empty text.
+/// Brings the records of a destination and of a namespace's PVCs up to date. `results` has the PVCs that an attempt has
+/// just tried, each with its error message or an empty string.
 pub(super) async fn refresh(
     destination: &dyn Destination,
     locked: &LockedRepository,
@@ -49,11 +50,11 @@ pub(super) async fn refresh(
     Ok(())
 }
 
-/// Tells the claims whose last backup was in a repository that is not among these any more.
+/// Updates the PVCs whose last backup was in a repository that no longer exists.
 pub(super) async fn record_missing_repositories(destination: &dyn Destination, namespaces: &[String]) {
     for claim in claims_of(destination.view(), "") {
         let was_here = claim.data().backup.is_some_and(|last| last.destination == destination.name());
-        // The namespace's first backup may have ended since the list was made.
+        // The namespace's first backup may have completed since the list was made.
         if was_here
             && namespaces.iter().all(|name| name != claim.namespace())
             && destination.backups(claim.namespace()).await.is_ok_and(|all| all.is_empty())
@@ -72,7 +73,7 @@ fn damage(namespace: &str, all: &[Manifest]) -> Option<String> {
     (!named.is_empty()).then(|| format!("backups of {} are damaged: {}{more}", owner(namespace), named.join(", ")))
 }
 
-/// A claim's newest good backup, and its problem.
+/// A PVC's newest good backup, and its backup error message.
 fn protection(
     claim: &Claim,
     destination: &str,

@@ -1,4 +1,5 @@
-//! Finds the claims that are newer than a restored store. Nobody has deleted them, so their last backup must stay.
+//! Finds the PersistentVolumeClaims (PVCs) that are newer than a restored datastore. Nobody has deleted them, so their
+//! last backup must stay.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manife
     own.filter(|backup| backup.time_ms > time.unwrap_or_default().unix_ms()).collect()
 }
 
-/// The next value of `status.unknownClaims`. A claim leaves it when it exists, or when no backup has it.
+/// The next value of `status.unknownClaims`. A PVC leaves it when it exists, or when no backup has it.
 pub(super) async fn claims(
     destination: &dyn Destination,
     plan: &BackupPlan,

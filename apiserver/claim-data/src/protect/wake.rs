@@ -1,5 +1,5 @@
-//! Wakes the workloads that hooks need, and keeps them awake. Otherwise a pod could stop between a hook before the
-//! backup and the hook after it.
+//! Wakes the sleeping (scaled-to-zero) workloads that backup hooks need, and keeps them awake. Otherwise a pod could
+//! stop between its pre-backup and post-backup hooks.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) struct WokenWorkloads(BTreeMap<String, WakeOutcome>);
 pub(super) struct SleepingPods {
     /// Whether the hook selects a workload that is still stopped.
     pub has_stopped: bool,
-    /// The stand-ins that need the hook and have got no pod, each with the reason.
+    /// Placeholders for the pods that need the hook but did not start, each with the reason.
     pub failed_wakes: Vec<(Pod, JobError)>,
 }
 
@@ -53,7 +53,7 @@ impl WokenWorkloads {
         let mut found = SleepingPods::default();
         for workload in consumers::workloads_with_sleep(view, namespace) {
             let name = name_of(&workload);
-            // No pod of a stopped workload is ready, although one may run.
+            // No pod of a sleeping workload is ready, although one may run.
             let serving = if templates::stopped_state(&workload).is_some() { &[][..] } else { &running[..] };
             let failure = self.0.get(&name).and_then(|outcome| outcome.failure.clone());
             let failure = failure.map(|error| error.context(&format!("{name} has not woken from its sleep")));

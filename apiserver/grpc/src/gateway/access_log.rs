@@ -1,4 +1,5 @@
-//! Collects the newest requests for one Ingress from the nodes' gateways, and merges them by time.
+//! Collects the newest access log entries for one Ingress from the nodes' gateways (ingress proxies), and merges them
+//! by time.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -16,15 +17,15 @@ use minipod_routing::control::{AccessLog, AccessLogEntry, GatewayQuery};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-/// Time limit for the answers of all nodes. It is shorter than the time limit of clients.
+/// Timeout for the responses of all nodes. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that answer at the same time.
+/// Maximum number of nodes that respond concurrently.
 const NODES_AT_ONCE: usize = 32;
-/// Maximum size of one node's answer, in bytes.
+/// Maximum size of one node's response, in bytes.
 const NODE_BYTES: usize = 8 << 20;
-/// Maximum size of all entries of the merged answer, in bytes. gRPC limits a message to 4 MiB.
+/// Maximum size of all entries of the merged response, in bytes. gRPC limits a message to 4 MiB.
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
-/// Maximum length of a cursor, in bytes. The cursor travels in the node's session, which a large message would end.
+/// Maximum length of a cursor, in bytes. The cursor travels in the node's session, which a large message would break.
 const CURSOR_BYTES: usize = 200;
 
 /// A node that runs a gateway.
@@ -41,7 +42,7 @@ pub(super) fn nodes(view: &dyn ClusterView, table: &GatewayTable) -> Vec<Gateway
     running.map(|node| GatewayNode { name: node.name().to_owned(), is_ready: node.is_ready() }).collect()
 }
 
-/// Asks the nodes for the requests after their cursors. `source` is that of the routes.
+/// Queries the nodes for the log entries after their cursors. `source` identifies the object that defines the routes.
 pub(super) async fn collect(
     tunnels: &Arc<Tunnels>,
     nodes: Vec<GatewayNode>,
@@ -111,7 +112,7 @@ async fn query_node(tunnels: &Tunnels, node: &str, question: &GatewayQuery) -> R
 /// The newest entries of several nodes, as JSON.
 #[derive(Default)]
 struct NewestEntries {
-    /// By the time, the node, and the position in the node's answer.
+    /// By the time, the node, and the position in the node's response.
     entries: BTreeMap<(u64, Arc<str>, usize), Bytes>,
     bytes: usize,
     /// The number of entries that were too old to fit, by node.

@@ -1,5 +1,5 @@
-//! The service Gateway: answers users' questions about the gateway, which serves Ingresses and Gateways.
-//! [`minipod_apiserver_ingress::explain`] has the answers for `minictl why`.
+//! The `Gateway` gRPC service: route explanations and access logs for the built-in proxy that serves Ingresses and
+//! Gateways. [`minipod_apiserver_ingress::explain`] builds the explanations for `minictl why`.
 
 mod access_log;
 
@@ -23,13 +23,13 @@ use minipod_proto::{
 use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
 use tonic::{Request, Response, Status};
 
-/// The service Gateway.
+/// The `Gateway` gRPC service.
 pub struct GatewayApi {
-    /// Checks and stores writes.
+    /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
-    /// Requests reach the agents through these.
+    /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
-    /// The newest table of the gateways.
+    /// The gateways' current routing table.
     pub tables: GatewayTables,
 }
 
@@ -47,7 +47,7 @@ impl GatewayApi {
         stored.ok_or(ApiError::NotFound { kind: Kind::Ingress, key })
     }
 
-    /// The object of the Gateway API that a request names; `None` for an Ingress.
+    /// The object of the Gateway API that a request refers to; `None` for an Ingress.
     fn api_object(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<Source>, Status> {
         if kind.is_empty() {
             return Ok(None);

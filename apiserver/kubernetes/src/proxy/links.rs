@@ -1,4 +1,4 @@
-//! Rewrites the redirections of a pod and the links in its HTML, so that they lead through the proxy again.
+//! Rewrites redirects and HTML links in a proxied pod's responses, so that they also go through the API server's proxy.
 
 use std::io::Read;
 
@@ -18,7 +18,7 @@ const MAX_PAGE_BYTES: usize = 16 << 20;
 const URL_ATTRIBUTES: &str =
     "action background cite classid codebase data formaction href icon longdesc manifest poster profile src usemap";
 
-/// Rewrites an answer. `prefix` is the path of the proxy, without a final slash.
+/// Rewrites a response. `prefix` is the path of the proxy, without a final slash.
 pub async fn rewrite(response: HttpResponse, prefix: &str, is_head: bool) -> Result<HttpResponse, HttpError> {
     let (mut head, body) = response.into_parts();
     let location = head.headers.get(header::LOCATION).and_then(|url| rewritten(url.as_bytes(), prefix));
@@ -81,7 +81,7 @@ fn rewritten_page(html: &[u8], prefix: &str) -> Vec<u8> {
         let tag = page.copy_while(|byte| byte.is_ascii_alphanumeric());
         page.copy_attributes(prefix);
 
-        // The content of these elements is no HTML.
+        // The content of these elements is not HTML.
         if ["script", "style", "textarea"].iter().any(|name| tag.eq_ignore_ascii_case(name.as_bytes())) {
             page.copy_until(&[b"</", tag].concat());
         }
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn only_the_links_to_the_pod_get_the_prefix() {
-        // `%` marks the places of the prefix.
+        // `%` marks where the prefix is expected.
         for page in [
             r#"<a href="%/x">href="/y"</a>"#,
             "<IMG alt='/a>' hidden SRC = '%/b' /><form action=%/c>",

@@ -1,5 +1,5 @@
-//! Passes HTTP requests on to pods: those for the subresource `proxy`, and those for the API group of an APIService.
-//! The subresource `proxy` of a node has the node's pages.
+//! Proxies HTTP requests to pods, for the `proxy` subresource and for aggregated APIs (APIServices). A node's `proxy`
+//! subresource serves its kubelet-compatible endpoints.
 
 mod links;
 mod node;
@@ -109,11 +109,11 @@ impl KubernetesApi {
         let version = parts.next()?;
         let rest = parts.next().unwrap_or_default();
 
-        // Every user may read paths that are no call. So of these, only the discovery may reach the server.
+        // Every user may read non-resource paths, so of those, only discovery may reach the aggregated server.
         let is_checked = request.extensions().get::<ResourceRequest>().is_some()
             || (rest.is_empty() && request.method() == Method::GET);
 
-        // The server might resolve `..`, and reach other objects than the guard has allowed.
+        // The server might resolve `..`, and reach other objects than the auth middleware has allowed.
         let has_dots =
             || rest.split('/').any(|part| matches!(&*part.to_ascii_lowercase().replace("%2e", "."), "." | ".."));
         self.outbound.server_of(group, version).filter(|_| is_checked && !has_dots())
@@ -136,8 +136,8 @@ impl KubernetesApi {
     }
 }
 
-/// Passes a request on with `send`. When the caller loses the right to the request, the wait for the answer ends, and
-/// both bodies break off.
+/// Forwards a request with `send`. If the caller loses authorization, the request is cancelled and both bodies are
+/// aborted.
 async fn while_allowed<F>(mut request: Request, send: impl FnOnce(Request) -> F) -> Result<HttpResponse, HttpError>
 where
     F: Future<Output = Result<Response<Incoming>, HttpError>>,
@@ -153,7 +153,7 @@ where
     Ok(for_client(response).map(|body| recheck.wrap_body(Body::new(body))))
 }
 
-/// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.
+/// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's credentials.
 fn for_pod(mut request: Request, path: &str) -> Result<Request, HttpError> {
     let query = query_of(&request);
     let uri = Uri::builder().path_and_query(format!("{path}{query}")).build();
@@ -172,7 +172,7 @@ fn for_client(mut response: Response<Incoming>) -> Response<Incoming> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         dial::keep_headers(response.headers_mut(), |_| true);
     }
-    // In a browser, a page of the pod must not be able to act with the user's login at the API server.
+    // In a browser, a page of the pod must not be able to act with the user's credentials at the API server.
     let policy = HeaderValue::from_static("sandbox allow-scripts allow-forms");
     response.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);
     response

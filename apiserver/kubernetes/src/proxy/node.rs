@@ -1,5 +1,5 @@
-//! Serves `nodes/NAME/proxy/PAGE`. The node's agent makes the page, and sends it through a tunnel. So the node needs no
-//! open port, and the request reaches no other program of the machine.
+//! Serves `nodes/NAME/proxy/PAGE`, the kubelet-compatible endpoints. The node agent generates the response and sends it
+//! through a tunnel. So the node needs no open port, and the request cannot reach any other process on the machine.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tonic::{Code, Status, codegen::http::Method};
 
 use crate::{KubernetesApi, Request, user};
 
-/// Time limit for each piece of a page.
+/// Timeout for each chunk of a page.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl KubernetesApi {

@@ -1,4 +1,4 @@
-//! Passes on a request that switches its connection to another protocol, such as WebSocket.
+//! Proxies HTTP upgrade requests, such as WebSocket, to a pod.
 
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;

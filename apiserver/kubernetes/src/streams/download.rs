@@ -1,4 +1,4 @@
-//! Sends the body of a long answer over WebSocket, if the client asks for that.
+//! Streams a log or watch response over WebSocket, if the client requests an upgrade.
 
 use http_body_util::BodyExt;
 use minipod_apiserver_http::{HttpError, HttpResponse};
@@ -12,7 +12,7 @@ use crate::Request;
 
 const PROTOCOLS: [&str; 3] = ["binary.k8s.io", "base64.binary.k8s.io", UNNAMED];
 
-/// The content of a long answer.
+/// The content of a streaming response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {
     Log,
@@ -20,7 +20,7 @@ pub enum Content {
     Events,
 }
 
-/// Answers a request with `answer`. An error before the answer begins stays one of HTTP.
+/// Serves a request with `response`. An error before the response starts is returned as an ordinary HTTP error.
 pub async fn download<F>(
     mut request: Request,
     content: Content,
@@ -46,7 +46,7 @@ async fn send(mut body: Body, content: Content, Link { incoming, outgoing }: Lin
         let mut chunk = frame.into_data().unwrap_or_default();
         while !chunk.is_empty() {
             let length = match content {
-                // A piece of a watch has only whole lines.
+                // A chunk of a watch has only whole lines.
                 Content::Events => chunk.iter().position(|byte| *byte == b'\n').map_or(chunk.len(), |at| at + 1),
                 Content::Log => chunk.len().min(OUTPUT_BYTES),
             };

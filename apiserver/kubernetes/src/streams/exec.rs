@@ -32,9 +32,9 @@ const IN_WEBSOCKET: [&str; 6] =
     [V5, V4, "v4.base64.channel.k8s.io", FIRST_VERSIONS[0], FIRST_VERSIONS[1], FIRST_VERSIONS[2]];
 /// A message of this byte and the number of a channel closes that channel.
 const CLOSE: u8 = 255;
-/// Time limit for an SPDY client to open its streams.
+/// Timeout for an SPDY client to open its streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum size of a piece of input on its way to the node.
+/// Maximum size of a chunk of input on its way to the node.
 const INPUT_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -94,12 +94,12 @@ struct Failed {
     message: String,
 }
 
-/// The program that runs in the container, with its input and output.
+/// The process that runs in the container, with its input and output.
 struct Process {
     /// The channels that the client has asked for.
     channels: Vec<Channel>,
     output: Output<ExecFrame>,
-    /// Whether the program is the first process of its container.
+    /// Whether this is an attach to the container's main process.
     is_attached: bool,
     input: Input,
 }
@@ -278,8 +278,7 @@ impl Input {
     }
 
     async fn send(&self, frame: Frame) {
-        // Sending fails when the program has ended. The error is ignored, because the program's output must still reach
-        // the client.
+        // Sending fails once the process has exited. Ignore that, because its output must still reach the client.
         let _ = self.to_node.send(Ok(ExecFrame { frame: Some(frame) })).await;
     }
 }

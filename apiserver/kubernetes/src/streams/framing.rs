@@ -1,10 +1,11 @@
-//! The protocols of Kubernetes within WebSocket. Some of them send text, because old browsers knew no binary messages.
+//! Message framing for Kubernetes' WebSocket subprotocols. Some use text, because old browsers did not support binary
+//! messages.
 
 use bytes::Bytes;
 use minipod_proto::base64;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
-/// The protocol of a client that names none. Kubernetes takes it for the oldest binary protocol of the call.
+/// Used when a client offers no subprotocol. Kubernetes treats it as the endpoint's oldest binary protocol.
 pub const UNNAMED: &str = "";
 
 /// The most output that one message carries, as in Kubernetes. Some clients refuse a message of over 64 KiB.
@@ -15,7 +16,7 @@ pub fn on_channel(channel: u8, output: &[u8]) -> Vec<Bytes> {
     output.chunks(OUTPUT_BYTES).map(|chunk| [&[channel], chunk].concat().into()).collect()
 }
 
-/// The way in which bytes become a message.
+/// How bytes are encoded in a WebSocket message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
     Binary,

@@ -1,4 +1,4 @@
-//! Switches a connection from HTTP to WebSocket or SPDY, and carries its bytes in both directions.
+//! Upgrades an HTTP connection to WebSocket or SPDY, and copies its data in both directions.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Maximum size of a WebSocket message from a client. Kubernetes' Python client sends each write as one message,
 /// however large it is.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
-/// The server sends a ping after this time of silence. So it notices a client that is gone.
+/// The server sends a ping after this much idle time, to detect dead clients.
 const PING_AFTER: Duration = Duration::from_secs(30);
 /// How long the server keeps reading after it has sent its last byte. If it closed the connection at once, the client
 /// could lose the last output.
@@ -47,7 +47,7 @@ const LINGER: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy)]
 pub struct MayUpgrade;
 
-/// A switch of protocols that a client has asked for.
+/// A protocol upgrade that a client has requested.
 pub struct Upgrade {
     /// The protocol within WebSocket; `None` for SPDY.
     pub websocket: Option<&'static str>,
@@ -102,7 +102,7 @@ impl Upgrade {
         })
     }
 
-    /// Returns the answer that switches the protocol. Spawns a task that runs `serve` on the connection after the
+    /// Returns the response that switches the protocol. Spawns a task that runs `serve` on the connection after the
     /// switch.
     pub fn then<F>(self, serve: impl FnOnce(Link) -> F + Send + 'static) -> HttpResponse
     where
@@ -159,7 +159,7 @@ fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'st
     common.ok_or_else(|| HttpError::found(name, &theirs.join(", "), ours.join(" or ").trim_end_matches(" or ")))
 }
 
-/// A connection after the switch. With WebSocket each item is a message, and with SPDY a piece of the byte stream.
+/// A connection after the switch. With WebSocket each item is a message, and with SPDY a chunk of the byte stream.
 /// Dropping the link closes the connection, after everything has been sent.
 pub struct Link {
     pub incoming: mpsc::Receiver<Bytes>,
@@ -183,7 +183,7 @@ impl SpdyReader {
         loop {
             match self.decoder.next_frame().inspect_err(|error| tracing::debug!(%error, "a client is dropped")).ok()? {
                 None => self.decoder.push(&self.link.incoming.recv().await?),
-                // An even number is the answer to a ping of the server.
+                // An even number is the response to a ping of the server.
                 Some(Frame::Ping(number)) if number % 2 == 0 => {}
                 Some(Frame::Ping(number)) => self.link.outgoing.send(spdy::ping(number)).await.ok()?,
                 Some(frame) => {

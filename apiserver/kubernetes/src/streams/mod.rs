@@ -1,7 +1,7 @@
-//! Serves exec, attach and port-forward. Their requests switch the connection to WebSocket or to SPDY.
+//! Serves exec, attach and port-forward. Their requests upgrade the connection to WebSocket or to SPDY.
 //!
-//! `link.rs` makes the switch, and carries the bytes. `exec.rs` and `ports.rs` translate between these bytes and the
-//! messages of the tunnel to the node. `download.rs` sends a log or a watch over WebSocket.
+//! `link.rs` performs the upgrade, and carries the bytes. `exec.rs` and `ports.rs` translate between these bytes and
+//! the messages of the tunnel to the node. `download.rs` sends a log or a watch over WebSocket.
 
 mod download;
 mod exec;
@@ -19,7 +19,7 @@ use tonic::Status;
 /// Sends a client's messages on to a node.
 type ToNode<T> = mpsc::Sender<Result<T, Status>>;
 
-/// Makes a channel for messages to a node. The receiving end is for the service that opens the tunnel.
+/// Creates a channel for messages to a node. The receiving end is for the service that opens the tunnel.
 fn to_node<T>() -> (ToNode<T>, ReceiverStream<Result<T, Status>>) {
     let (sender, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     (sender, ReceiverStream::new(receiver))

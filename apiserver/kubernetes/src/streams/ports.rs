@@ -30,7 +30,7 @@ const IN_WEBSOCKET: [&str; 4] = [SPDY_IN_WEBSOCKET, "v4.channel.k8s.io", "v4.bas
 const MAX_PORTS: usize = 127;
 /// Maximum number of open connections of one SPDY client.
 const MAX_CONNECTIONS: usize = 4_096;
-/// Maximum size of a piece of data on its way to the node.
+/// Maximum size of a chunk of data on its way to the node.
 const INPUT_BYTES: usize = 32 << 10;
 
 impl KubernetesApi {
@@ -153,15 +153,15 @@ impl Pod {
         };
         let outcome = self.connect(port, input, &outgoing, encode).await;
         if !has_ended {
-            // This fails if the client is gone, which is no problem.
+            // Ignore the error if the client has disconnected.
             let _ = outgoing.send(end(&outcome.err().unwrap_or_default())).await;
         }
 
         stream
     }
 
-    /// Serves one connection until it ends. `encode` makes the client's message from the pod's data. It is called with
-    /// `None` when the pod has closed its side, and returns `None` if the protocol has no message for that.
+    /// Serves one connection until it ends. `encode` creates the client's message from the pod's data. It is called
+    /// with `None` when the pod has closed its side, and returns `None` if the protocol has no message for that.
     async fn connect(
         &self,
         port: u16,

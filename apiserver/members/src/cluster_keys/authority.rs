@@ -1,8 +1,8 @@
 //! Gets the *shared files*, which must be equal on all API servers of a cluster: the certificate and key of the
 //! certificate authority (CA), the key that signs tokens, and the keys that encrypt Secrets.
 //!
-//! The store has the certificate of the cluster's CA. The first server writes it there. A server that has the files of
-//! a different CA, or no files, fetches the shared files from another API server.
+//! The datastore has the certificate of the cluster's CA. The first server writes it there. A server that has the files
+//! of a different CA, or no files, fetches the shared files from another API server.
 
 use minipod_apiserver_pki::{
     PkiError, create,
@@ -14,12 +14,12 @@ use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use super::{KeyManager, keys_of, warn_unsaved};
 
-/// The next step of a server. It depends on the server's own files and on the CA in the store.
+/// The next step of a server. It depends on the server's own files and on the CA in the datastore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Use the server's own files.
     Use,
-    /// Write the CA's certificate into the store, unless another server is faster.
+    /// Write the CA's certificate into the datastore, unless another server is faster.
     Publish,
     /// Make new files, and publish them.
     Create,
@@ -27,7 +27,7 @@ enum Step {
     Fetch,
 }
 
-/// `own` is the fingerprint of the CA in this server's files, and `stored` that of the CA in the store.
+/// `own` is the fingerprint of the CA in this server's files, and `stored` that of the CA in the datastore.
 fn next_step(own: Option<[u8; 32]>, stored: Option<[u8; 32]>) -> Step {
     match (own, stored) {
         (Some(own), Some(stored)) if own == stored => Step::Use,
@@ -60,7 +60,7 @@ impl KeyManager {
         }
     }
 
-    /// Reads this server's files, and compares them with the CA in the store.
+    /// Reads this server's files, and compares them with the CA in the datastore.
     fn step(&self, stored: Option<[u8; 32]>) -> Result<(Step, Option<SharedFiles>), ApiError> {
         self.load()?;
         let own = self.settings.shared_files()?;
@@ -68,13 +68,13 @@ impl KeyManager {
         Ok((next_step(own_fingerprint.map_err(PkiError::from)?, stored), own))
     }
 
-    /// Whether the cluster has a CA whose key is neither in this server's files nor on any other server that answers.
+    /// Whether the cluster has a CA whose key is neither in this server's files nor on any other server that responds.
     pub(super) async fn is_authority_lost(&self) -> Result<bool, ApiError> {
         let stored = self.stored_authority().await?;
         Ok(self.step(stored)?.0 == Step::Fetch && self.files_of_authority(stored).await.is_none())
     }
 
-    /// The fingerprint of the CA in the store.
+    /// The fingerprint of the CA in the datastore.
     async fn stored_authority(&self) -> Result<Option<[u8; 32]>, ApiError> {
         let (stored, _) = self.storage.get(keys::ca_certificate()).await?;
         let read = stored.map(|item| fingerprint(&String::from_utf8_lossy(&item.value))).transpose();
@@ -123,7 +123,7 @@ impl KeyManager {
         Ok(())
     }
 
-    /// If `own` lacks the key that signs tokens, adds the copy from the store.
+    /// If `own` lacks the key that signs tokens, adds the copy from the datastore.
     async fn with_token_key(&self, own: SharedFiles) -> Result<SharedFiles, ApiError> {
         if !own.token_key.is_empty() {
             return Ok(own);
@@ -153,8 +153,8 @@ impl KeyManager {
     }
 }
 
-/// Derives an encryption key from the CA's private key. The token key in the store is encrypted with the derived key.
-/// So servers that get the same CA by flags can read the token key without reaching each other.
+/// Derives an encryption key from the CA's private key. The token key in the datastore is encrypted with the derived
+/// key. So servers that get the same CA by flags can read the token key without reaching each other.
 fn key_of_authority(files: &SharedFiles) -> Result<Key, PkiError> {
     Ok(Key::derive(&CertificateAuthority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
 }

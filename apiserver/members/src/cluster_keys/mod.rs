@@ -3,13 +3,13 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `authority.rs` | makes the shared files of a new cluster, or gets those of an existing one |
+//! | `authority.rs` | creates the shared files of a new cluster, or gets those of an existing one |
 //! | `peers.rs` | finds the other API servers, and calls them |
 //! | `rotation.rs` | encrypts all Secrets with a new key |
 //!
-//! A *rotation* encrypts all Secrets with a new key. A *purge* then rewrites the store's files, so that the old values
-//! leave the disk. The store's *encryption record* ([`Encryption`]) names the needed keys and the revision to purge.
-//! Each server follows that record, so a server that was down during a rotation needs no special steps.
+//! A *rotation* encrypts all Secrets with a new key. A *purge* then rewrites the datastore's files, so that the old
+//! values leave the disk. The datastore's *encryption record* ([`Encryption`]) names the needed keys and the revision
+//! to purge. Each server follows that record, so a server that was down during a rotation needs no special steps.
 
 mod authority;
 mod peers;
@@ -26,18 +26,18 @@ use minipod_store::replica::run::with_causes;
 
 use crate::Members;
 
-/// The name of the file, in the directory of an embedded store, that records the revision of the last purge.
+/// The name of the file, in the directory of an embedded datastore, that records the revision of the last purge.
 const PURGED: &str = "purged";
 
-/// Keeps this server's keys equal to those of the cluster.
+/// Keeps this server's keys in sync with the cluster's.
 pub struct KeyManager {
-    /// The store.
+    /// The datastore.
     pub storage: Storage,
     /// Knows the other API servers, and the Secrets that this one cannot decrypt.
     pub cache: Arc<Cache>,
-    /// The members of the store.
+    /// The datastore's members.
     pub members: Members,
-    /// The directory of the embedded store; `None` with an etcd.
+    /// The directory of the embedded datastore; `None` with an etcd.
     pub store_dir: Option<PathBuf>,
     /// Connects to other API servers.
     pub dialer: Dialer,
@@ -47,7 +47,7 @@ pub struct KeyManager {
     pub slot: PkiSlot,
     /// The paths of the key files.
     pub settings: PkiSettings,
-    /// `--node-grace`. A running API server writes a heartbeat into the store at least three times in this period.
+    /// `--node-grace`. A running API server writes a heartbeat into the datastore at least three times in this period.
     pub grace: Duration,
 }
 
@@ -78,11 +78,11 @@ impl KeyManager {
         self.slot.keys.send_if_modified(|keys| keys.add(more));
     }
 
-    /// Follows the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
+    /// Reconciles with the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
     /// `purge_snapshots` removes former values from this server's snapshots; a rotation waits for that too.
     ///
     /// # Errors
-    /// When a key is still missing, the purge has failed, or the store cannot be read. The caller has to try again.
+    /// When a key is still missing, the purge has failed, or the datastore cannot be read. The caller has to try again.
     pub async fn follow(&self, purge_snapshots: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
         let (record, _) = self.storage.encryption().await?;
         let fetched = if self.check_keys(&record).is_err() { self.fetch_keys().await } else { Ok(()) };
@@ -124,7 +124,7 @@ impl KeyManager {
         loaded
     }
 
-    /// Rewrites the files of the embedded store without the values that were replaced up to `revision`. The file
+    /// Rewrites the files of the embedded datastore without the values that were replaced up to `revision`. The file
     /// [`PURGED`] prevents a second purge for the same revision.
     async fn purge(&self, revision: i64) -> Result<(), ApiError> {
         if let Some(mark) = self.store_dir.as_ref().map(|dir| dir.join(PURGED))
@@ -143,7 +143,7 @@ impl KeyManager {
         Ok(())
     }
 
-    /// The shared files, for a backup. This works without a quorum of the store, as a snapshot does.
+    /// The shared files, for a backup. This works without a quorum of the datastore, as a snapshot does.
     ///
     /// # Errors
     /// When this server lacks the CA, or the key of a Secret.
@@ -154,7 +154,7 @@ impl KeyManager {
     }
 }
 
-/// Logs a failure to save fetched keys. The server goes on with the keys in memory.
+/// Logs a failure to save fetched keys. The server continues with the keys in memory.
 fn warn_unsaved(saved: Result<(), FilesError>) {
     if let Err(error) = saved {
         tracing::warn!(%error, "the cluster's keys are only in memory; after a restart this server needs another one that has them");

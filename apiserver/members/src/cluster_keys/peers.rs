@@ -1,8 +1,8 @@
 //! Finds the other API servers (*peers*), and asks them for their keys.
 //!
-//! Each server regularly writes a *summary* with its addresses into the store. The store is either an etcd, or
-//! *embedded*: then each API server runs one member of it. Servers of version 0.1.0, the *first release*, cannot read
-//! encrypted Secrets, so this module also detects them.
+//! Each server regularly writes a *summary* with its addresses into the datastore. The datastore is either an etcd, or
+//! *embedded*: then each API server runs one member of it. Servers of version 0.1.0 cannot read encrypted Secrets, so
+//! this module also detects them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,7 +20,7 @@ use tonic::{Code, Response, Status, transport::Channel};
 use super::KeyManager;
 use crate::peers::OLD_VERSION_PROBLEM;
 
-/// Time limit for a call. The other server answers from memory.
+/// Timeout for a call. The other server responds from memory.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A running server writes its summary at least three times in this period, whatever its flags are.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -53,8 +53,8 @@ impl KeyManager {
         others.map(|(id, seen)| Peer { id, seen }).collect()
     }
 
-    /// Writes this server's summary unless the store has one already, so that servers without nodes know of each other
-    /// too.
+    /// Writes this server's summary unless the datastore has one already, so that servers without nodes know of each
+    /// other too.
     pub(super) async fn introduce(&self) {
         let key = keys::replica(&self.identity.id);
         let write = KeyWrite::Put(key.clone(), self.identity.summary(Vec::new()).encode_to_vec());
@@ -74,7 +74,7 @@ impl KeyManager {
         Ok(answer.map_err(|_| Status::deadline_exceeded("it has not answered"))??.into_inner())
     }
 
-    /// The shared files of all other servers that answer.
+    /// The shared files of all other servers that respond.
     pub(super) async fn files_of_peers(&self) -> Vec<SharedFiles> {
         let calls = self.peers().into_iter().map(|peer| async move {
             let server = &peer.seen.relay;
@@ -99,7 +99,7 @@ impl KeyManager {
         for peer in self.peers() {
             if peer.is_v0_1_0() {
                 let url = format!("http://{}", peer.seen.address);
-                // With an embedded store, `absent_members` detects servers of version 0.1.0 instead.
+                // With an embedded datastore, `absent_members` detects servers of version 0.1.0 instead.
                 if !self.members.is_embedded()
                     && (self.responds_as_v0_1_0(&url).await || self.writes_summaries(&peer).await)
                 {
@@ -135,7 +135,7 @@ impl KeyManager {
             .map(|seen| seen.record.relay.clone())
             .collect();
 
-        // With an embedded store, `absent_members` checks these servers instead.
+        // With an embedded datastore, `absent_members` checks these servers instead.
         for relay in unknown.iter().filter(|_| !self.members.is_embedded()) {
             if self.responds_as_v0_1_0(relay).await {
                 return Err(too_old(relay));
@@ -152,7 +152,7 @@ impl KeyManager {
     }
 
     /// Finds out whether a peer is still running. Waits until the peer writes its next summary (returns true) or that
-    /// summary is overdue (returns false). An existing summary is no proof, because the summary of a killed server
+    /// summary is overdue (returns false). An existing summary is not proof, because the summary of a killed server
     /// stays for a while.
     async fn writes_summaries(&self, peer: &Peer) -> bool {
         loop {
@@ -165,7 +165,7 @@ impl KeyManager {
         }
     }
 
-    /// The names of the embedded store's members that do not answer. Fails if a member is of version 0.1.0.
+    /// The names of the embedded datastore's members that do not respond. Fails if a member is of version 0.1.0.
     pub(super) async fn absent_members(&self) -> Result<Vec<String>, ApiError> {
         let members = if self.members.is_embedded() { self.members.report().await? } else { Vec::new() };
         if let Some(old) = members.iter().find(|member| member.problem == OLD_VERSION_PROBLEM) {

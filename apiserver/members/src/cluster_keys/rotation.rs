@@ -1,6 +1,6 @@
-//! Encrypts all Secrets with a new key (a *rotation*). Then the store *purges* their old values: it rewrites its files
-//! without them. A rotation may be interrupted after any step: all Secrets stay readable, and the next rotation does
-//! the rest.
+//! Encrypts all Secrets with a new key (a *rotation*). Then the datastore *purges* their old values: it rewrites its
+//! files without them. A rotation may be interrupted after any step: all Secrets stay readable, and the next rotation
+//! does the rest.
 
 use std::time::{Duration, Instant};
 
@@ -14,11 +14,11 @@ use minipod_store::replica::run::with_causes;
 
 use super::{KeyManager, peers::Peer};
 
-/// Time limit for the other servers to fetch the new key.
+/// Timeout for the other servers to fetch the new key.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a rotation waits for the members of an embedded store to purge. A slower purge still runs to its end.
+/// How long a rotation waits for the members of an embedded datastore to purge. A slower purge still runs to its end.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Number of Secrets that are written at the same time. They share one disk sync, and stay far below the store's limit
+/// Number of Secrets that are written concurrently. They share one disk sync, and stay far below the datastore's limit
 /// for the size of queued writes.
 const CONCURRENT_WRITES: usize = 16;
 
@@ -28,12 +28,12 @@ const LOG_OF_ETCD: &str = "an etcd keeps former values in its write-ahead log (m
     to remove them now, restore the etcd from a new snapshot";
 
 impl KeyManager {
-    /// Makes a new key, gives it to all servers, encrypts all Secrets with it, and removes their former values.
+    /// Creates a new key, gives it to all servers, encrypts all Secrets with it, and removes their former values.
     /// `discard_lost`: see [`minipod_proto::v1::RotateKeyRequest`].
     ///
     /// # Errors
     /// When a server would be unable to read the Secrets after the rotation, when keys are lost and `discard_lost` is
-    /// not set, when another rotation overtakes this one, and when the store fails.
+    /// not set, when another rotation supersedes this one, and when the datastore fails.
     pub async fn rotate(&self, discard_lost: bool) -> Result<RotateKeyResponse, ApiError> {
         let (before, guard) = self.storage.encryption().await?;
         let absent = self.absent_members().await?;
@@ -92,7 +92,7 @@ impl KeyManager {
         Ok(self.storage.all(SECRETS, 0).await?.0)
     }
 
-    /// Replaces the store's record of the keys in use. Returns a guard that fails once another rotation changes the
+    /// Replaces the datastore's record of the keys in use. Returns a guard that fails once another rotation changes the
     /// record.
     async fn record(&self, record: Encryption, unchanged: Guard) -> Result<Guard, ApiError> {
         match self.storage.txn(vec![unchanged], vec![record.write()]).await? {
@@ -159,8 +159,8 @@ impl KeyManager {
         written.try_fold(0, |count, ()| std::future::ready(Ok(count + 1))).await
     }
 
-    /// Has the compacted values removed from the store's files, and waits for that. Returns a warning for each place
-    /// where such values remain.
+    /// Has the compacted values removed from the datastore's files, and waits for that. Returns a warning for each
+    /// place where such values remain.
     async fn purge_all(&self, peers: &[Peer], revision: i64) -> Vec<String> {
         if !self.members.is_embedded() {
             let failed = self.members.defragment().await.into_iter();
@@ -189,7 +189,7 @@ fn name(item: &Item) -> String {
     String::from_utf8_lossy(item.key.get(SECRETS.len()..).unwrap_or_default()).into_owned()
 }
 
-/// Decides whether a rotation may proceed although the store members in `absent` do not answer.
+/// Decides whether a rotation may proceed although the datastore members in `absent` do not respond.
 fn check_absent(absent: &[String], is_encrypted: bool, discard_lost: bool) -> Result<(), ApiError> {
     let (member, doubt) = match absent.first() {
         Some(member) if !is_encrypted => (member, "be of version 0.1.0, which cannot read encrypted Secrets"),

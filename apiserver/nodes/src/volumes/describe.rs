@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::expansion;
 
-/// The prefix of the attributes that tell a driver about the pod.
+/// The prefix of the attributes that tell a CSI driver about the pod.
 const POD_ATTRIBUTE: &str = "csi.storage.k8s.io/";
 /// The attribute with the tokens that a driver asks for.
 pub const TOKENS_ATTRIBUTE: &str = "csi.storage.k8s.io/serviceAccount.tokens";
@@ -23,11 +23,11 @@ pub const TOKENS_ATTRIBUTE: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 /// A description without the tokens and the attachment, which the caller adds.
 #[derive(Debug, Default)]
 pub struct DescribedVolume {
-    /// The answer for the node.
+    /// The response for the node.
     pub volume: VolumeDescription,
     /// The tokens of the pod's service account that the driver asks for.
     pub tokens: Vec<CSITokenRequest>,
-    /// Whether they belong into the secrets. Otherwise they are an attribute.
+    /// Whether they belong in the secrets. Otherwise they are an attribute.
     pub are_tokens_secrets: bool,
 }
 
@@ -54,7 +54,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<DescribedVo
     claims::check_owner(pod, claim)?;
     let persistent = bound_volume(view, pod, claim)?;
 
-    // A pod may name a claim twice. It is mounted once, and the mounts of containers may then be read-only.
+    // A pod may name a PVC twice. It is mounted once, and the mounts of containers may then be read-only.
     let mut uses = pod.spec().volumes.iter().filter(|volume| claims::of_volume(pod, volume).as_deref() == Some(name));
     let is_read_only = |volume: &Volume| volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only);
     let base = VolumeDescription {
@@ -100,7 +100,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<DescribedVo
     Ok(DescribedVolume { volume, ..DescribedVolume::default() })
 }
 
-/// Anybody can write a volume's name into a claim. So the volume must name the claim too.
+/// Anybody can put a volume's name in a PVC, so the PersistentVolume's `claimRef` must match too.
 fn bound_volume(view: &dyn ClusterView, pod: &Pod, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
     let object = view.get(Kind::PersistentVolume, claim.volume_name());
     let volume = object.as_ref().and_then(|object| PersistentVolume::read(object.as_document()?));

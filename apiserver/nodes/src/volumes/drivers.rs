@@ -1,4 +1,4 @@
-//! Records the drivers of a node in its Node and its CSINode.
+//! Records a node's CSI drivers in its Node and CSINode objects.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub struct AppliedReport {
     pub refused: BTreeMap<String, String>,
 }
 
-/// Applies a report to its Node. A refused driver does not keep the rest of the report from counting.
+/// Applies a report to its Node. If a driver is rejected, the rest of the report still applies.
 #[must_use]
 pub fn record(stored: &Node, report: &NodeVolumesReport) -> AppliedReport {
     let mut node = stored.clone();
@@ -66,7 +66,7 @@ fn refusal(node: &Node, driver: &NodeDriver) -> Option<String> {
     })
 }
 
-/// The CSINode to write; `None` if `stored` is right. A node gets one with its first driver, and owns it.
+/// The CSINode to write; `None` if `stored` is up to date. A node gets one with its first driver, and owns it.
 #[must_use]
 pub fn csi_node(node: &Node, drivers: &[NodeDriver], stored: Option<&Document>) -> Option<Object> {
     let entry = |driver: &NodeDriver| CSINodeDriver {

@@ -1,5 +1,5 @@
-//! The node's part in the expansion of a volume. A driver's resizer enlarges the storage and the PersistentVolume. If
-//! the file system has to grow too, the resizer says so in the claim's status, and a node finishes the work.
+//! The node's part in the expansion of a volume. A CSI driver's resizer enlarges the storage and the PersistentVolume.
+//! If the file system has to grow too, the resizer says so in the PVC's status, and a node finishes the work.
 
 use minipod_proto::Resource;
 use minipod_proto::claims::{self, STORAGE};
@@ -12,7 +12,7 @@ const IN_PROGRESS: &str = "NodeResizeInProgress";
 const FAILED: &str = "NodeResizeError";
 const CONDITIONS: [&str; 4] = [PENDING, FAILED, "Resizing", "ControllerResizeError"];
 const NOT_ON_NODES: &str = "volume.kubernetes.io/node-expansion-not-required";
-/// The most characters of a driver's error in a claim.
+/// Maximum length of a driver's error message in a PVC, in characters.
 const MESSAGE_CHARS: usize = 1024;
 
 /// The bytes that a node has to expand the volume to, or 0. The other nodes of a shared volume follow the first one.
@@ -34,7 +34,7 @@ fn has_new_request(claim: &PersistentVolumeClaim) -> bool {
     begun.is_some_and(|begun| bytes(begun) != claims::size(claim).and_then(bytes))
 }
 
-/// The claim after a node's report. `None` if the report changes nothing, or is about an earlier size.
+/// The PVC after a node's report. `None` if the report changes nothing, or is about an earlier size.
 #[must_use]
 pub fn record(
     claim: &PersistentVolumeClaim,
@@ -52,13 +52,13 @@ pub fn record(
         return Some(next);
     }
 
-    // The resizer takes up a changed request only when the present size is given up.
+    // The resizer acts on a changed request only once the current size has been abandoned.
     let has_failed_before = status.conditions.iter().any(|condition| condition.r#type == FAILED);
     let is_given_up = report.is_infeasible || (has_failed_before && has_new_request(claim));
     let state = if is_given_up { "NodeResizeInfeasible" } else { IN_PROGRESS };
     let before = status.allocated_resource_statuses.insert(STORAGE.to_owned(), state.to_owned());
     if has_failed_before && before.as_deref() == Some(state) {
-        // A node tries again after each change of the claim, and a driver's words may differ each time.
+        // A node tries again after each change of the PVC, and a driver's error message may differ each time.
         return None;
     }
 

@@ -1,5 +1,5 @@
-//! Decides the answers to the calls of the service NodeVolumes. A node reads no PersistentVolume and no Secret of a
-//! driver by itself: it gets only those of the volumes of its own pods.
+//! The logic behind the `NodeVolumes` gRPC service. Nodes cannot read PersistentVolumes or CSI Secrets directly: they
+//! get only those for their own pods' volumes.
 
 pub mod describe;
 pub mod drivers;
