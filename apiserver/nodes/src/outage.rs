@@ -13,8 +13,6 @@ use minipod_proto::{
 pub const CONNECTED_REASON: &str = "AgentReady";
 /// The message in the Ready condition of a node whose agent is connected.
 pub const CONNECTED_MESSAGE: &str = "the node's agent is connected";
-/// That reason and message as a pair.
-pub const CONNECTED: (&str, &str) = (CONNECTED_REASON, CONNECTED_MESSAGE);
 
 /// For how many seconds the node has been marked as unreachable; `None` if it is not marked.
 pub fn unreachable_seconds(node: &Node, now: Time) -> Option<i64> {

@@ -7,7 +7,7 @@ use minipod_apiserver_write::{
 
 /// These flags have no `default_value`, because a default must not replace the cluster's value.
 #[derive(Debug, Default, clap::Args)]
-#[command(about = None, next_help_heading = "Settings of the cluster (one API server names them for all)")]
+#[command(about = None, next_help_heading = "Cluster settings (set them on one API server, and they apply to all)")]
 pub struct ClusterFlags {
     /// CIDR for pod IPs. Each node gets a subnet of it, so it can only grow while the cluster has nodes [default:
     /// 10.42.0.0/16].

@@ -12,7 +12,7 @@ use std::{
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
-use minipod_apiserver_nodes::outage::{self, CONNECTED};
+use minipod_apiserver_nodes::outage::{self, CONNECTED_MESSAGE, CONNECTED_REASON};
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{CloseReason, SessionLocation, Sessions};
 use minipod_apiserver_write::{
@@ -304,7 +304,13 @@ impl NodeMonitor {
             Ok(marked.map_or(UpdateDecision::Keep, |node| {
                 let mut node = node.clone();
                 if is_marked_silent(&node) {
-                    node.status_mut().set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, registry.now());
+                    node.status_mut().set_condition(
+                        "Ready",
+                        "True",
+                        CONNECTED_REASON,
+                        CONNECTED_MESSAGE,
+                        registry.now(),
+                    );
                 }
                 node_loss::clear_unreachable(&mut node);
                 UpdateDecision::put(node)
