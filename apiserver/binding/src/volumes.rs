@@ -138,7 +138,7 @@ fn claims_on(cache: &Cache, node: &str) -> Vec<PersistentVolumeClaim> {
     let mut found = Vec::new();
     for entry in cache.pods_of(node) {
         for reference in &entry.summary.references {
-            if let Reference::PersistentVolumeClaim(name) = reference
+            if let Reference::Claim(name) = reference
                 && entry.object.as_pod().is_some_and(|pod| !pod.is_terminal())
                 && let Some(claim) = cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", entry.namespace()))
             {

@@ -24,7 +24,7 @@ pub enum Content {
 pub async fn download<F>(
     mut request: Request,
     content: Content,
-    response: impl FnOnce(Request) -> F,
+    respond: impl FnOnce(Request) -> F,
 ) -> Result<HttpResponse, HttpError>
 where
     F: Future<Output = Result<HttpResponse, HttpError>>,

@@ -23,7 +23,7 @@ impl Worker {
             ("ResizeDeferred", "Pod resize deferred")
         };
 
-        self.pod_event(Severity::Warning, reason, format!("{words}: {}", condition.message));
+        self.pod_event(Severity::Warning, reason, format!("{summary}: {}", condition.message));
     }
 
     /// Call this when `self.spec` has replaced `old`. `is_pod_resized` says whether `spec.resources` has changed.
