@@ -108,7 +108,7 @@ impl Housekeeper {
 
         kept_logs.pause(eviction::is_disk_short(rules, &values));
         let (conditions, crossed) = eviction::observe(rules, &mut self.history, &values, boot_ms());
-        self.host.node.note(|node| node.conditions = conditions);
+        self.host.node.update_observations(|node| node.conditions = conditions);
         crossed
     }
 
@@ -154,7 +154,7 @@ impl Housekeeper {
         *self.host.metrics.counts().evictions.entry(signal).or_default() += 1;
         tracing::warn!(uid = %eviction.uid, message = eviction.message, grace_ms = eviction.grace_ms, "a pod is evicted");
         self.pods.evict(&eviction.uid, &eviction.message, eviction.grace_ms);
-        self.pending.note(eviction, boot_ms());
+        self.pending.record(eviction, boot_ms());
     }
 
     /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure

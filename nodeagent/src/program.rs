@@ -128,7 +128,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
 
     // Before the registration, so that the node's status keeps a gateway that runs.
     let gateway = agent.gateway.apply().await;
-    agent.host.node.note(|node| node.gateway = gateway);
+    agent.host.node.update_observations(|node| node.gateway = gateway);
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.host.node.name, adopted, "the agent is up");
@@ -167,11 +167,11 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.host.network.run_path_updates() => {}
         // Never returns.
-        () = agent.host.services.run(|refused| agent.host.node.note(|node| node.refused_ports = refused)) => {}
+        () = agent.host.services.run(|refused| agent.host.node.update_observations(|node| node.refused_ports = refused)) => {}
         // Never returns.
         () = agent.host.policies.run() => {}
         // Never returns.
-        () = agent.gateway.run(|gateway| agent.host.node.note(|node| node.gateway = gateway)) => {}
+        () = agent.gateway.run(|gateway| agent.host.node.update_observations(|node| node.gateway = gateway)) => {}
         // Never returns.
         () = agent.keep_access_log() => {}
         // Never returns.

@@ -18,7 +18,7 @@ impl Agent {
         let mut generation = devices.generation();
         let note_counts = || {
             let counts = devices.counts();
-            self.host.node.note(|node| node.devices = counts);
+            self.host.node.update_observations(|node| node.devices = counts);
         };
         note_counts();
 

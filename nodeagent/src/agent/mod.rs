@@ -252,12 +252,12 @@ impl Agent {
     /// something is not ready.
     pub fn prepare_machine(&self, config: &Config) {
         let problems = &self.host.network.problems;
-        problems.note(Subsystem::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
+        problems.record(Subsystem::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
         let cgroups = requirements::check_cgroups(&config.cgroup_root);
         if cgroups.is_ok() {
             self.enforce_allocatable(config);
         }
-        problems.note(Subsystem::Cgroups, cgroups);
+        problems.record(Subsystem::Cgroups, cgroups);
     }
 
     /// Repeats [`Self::prepare_machine`] while the machine lacks something. Never returns.
@@ -307,7 +307,7 @@ impl Agent {
     pub async fn run_virtual_ips(&self) {
         let is_connected = || self.is_connected.load(Ordering::Relaxed);
         self.addresses
-            .run(is_connected, |addresses| self.host.node.note(|node| node.moving_addresses = addresses))
+            .run(is_connected, |addresses| self.host.node.update_observations(|node| node.moving_addresses = addresses))
             .await;
     }
 

@@ -118,7 +118,7 @@ impl SessionHandler for Agent {
                 self.host.kept_logs.forget_origin(&gone.uid);
                 self.pods.remove(&gone);
             }
-            Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
+            Some(Message::LeaseGrant(grant)) => self.host.leases.apply_grant(&grant),
             Some(Message::PodStatusAck(ack)) => self.handle_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
@@ -175,7 +175,7 @@ impl SessionHandler for Agent {
 impl Agent {
     fn update_metrics(&self) {
         let is_connected = self.is_connected.load(Ordering::Relaxed);
-        self.host.metrics.note(self.pods.count(), is_connected, self.host.outbox.waiting());
+        self.host.metrics.set_gauges(self.pods.count(), is_connected, self.host.outbox.waiting());
     }
 
     async fn apply_snapshot(&self, mut pods: Vec<Pod>) {

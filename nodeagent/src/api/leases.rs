@@ -60,7 +60,7 @@ impl Leases {
     /// Requests a pod's lease now, and with each heartbeat until the returned receiver is dropped. The receiver shows
     /// `initial` until the first grant arrives.
     #[must_use]
-    pub fn hold(&self, uid: &str, initial: Deadline) -> watch::Receiver<Deadline> {
+    pub fn register(&self, uid: &str, initial: Deadline) -> watch::Receiver<Deadline> {
         let (sender, receiver) = watch::channel(initial);
         lock(&self.state).pods.insert(uid.to_owned(), sender);
         self.is_due.send_replace(true);
@@ -98,7 +98,7 @@ impl Leases {
     }
 
     /// Hands the new deadline to the pods that the API server has confirmed.
-    pub fn take(&self, grant: &LeaseGrant) {
+    pub fn apply_grant(&self, grant: &LeaseGrant) {
         let mut state = lock(&self.state);
         state.waiting_since_ms = None;
         for deadline in grant.pods.iter().filter_map(|uid| state.pods.get(uid)) {
@@ -114,10 +114,10 @@ mod tests {
     #[test]
     fn only_confirmed_pods_get_more_time() {
         let leases = Leases::default();
-        let pods = ["kept", "moved"].map(|uid| leases.hold(uid, Deadline::default()));
+        let pods = ["kept", "moved"].map(|uid| leases.register(uid, Deadline::default()));
         assert_eq!(leases.request(0).pods.len(), 2);
         assert!(leases.heartbeat(GRANT_TIMEOUT_MS - 1) && !leases.heartbeat(GRANT_TIMEOUT_MS));
-        leases.take(&LeaseGrant { pods: vec!["kept".into()], term_at_ms: 22, kill_at_ms: 25 });
+        leases.apply_grant(&LeaseGrant { pods: vec!["kept".into()], term_at_ms: 22, kill_at_ms: 25 });
         assert_eq!(pods.map(|pod| pod.borrow().kill_at_ms), [25, 0]);
         assert!(leases.heartbeat(GRANT_TIMEOUT_MS));
         assert!(!*leases.is_due.borrow(), "no pod is left that needs a lease");

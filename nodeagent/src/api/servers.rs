@@ -28,7 +28,7 @@ struct ServerRecord {
     /// The service address that pods call, and the server to which the node forwards these calls.
     forward: Option<(SocketAddrV4, SocketAddrV4)>,
     /// Whether the agent's own connection uses the forwarding target too. See [`ApiForward::is_way_of_agent`].
-    #[serde(default)]
+    #[serde(default, rename = "is_way_of_agent")]
     is_way_of_agent: bool,
 }
 

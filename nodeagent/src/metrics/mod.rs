@@ -68,7 +68,7 @@ impl Metrics {
 
     /// Sets the gauges: the number of pods, whether the agent is connected to an API server, and the number of
     /// unacknowledged pod statuses.
-    pub fn note(&self, pods: usize, connected: bool, waiting: usize) {
+    pub fn set_gauges(&self, pods: usize, connected: bool, waiting: usize) {
         let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         self.pods.set(count(pods));
         self.connected.set(i64::from(connected));

@@ -83,7 +83,7 @@ impl DebouncedReport {
     }
 
     /// Records the network's latest report.
-    pub(super) fn note(&mut self, report: EncryptionReport) -> ReportUrgency {
+    pub(super) fn record(&mut self, report: EncryptionReport) -> ReportUrgency {
         self.latest = report;
         let summary = |report: &EncryptionReport| {
             (report.wanted, report.stage, report.implementation, report.key, report.awaits_sources)
@@ -129,23 +129,23 @@ mod tests {
     #[test]
     fn a_path_that_is_soon_decided_costs_no_report() {
         let mut reports = DebouncedReport::default();
-        assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Now);
+        assert_eq!(reports.record(report(Stage::On, 0)), ReportUrgency::Now);
         assert!(reports.show_latest());
-        assert_eq!(reports.note(report(Stage::On, 1)), ReportUrgency::Later);
-        assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Never);
+        assert_eq!(reports.record(report(Stage::On, 1)), ReportUrgency::Later);
+        assert_eq!(reports.record(report(Stage::On, 0)), ReportUrgency::Never);
         assert!(!reports.show_latest());
 
         let upgraded = EncryptionReport { awaits_sources: true, ..report(Stage::On, 0) };
-        assert_eq!(reports.note(upgraded), ReportUrgency::Now);
+        assert_eq!(reports.record(upgraded), ReportUrgency::Now);
         let failed = EncryptionReport { problem: Some("no device".into()), ..report(Stage::On, 0) };
-        assert_eq!(reports.note(failed), ReportUrgency::Now);
+        assert_eq!(reports.record(failed), ReportUrgency::Now);
     }
 
     #[test]
     fn a_new_node_shows_its_stage_only_with_its_peers() {
         let mut reports = DebouncedReport::default();
         reports.note_registration(Stage::On);
-        reports.note(report(Stage::On, 0));
+        reports.record(report(Stage::On, 0));
         assert!(!reports.show_latest() && reports.shown.stage == Stage::Off);
         reports.without_peers = None;
         assert!(reports.show_latest());

@@ -253,7 +253,7 @@ impl LocalNode {
     }
 
     /// Updates the observations, and reports the node's status if they changed.
-    pub fn note(&self, change: impl FnOnce(&mut NodeObservations)) {
+    pub fn update_observations(&self, change: impl FnOnce(&mut NodeObservations)) {
         let mut observations = lock(&self.observations);
         let before = observations.clone();
         change(&mut observations);

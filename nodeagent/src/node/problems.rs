@@ -101,7 +101,7 @@ pub struct ReadinessProblems {
 impl ReadinessProblems {
     /// Records the outcome of an attempt, and logs when a subsystem breaks or recovers. The caller must retry a failing
     /// subsystem every few seconds, and record each outcome.
-    pub fn note(&self, part: Subsystem, outcome: Result<(), String>) {
+    pub fn record(&self, part: Subsystem, outcome: Result<(), String>) {
         let mut parts = lock(&self.parts);
         let error = outcome.as_ref().err().cloned();
         let now = State::after(parts.get(&part), outcome, boot_ms());
@@ -180,8 +180,8 @@ mod tests {
     fn the_message_has_all_problems_on_one_line() {
         let problems = ReadinessProblems::default();
         assert_eq!(problems.not_ready_reason(), None);
-        problems.note(Subsystem::Dns, Err("x".repeat(5000)));
-        problems.note(Subsystem::Services, Err("nft:\n\u{1b}no".to_owned()));
+        problems.record(Subsystem::Dns, Err("x".repeat(5000)));
+        problems.record(Subsystem::Services, Err("nft:\n\u{1b}no".to_owned()));
         let not_ready_reason = problems.not_ready_reason().expect("two problems");
         assert_eq!(not_ready_reason.reason, "ServiceRulesFailed");
 
@@ -190,8 +190,8 @@ mod tests {
             not_ready_reason.message,
             format!("Services do not work: nft:  no; the names of Services do not work: {cut}")
         );
-        problems.note(Subsystem::Dns, Ok(()));
-        problems.note(Subsystem::Services, Ok(()));
+        problems.record(Subsystem::Dns, Ok(()));
+        problems.record(Subsystem::Services, Ok(()));
         assert_eq!(problems.not_ready_reason(), None);
     }
 }

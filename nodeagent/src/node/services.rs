@@ -286,11 +286,11 @@ impl NodeServices {
 
         // Rules that fail to load do not get better if pods wait for them.
         lock(&self.known).get_or_insert_default().note_loaded(changes.clone());
-        self.network.problems.note(Subsystem::Services, outcome);
+        self.network.problems.record(Subsystem::Services, outcome);
         let settings = NetworkRules { reserved_addresses: Some(reserved), zone: Some(zone), ..NetworkRules::default() };
         let saved = self.save(data_plane, changes, settings);
         let outcome = self.sync_dns(network, data_plane, saved);
-        self.network.problems.note(Subsystem::Dns, outcome.map_err(|error| chain(&error)));
+        self.network.problems.record(Subsystem::Dns, outcome.map_err(|error| chain(&error)));
     }
 
     fn sync_rules(

@@ -140,7 +140,7 @@ impl WarningMonitor {
         }
 
         let warnings = Some(reported.clone()).filter(|warnings| *warnings != NodeWarnings::default());
-        self.host.node.note(|node| node.warnings = warnings);
+        self.host.node.update_observations(|node| node.warnings = warnings);
     }
 }
 

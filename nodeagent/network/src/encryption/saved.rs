@@ -41,7 +41,7 @@ pub(crate) struct ClusterView {
     pub(crate) nodes: Option<Vec<OtherNode>>,
     pub(crate) peers: Vec<Peer>,
     /// The owner of each virtual IP, or an empty string.
-    #[serde(default)]
+    #[serde(default, rename = "moving")]
     pub(crate) moving: BTreeMap<Ipv4Addr, String>,
     /// The nodes whose unencrypted traffic needs the VXLAN tunnel. This is remembered for when encryption is turned
     /// off, because an encrypted node cannot probe it.

@@ -90,7 +90,7 @@ impl Encryption {
             // With an outdated stage, a boot would send all packets in plaintext. With outdated nodes, that holds only
             // for packets to the new nodes' own addresses, as for nodes that join while this machine is off.
             if self.file.content().is_none_or(|saved| saved.stage < view.stage.min(Stage::Sending)) {
-                self.note(chain(&error));
+                self.record_problem(chain(&error));
             } else {
                 tracing::warn!(error = chain(&error), "after a boot, this node may not know all other nodes");
             }
@@ -99,7 +99,7 @@ impl Encryption {
         if view.stage != Stage::Off
             && let Err(problem) = self.ensure_device(netlink, config)
         {
-            self.note(problem);
+            self.record_problem(problem);
             // A device that merely failed to respond keeps working.
             self.device.take_if(|open| packet_counts(netlink, open.device.name()).is_none());
         }
@@ -195,7 +195,7 @@ impl Encryption {
         if let Some(open) = self.device.as_ref().filter(|_| view.nodes.is_some())
             && let Err(error) = link_settings::set_mtu(netlink, &open.device, config, local, &plan.peers)
         {
-            self.note(chain(&error));
+            self.record_problem(chain(&error));
         }
 
         Ok(Some(plan))
@@ -216,7 +216,7 @@ impl Encryption {
     ) -> Result<(), NetError> {
         let Some(plan) = plan else { return self.remove(netlink, &config.bridge) };
         if let Some(error) = rules_error {
-            self.note(format!("make packet rules with nft: {error}"));
+            self.record_problem(format!("make packet rules with nft: {error}"));
         }
         // Each part drops or encrypts packets by itself, so a failure of one must not prevent the others from being
         // applied.
@@ -241,12 +241,12 @@ impl Encryption {
             && let Some((monitor, own)) = self.monitor().zip(plan.own)
             && let Err(error) = monitor.set_peers(own, view.is_behind_nat, &plan.peers)
         {
-            self.note(error.to_string());
+            self.record_problem(error.to_string());
         }
         let pod_routes =
             plan.pod_routes.as_ref().map(|all| set_routes(netlink, all, RouteKey::is_of_pods, knows_nodes));
         if let Err(error) = own_routing.and(pod_routes.unwrap_or(Ok(()))) {
-            self.note(chain(&error));
+            self.record_problem(chain(&error));
         }
 
         if let Some(range) = diverted_range(netlink, config, plan) {
@@ -261,7 +261,7 @@ impl Encryption {
             if view.stage == Stage::On {
                 self.diversion = Some(diversion);
             } else {
-                self.note(diversion);
+                self.record_problem(diversion);
             }
         }
         Ok(())
@@ -284,7 +284,7 @@ impl Encryption {
     }
 
     /// Records a failure of the current update.
-    pub(crate) fn note(&mut self, problem: String) {
+    pub(crate) fn record_problem(&mut self, problem: String) {
         self.problem.get_or_insert(problem);
     }
 

@@ -158,7 +158,7 @@ impl Shared {
             if others.view.stage != Stage::Off {
                 let failure = updated.as_ref().err().filter(|error| !matches!(error, NetError::Unreachable { .. }));
                 if let Some(problem) = failure.map(|error| chain(error)).or_else(|| self.taken_port()) {
-                    others.encryption.note(problem);
+                    others.encryption.record_problem(problem);
                 }
             }
             updated

@@ -55,7 +55,7 @@ pub struct KnownPolicies {
 
 impl KnownPolicies {
     /// Applies the policies in a message of the API server.
-    pub fn take(&mut self, message: NetworkRules) {
+    pub fn apply_message(&mut self, message: NetworkRules) {
         let Some(changes) = message.policy_changes else { return self.take_resolved(message) };
         self.resolved.clear();
 

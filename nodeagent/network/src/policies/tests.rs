@@ -99,15 +99,20 @@ impl Node {
         Node { network, pods, known, rules: PolicyRules::new(BRIDGE) }
     }
 
-    fn take(&mut self, message: NetworkRules) {
-        self.known.take(message);
+    fn apply_message(&mut self, message: NetworkRules) {
+        self.known.apply_message(message);
         self.rules.apply(self.known.plan(range())).expect("nft takes the rules");
         assert!(!self.rules.lacks_bridge_filter);
     }
 
     fn set(&mut self, policies: Vec<SelectingPolicy>, groups: Vec<Group>) {
-        self.known.take(message(PolicyChanges { policies, groups, is_complete: true, ..PolicyChanges::default() }));
-        self.take(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
+        self.known.apply_message(message(PolicyChanges {
+            policies,
+            groups,
+            is_complete: true,
+            ..PolicyChanges::default()
+        }));
+        self.apply_message(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
     }
 
     fn socket(&self, pod: usize, address: IpAddr, port: u16) -> UdpSocket {
@@ -172,7 +177,7 @@ fn a_rule_allows_its_peers_at_its_ports() {
         // A firewall loads its rules again.
         firewall::nft("flush ruleset").expect("flushed");
         node.rules.check();
-        node.take(NetworkRules::default());
+        node.apply_message(NetworkRules::default());
         node.expect(C, B, 80, false);
         node.set(Vec::new(), Vec::new());
         assert_eq!(ruleset(), Vec::<String>::new());
@@ -196,7 +201,7 @@ fn policies_of_an_older_api_server_hold() {
         let pods = vec![ip(B).to_string(), "10.99.1.2".into()];
         let old =
             PodPolicy { key: "n/p".into(), pods, isolates_ingress: true, ingress: vec![permit], ..Default::default() };
-        node.take(NetworkRules { policies: vec![old], is_complete: true, ..NetworkRules::default() });
+        node.apply_message(NetworkRules { policies: vec![old], is_complete: true, ..NetworkRules::default() });
         for (from, to, port, arrives) in [(A, B, 53, true), (A, B, 54, false), (C, B, 53, false), (A, C, 53, true)] {
             node.expect(from, to, port, arrives);
         }
@@ -210,13 +215,16 @@ fn a_pod_that_is_gone_keeps_a_deleted_policy_until_it_has_ended() {
         node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
 
         // The removal of the policies overtakes that of the pod.
-        node.take(message(PolicyChanges { removed_policies: vec!["n/b".into(), "n/c".into()], ..Default::default() }));
+        node.apply_message(message(PolicyChanges {
+            removed_policies: vec!["n/b".into(), "n/c".into()],
+            ..Default::default()
+        }));
         node.known.note_gone(|uid| uid == "b");
-        node.take(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
+        node.apply_message(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
         node.expect(A, B, 80, false);
         node.expect(A, C, 80, true);
         node.known.release("b");
-        node.take(NetworkRules::default());
+        node.apply_message(NetworkRules::default());
         node.expect(A, B, 80, true);
     });
 }
@@ -240,7 +248,11 @@ fn the_next_pod_with_an_address_inherits_nothing() {
         receiver.send_to(b"x", (ip(A), 1000)).expect("sent");
         expect_packet(&sender, true, "the answer");
         let groups = vec![Group { id: 1, added: Vec::new(), removed: vec![Member::at(ip(A)).pack()] }];
-        node.take(message(PolicyChanges { groups, freed_addresses: vec![ip(A).to_bits()], ..Default::default() }));
+        node.apply_message(message(PolicyChanges {
+            groups,
+            freed_addresses: vec![ip(A).to_bits()],
+            ..Default::default()
+        }));
         send(false, "on the connection of a peer that has ended");
     });
 }
@@ -332,7 +344,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
             let removed = vec![member(&mut rng).pack()];
             changes.groups.push(Group { removed, ..group(rng.u64(1..3), member(&mut rng)) });
             changes.groups.push(group(3, Member { protocol: 17, port: 53, ..member(&mut rng) }));
-            known.take(message(changes));
+            known.apply_message(message(changes));
             known.note_pod(&pod(name));
             known.assign_address(&pod(name), ip(index));
             if rng.u8(..5) == 0 {
@@ -369,13 +381,16 @@ fn the_commands_grow_with_the_policy_and_with_the_change() {
 
     let groups = (0..500).map(|number| group(1, Member::at(address(number)))).collect();
     let policies = vec![policy("a", Some(vec![rule]), None)];
-    known.take(message(PolicyChanges { policies, groups, ..PolicyChanges::default() }));
+    known.apply_message(message(PolicyChanges { policies, groups, ..PolicyChanges::default() }));
     let rules = PolicyRules::new(BRIDGE);
     let large = known.plan(range());
     let bytes = rules.changes(&empty, &large).len();
     assert!(bytes < 40_000, "{bytes} bytes");
 
-    known.take(message(PolicyChanges { groups: vec![group(1, Member::at(ip(B)))], ..PolicyChanges::default() }));
+    known.apply_message(message(PolicyChanges {
+        groups: vec![group(1, Member::at(ip(B)))],
+        ..PolicyChanges::default()
+    }));
     let commands = rules.changes(&large, &known.plan(range()));
     assert_eq!(commands, "add element ip minipod_mptest0_policies peers_1 { 10.99.0.3 }\n");
 }

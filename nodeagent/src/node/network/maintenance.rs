@@ -73,7 +73,8 @@ impl NodeNetwork {
 
         // Recording a success while encryption is off would delay the report of the first failure.
         if is_needed || self.problems.fails(Subsystem::Encryption) {
-            self.problems.note(Subsystem::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
+            self.problems
+                .record(Subsystem::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
         }
 
         let mut reports = lock(&self.encryption);
@@ -81,7 +82,7 @@ impl NodeNetwork {
             self.config.paths_changed.notify_one();
         }
 
-        match reports.note(report) {
+        match reports.record(report) {
             ReportUrgency::Now if reports.show_latest() => self.changed.notify_one(),
             ReportUrgency::Later => self.paths_waiting.notify_one(),
             _ => {}
@@ -198,7 +199,7 @@ impl NodeNetwork {
         self.perform(Arc::clone(&network), Network::repair).await;
         // The network's lock may be held while nft runs. An error means that the agent is shutting down.
         if let Ok(outcome) = tokio::task::spawn_blocking(move || network.rules_outcome()).await {
-            self.problems.note(Subsystem::Firewall, outcome);
+            self.problems.record(Subsystem::Firewall, outcome);
         }
     }
 

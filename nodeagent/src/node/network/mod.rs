@@ -268,7 +268,7 @@ impl NodeNetwork {
                 .await
                 .map_err(|error| error.to_string())?
                 .map_err(|error| format!("set up the pod network: {}", chain(&error)))?;
-            self.problems.note(Subsystem::Firewall, network.rules_outcome());
+            self.problems.record(Subsystem::Firewall, network.rules_outcome());
             self.observe(Arc::clone(&network)).await;
             self.now.send_replace(Some((ranges.node, network)));
             self.apply_routes().await;

@@ -47,7 +47,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
             // Version 0.1.1 has one file for Services and policies.
             let old = fs::read(paths.network_rules()).ok().and_then(|bytes| NetworkRules::decode(&*bytes).ok());
             let Some(old) = old.filter(|old| old.is_complete) else { return SyncState::Never };
-            known.take(old);
+            known.apply_message(old);
             return SyncState::Complete;
         }
         Err(_) => return SyncState::Lost,
@@ -59,7 +59,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     while let Ok(mut record) = Record::decode_length_delimited(&mut rest)
         && let Some(rules) = record.rules.take()
     {
-        known.take(rules);
+        known.apply_message(rules);
         last = Some(record);
     }
 
@@ -165,7 +165,7 @@ mod tests {
         let mut writer = Writer::new(&paths);
         let mut known = with_a_pod();
         let mut save = |known: &mut KnownPolicies, rules: NetworkRules| {
-            known.take(rules.clone());
+            known.apply_message(rules.clone());
             writer.write(&writer.prepare(record(rules, known), known));
         };
         let policy = |key: String| SelectingPolicy {

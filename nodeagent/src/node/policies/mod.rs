@@ -104,7 +104,7 @@ impl NodePolicies {
             state.sync_state = SyncState::Complete;
         }
 
-        state.known.take(own.clone());
+        state.known.apply_message(own.clone());
         let record = file::record(own, &state.known);
         state.unsaved.extend(record);
 
@@ -241,7 +241,7 @@ impl NodePolicies {
         };
 
         let outcome = rules.apply(plan).map_err(|error| error.to_string());
-        self.network.problems.note(Subsystem::Policies, outcome.clone());
+        self.network.problems.record(Subsystem::Policies, outcome.clone());
         outcome
     }
 

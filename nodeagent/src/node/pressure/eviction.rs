@@ -134,7 +134,7 @@ pub struct PendingEvictions {
 
 impl PendingEvictions {
     /// Records that a pod is being evicted.
-    pub fn note(&mut self, eviction: &Eviction, now_ms: u64) {
+    pub fn record(&mut self, eviction: &Eviction, now_ms: u64) {
         let until_ms = now_ms.saturating_add(eviction.grace_ms).saturating_add(CLEANUP_TIMEOUT_MS);
         self.until_ms.insert(eviction.uid.clone(), until_ms);
     }
@@ -424,7 +424,7 @@ mod tests {
 
         for (uid, grace_ms) in [("slow", 60_000), ("fast", 0)] {
             let eviction = Eviction { uid: Uid(uid.into()), message: String::new(), grace_ms };
-            ending.note(&eviction, if uid == "slow" { 0 } else { 1000 });
+            ending.record(&eviction, if uid == "slow" { 0 } else { 1000 });
         }
 
         let mut is_awaited_at =
@@ -433,7 +433,7 @@ mod tests {
         assert!(!is_awaited_at(31, "fast"), "30 s beyond its grace are enough");
 
         let mut slow = PendingEvictions::default();
-        slow.note(&Eviction { uid: Uid("slow".into()), message: String::new(), grace_ms: 60_000 }, 0);
+        slow.record(&Eviction { uid: Uid("slow".into()), message: String::new(), grace_ms: 60_000 }, 0);
         assert!(slow.is_awaited(89_999, |_| true) && !slow.is_awaited(90_000, |_| true));
     }
 }

@@ -193,7 +193,7 @@ impl Probes {
         self.probes.iter().any(|probe| probe.kind == kind && probe.is_extra)
     }
 
-    /// Returns the probes to run now, and marks them as running. A probe is due again only after [`Self::take`] has
+    /// Returns the probes to run now, and marks them as running. A probe is due again only after [`Self::record_outcome`] has
     /// received its outcome.
     pub fn due(&mut self, gate: Gate, now_ms: u64) -> Vec<Kind> {
         let startup_passed = self.startup_passed;
@@ -231,7 +231,7 @@ impl Probes {
 
     /// Records the outcome of a probe. Returns its effect on the container, and how many times in a row this outcome
     /// has occurred.
-    pub fn take(&mut self, kind: Kind, outcome: &Outcome) -> (Option<ProbeEffect>, u32) {
+    pub fn record_outcome(&mut self, kind: Kind, outcome: &Outcome) -> (Option<ProbeEffect>, u32) {
         let Some(probe) = self.probes.iter_mut().find(|probe| probe.kind == kind) else { return (None, 0) };
         probe.in_flight = false;
         let is_success = match outcome {

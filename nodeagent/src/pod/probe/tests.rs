@@ -78,7 +78,7 @@ fn run_case(input: &str) -> String {
                 '?' => Outcome::Unknown(String::new()),
                 other => panic!("unknown outcome {other}"),
             };
-            let (effect, count) = probes.take(kind, &outcome);
+            let (effect, count) = probes.record_outcome(kind, &outcome);
             let _ = write!(out, "{now_s} {} {sign}{count}", kind.as_str());
             if let Some(effect) = effect {
                 is_kill_pending |= matches!(effect, ProbeEffect::Kill { .. });
@@ -130,7 +130,10 @@ fn extra_probes_come_before_the_initial_delay_and_leave_the_regular_times_alone(
     }
 
     assert_eq!(probes.due(gate, 21_000), [Kind::Readiness]);
-    assert_eq!(probes.take(Kind::Readiness, &Outcome::Success(String::new())).0, Some(ProbeEffect::Ready(true)));
+    assert_eq!(
+        probes.record_outcome(Kind::Readiness, &Outcome::Success(String::new())).0,
+        Some(ProbeEffect::Ready(true))
+    );
     assert_eq!(probes.wake_at_ms(gate), Some(30_000));
     assert_eq!((probes.due(gate, 30_000).len(), probes.is_extra(Kind::Readiness)), (2, false));
 }

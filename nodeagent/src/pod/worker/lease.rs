@@ -43,7 +43,7 @@ impl Worker {
         let deadlines = self.lease.0.get_or_insert_with(|| {
             let saved = Deadline::load(&dir);
             self.observed.lease_until_ms = Some(saved.term_at_ms);
-            self.host.leases.hold(&self.uid.0, saved)
+            self.host.leases.register(&self.uid.0, saved)
         });
 
         let newest = *deadlines.borrow_and_update();

@@ -114,7 +114,7 @@ impl Worker {
             return probes.skip(*kind);
         }
 
-        let (effect, count) = probes.take(*kind, outcome);
+        let (effect, count) = probes.record_outcome(*kind, outcome);
         self.count_probe(result);
         let kind = kind.as_str();
 
