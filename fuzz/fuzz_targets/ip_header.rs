@@ -6,11 +6,11 @@
 #[path = "../../nodeagent/network/src/sleep/ip_header.rs"]
 mod ip_header;
 
-use ip_header::ends_of;
+use ip_header::source_and_destination;
 use libfuzzer_sys::fuzz_target;
 
 const COPIED_BYTES: usize = 64;
 
 fuzz_target!(|packet: &[u8]| {
-    assert_eq!(ends_of(packet), ends_of(&packet[..packet.len().min(COPIED_BYTES)]));
+    assert_eq!(source_and_destination(packet), source_and_destination(&packet[..packet.len().min(COPIED_BYTES)]));
 });

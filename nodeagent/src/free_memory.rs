@@ -24,8 +24,8 @@ pub fn request_release() {
 
 /// The runtime calls this in each thread that becomes idle.
 pub fn release_if_requested() {
-    let asked = REQUESTED.load(Ordering::Relaxed);
-    if DONE.replace(asked) != asked {
+    let requested = REQUESTED.load(Ordering::Relaxed);
+    if DONE.replace(requested) != requested {
         release_unused();
     }
 }

@@ -64,7 +64,7 @@ impl Housekeeper {
     /// pressure refuses new pods.
     #[must_use]
     pub fn new(settings: HousekeepingSettings, pods: Arc<Pods>, host: Arc<PodHost>) -> Self {
-        let mut keeper = Self {
+        let mut housekeeper = Self {
             named_images: NamedImages::new(settings.interval),
             settings,
             host,
@@ -73,8 +73,8 @@ impl Housekeeper {
             pending: PendingEvictions::default(),
             cgroups: Cgroups::detect().ok(),
         };
-        keeper.measure();
-        keeper
+        housekeeper.measure();
+        housekeeper
     }
 
     /// Measures and protects the node until the agent exits.
@@ -87,7 +87,7 @@ impl Housekeeper {
                 self
             });
             match round.await {
-                Ok(keeper) => self = keeper,
+                Ok(housekeeper) => self = housekeeper,
                 // The runtime is shutting down.
                 Err(_) => return,
             }
@@ -97,23 +97,23 @@ impl Housekeeper {
     /// Measures the node and sets its conditions. Returns the threshold for which the node has to act, if any.
     fn measure(&mut self) -> Option<CrossedThreshold> {
         let rules = &self.settings.eviction;
-        let kept_logs = &self.host.kept_logs;
+        let retained_logs = &self.host.retained_logs;
         let mut values = signals(&self.settings.data_dir);
 
         // Retained logs of deleted pods are removed first, and in the same round, so new ones cannot postpone an
         // eviction.
-        if eviction::is_disk_short(rules, &values) && kept_logs.evict_all(Timers::now()) {
+        if eviction::is_disk_low(rules, &values) && retained_logs.evict_all(Timers::now()) {
             values = signals(&self.settings.data_dir);
         }
 
-        kept_logs.pause(eviction::is_disk_short(rules, &values));
+        retained_logs.pause(eviction::is_disk_low(rules, &values));
         let (conditions, crossed) = eviction::observe(rules, &mut self.history, &values, boot_ms());
         self.host.node.update_observations(|node| node.conditions = conditions);
         crossed
     }
 
     fn round(&mut self) {
-        self.host.kept_logs.prune(Timers::now());
+        self.host.retained_logs.prune(Timers::now());
         let crossed = self.measure();
         let pods = self.pods.evictable();
         let mut evicted = false;
@@ -124,15 +124,15 @@ impl Housekeeper {
             }
         }
 
-        let disk_is_short = crossed.is_some_and(|crossed| crossed.signal().is_disk());
+        let has_disk_pressure = crossed.is_some_and(|crossed| crossed.signal().is_disk());
         // Unused images are removed before any pod is evicted.
-        let freed = self.remove_images(disk_is_short);
+        let freed = self.remove_images(has_disk_pressure);
 
         // Evict no more pods while the shortage may end without another eviction. An eviction above may have ended the
         // shortage, which only the next round can measure. Removing images may also end a shortage of disk: either some
         // images were just removed (`freed` is `Some(true)`), or the agent does not know yet which images are unused
         // (`None`).
-        let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
+        let Some(crossed) = crossed.filter(|_| !(evicted || has_disk_pressure && freed != Some(false))) else { return };
 
         // The agent removes a pod's data directory after the pod's processes have exited. So an evicted pod without
         // this directory has freed its memory and its disk space.
@@ -143,7 +143,7 @@ impl Housekeeper {
         }
 
         tracing::warn!(signal = %crossed.signal(), "the node runs short");
-        let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, disk_is_short)));
+        let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, has_disk_pressure)));
         match eviction::choose(&self.settings.eviction, &crossed, &uses.collect()) {
             Some(eviction) => self.evict(&eviction, crossed.signal().as_str()),
             None => tracing::warn!(signal = %crossed.signal(), "there is no pod that could be evicted"),
@@ -158,10 +158,10 @@ impl Housekeeper {
     }
 
     /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure
-    /// (`disk_is_short`). Also removes images that were unused for longer than their maximum age. Returns whether that
+    /// (`has_disk_pressure`). Also removes images that were unused for longer than their maximum age. Returns whether that
     /// freed anything, or `None` while the agent does not know which images are in use.
-    fn remove_images(&mut self, disk_is_short: bool) -> Option<bool> {
-        let dropped_blobs = disk_is_short && self.host.images.puller.drop_retained_blobs();
+    fn remove_images(&mut self, has_disk_pressure: bool) -> Option<bool> {
+        let dropped_blobs = has_disk_pressure && self.host.images.puller.drop_retained_blobs();
         if self.host.states.images_in_use().is_none() {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
@@ -171,9 +171,16 @@ impl Housekeeper {
         let store = &self.host.images.store;
         let plan = |images: &[gc::GcCandidate]| {
             let times = (store.opened_wall_ms(), store.now_ms());
-            gc::plan(&self.settings.images, (disk.capacity_bytes, disk.available_bytes), images, times, disk_is_short)
+            gc::plan(
+                &self.settings.images,
+                (disk.capacity_bytes, disk.available_bytes),
+                images,
+                times,
+                has_disk_pressure,
+            )
         };
-        let choose = |all: &[gc::GcCandidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
+        let choose =
+            |all: &[gc::GcCandidate]| self.named_images.choose(&self.host.images, all, has_disk_pressure, plan);
 
         match self.host.images.remove_unused(RemovalCause::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
@@ -199,8 +206,8 @@ impl Housekeeper {
             let on_disk = disk.containers.get(name).copied().unwrap_or(0);
             (
                 name.clone(),
-                use_of(memory_used.unwrap_or(0), requests.memory_bytes),
-                use_of(on_disk, requests.ephemeral_bytes),
+                resource_usage(memory_used.unwrap_or(0), requests.memory_bytes),
+                resource_usage(on_disk, requests.ephemeral_bytes),
             )
         };
 
@@ -210,8 +217,8 @@ impl Housekeeper {
             name: pod.key(),
             priority: spec.priority.unwrap_or(0),
             grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
-            memory: use_of(group.as_ref().map_or(0, used), requests.memory_bytes),
-            disk: use_of(disk.total_bytes(), requests.ephemeral_bytes),
+            memory: resource_usage(group.as_ref().map_or(0, used), requests.memory_bytes),
+            disk: resource_usage(disk.total_bytes(), requests.ephemeral_bytes),
             inodes: disk.inodes,
             tasks: group.as_ref().map_or(0, CgroupHandle::tasks),
             containers: spec.all_containers().map(container_use).collect(),
@@ -241,7 +248,7 @@ impl Housekeeper {
     }
 }
 
-fn use_of(used: u64, requested: i64) -> ResourceUsage {
+fn resource_usage(used: u64, requested: i64) -> ResourceUsage {
     ResourceUsage { used, requested: u64::try_from(requested).unwrap_or(0) }
 }
 

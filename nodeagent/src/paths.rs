@@ -116,7 +116,7 @@ impl Paths {
 
     /// The retained logs of deleted pods. Log collectors do not look here.
     #[must_use]
-    pub fn kept_logs(&self) -> PathBuf {
+    pub fn retained_logs(&self) -> PathBuf {
         self.data.join("kept-logs")
     }
 
@@ -229,7 +229,7 @@ impl Paths {
             self.network_policies(),
             self.mount_records(),
             self.own_var(),
-            self.kept_logs(),
+            self.retained_logs(),
             self.generated(),
         ]);
 

@@ -47,7 +47,7 @@ pub struct PodContext {
 /// The value of a fieldRef, such as `metadata.name` or `metadata.labels['app']`. A missing label or annotation gives an
 /// empty value. `None` if the field is unknown or the pod has no metadata.
 #[must_use]
-pub fn field_ref(pod: &Pod, path: &str, facts: &PodContext) -> Option<String> {
+pub fn field_ref(pod: &Pod, path: &str, pod_context: &PodContext) -> Option<String> {
     let meta = pod.metadata.as_ref()?;
     if let Some((map, key)) = path.strip_suffix("']").and_then(|path| path.split_once("['")) {
         let map = match map {
@@ -63,10 +63,10 @@ pub fn field_ref(pod: &Pod, path: &str, facts: &PodContext) -> Option<String> {
         "metadata.name" => meta.name.clone(),
         "metadata.namespace" => meta.namespace.clone(),
         "metadata.uid" => meta.uid.clone(),
-        "spec.nodeName" => facts.node_name.clone(),
+        "spec.nodeName" => pod_context.node_name.clone(),
         "spec.serviceAccountName" => account(),
-        "status.podIP" | "status.podIPs" => facts.pod_ip.clone(),
-        "status.hostIP" | "status.hostIPs" => facts.host_ip.clone(),
+        "status.podIP" | "status.podIPs" => pod_context.pod_ip.clone(),
+        "status.hostIP" | "status.hostIPs" => pod_context.host_ip.clone(),
         _ => return None,
     })
 }
@@ -82,21 +82,21 @@ pub fn resource_field_ref(
     node: &BTreeMap<String, Quantity>,
 ) -> Option<String> {
     let (side, name) = resource.split_once('.')?;
-    let stated = container.resources.as_ref().and_then(|requirements| match side {
+    let specified = container.resources.as_ref().and_then(|requirements| match side {
         "limits" => requirements.limits.get(name),
         "requests" => requirements.requests.get(name).or_else(|| requirements.limits.get(name)),
         _ => None,
     });
 
     let read = |text: &String| text.parse::<Quantity>().ok();
-    let stated = stated.and_then(read);
+    let specified = specified.and_then(read);
     let of_pod = || {
         let limits = pod.resources.as_ref().filter(|_| ["cpu", "memory"].contains(&name)).map(|of_pod| &of_pod.limits);
         limits?.get(name).and_then(read).filter(|limit| limit.sign() > 0)
     };
     let quantity = match side {
-        "limits" => stated.or_else(of_pod).or_else(|| node.get(name).copied()),
-        "requests" => Some(stated.unwrap_or(Quantity::ZERO)),
+        "limits" => specified.or_else(of_pod).or_else(|| node.get(name).copied()),
+        "requests" => Some(specified.unwrap_or(Quantity::ZERO)),
         _ => None,
     }?;
 

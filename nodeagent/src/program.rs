@@ -91,31 +91,31 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let periods = config.shutdown_periods()?;
     let mark = config.data_mark.clone().map(DataMarker);
     let starts = Paths::new(&config.run_dir, &config.data_dir).starts();
-    let log_in_with_data = async {
+    let wait_and_load_credentials = async {
         if let Some(mark) = &mark {
             mark.wait(&starts, || starts.exists()).await;
         }
         load_credentials(&config).await
     };
-    let login = tokio::select! {
+    let auth = tokio::select! {
         // If credentials are available immediately, SIGPWR must be handled later, once the agent can stop its pods.
         biased;
-        login = log_in_with_data => login?,
+        auth = wait_and_load_credentials => auth?,
         _ = power_off.recv() => return Ok(()),
         () = shutdown.requested() => return Ok(()),
     };
-    if let Some(login) = login.as_ref().filter(|_| !has_servers) {
-        config.server = Servers::new(login.servers.iter().map(String::as_str)).map_err(|error| error.to_string())?;
+    if let Some(auth) = auth.as_ref().filter(|_| !has_servers) {
+        config.server = Servers::new(auth.servers.iter().map(String::as_str)).map_err(|error| error.to_string())?;
     }
 
-    let dialer = Dialer { credentials: login.as_ref().map(|login| login.credentials.clone()) };
+    let dialer = Dialer { credentials: auth.as_ref().map(|auth| auth.credentials.clone()) };
     let agent = Arc::new(Agent::new(&config, dialer).map_err(|error| report::chain(&error))?);
-    if let Some(login) = login {
+    if let Some(auth) = auth {
         if let Some(mark) = &mark {
             mark.set(&starts);
         }
         let agent = agent.clone();
-        tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
+        tokio::spawn(async move { auth.keep_renewed_at(|| agent.known_servers()).await });
     }
 
     serve_metrics(&agent, &config, shutdown.clone()).await?;

@@ -66,9 +66,9 @@ async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) ->
     ImageVersion { load, current: true, ..images.remove(0).version }
 }
 
-/// Sends the node a full image table in which `keeper` is the replica holder of these versions.
-async fn put_table(node: &Node, keeper: &str, versions: &[&ImageVersion]) {
-    let versions = versions.iter().map(|&version| ImageVersion { nodes: vec![keeper.into()], ..version.clone() });
+/// Sends the node a full image table in which `holder` is the replica holder of these versions.
+async fn put_table(node: &Node, holder: &str, versions: &[&ImageVersion]) {
+    let versions = versions.iter().map(|&version| ImageVersion { nodes: vec![holder.into()], ..version.clone() });
     let row = ImageRow { image: NAME.into(), versions: versions.collect() };
     let table =
         ClusterImageChanges { rows: [("app".into(), row.encode())].into(), is_complete: true, ..Default::default() };

@@ -27,11 +27,11 @@ const STATE_DIR: &str = "/power";
 
 /// Writes a file so that it survives a power cut.
 fn write_durably(name: &str, bytes: &[u8]) {
-    let draft = Path::new(STATE_DIR).join("draft");
+    let temp_path = Path::new(STATE_DIR).join("draft");
     let target = Path::new(STATE_DIR).join(name);
-    let mut file = std::fs::File::create(&draft).expect("create");
+    let mut file = std::fs::File::create(&temp_path).expect("create");
     file.write_all(bytes).and_then(|()| file.sync_all()).expect("write");
-    std::fs::rename(&draft, &target).expect("rename");
+    std::fs::rename(&temp_path, &target).expect("rename");
     std::fs::File::open(STATE_DIR).and_then(|dir| dir.sync_all()).expect("flush");
 }
 
@@ -75,7 +75,7 @@ fn reader(uid: &str, host: &str, boot: u32) -> Pod {
 fn registry(boots: impl Iterator<Item = u32>) -> FakeRegistry {
     let replies = boots.flat_map(|boot| {
         let (replies, _, _) = image(&content(boot));
-        let named = move |(path, answer): (String, Reply)| (path.replace("/a/b/", &format!("/a/b{boot}/")), answer);
+        let named = move |(path, reply): (String, Reply)| (path.replace("/a/b/", &format!("/a/b{boot}/")), reply);
         replies.into_iter().map(named)
     });
     FakeRegistry::start(replies.collect())

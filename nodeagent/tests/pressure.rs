@@ -177,8 +177,8 @@ fn a_shortage_of_memory_is_in_the_reports_after_the_registration() {
 fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
-        let sleeper = |uid: &str| scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);
-        node.api.put(sleeper("uid-admit-early")).await;
+        let idle_pod = |uid: &str| scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);
+        node.api.put(idle_pod("uid-admit-early")).await;
         node.wait_running("uid-admit-early").await;
         let before = node.processes("uid-admit-early");
         node.end(Signal::SIGTERM);
@@ -187,14 +187,14 @@ fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
         node.flags.push("--housekeeping-interval-ms=3600000".to_owned());
         make_memory_short(&mut node);
         node.start(&[]);
-        let mut with_request = sleeper("uid-admit-asks");
+        let mut with_request = idle_pod("uid-admit-asks");
         let requests = [("memory".to_owned(), "4Ki".to_owned())].into();
         with_request.spec_mut().containers[0].resources =
             Some(ResourceRequirements { requests, ..ResourceRequirements::default() });
 
-        let mut critical = sleeper("uid-admit-critical");
+        let mut critical = idle_pod("uid-admit-critical");
         critical.spec_mut().priority = Some(2_000_000_000);
-        for pod in [sleeper("uid-admit-plain"), with_request, critical] {
+        for pod in [idle_pod("uid-admit-plain"), with_request, critical] {
             node.api.put(pod).await;
         }
 
@@ -209,7 +209,7 @@ fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
         node.flags.push("--eviction-soft-grace-period=nodefs.available=1h".to_owned());
         node.start(&[]);
 
-        let mut late = sleeper("uid-admit-late");
+        let mut late = idle_pod("uid-admit-late");
         late.spec_mut().containers[0].resources = requirements("1", "64Mi");
         node.api.put(late).await;
         wait_refused(&node, "uid-admit-late", "MemoryPressure DiskPressure").await;

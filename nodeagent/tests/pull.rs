@@ -180,8 +180,7 @@ async fn one_mirror_serves_several_registries() {
     for registry in [&one, &other] {
         let (of_this, _, layer) = image(registry.as_bytes());
         layers.push(digest(&layer));
-        let by_query =
-            |(path, answer): (String, Reply)| (format!("{path}?ns={}", registry.replace(':', "%3A")), answer);
+        let by_query = |(path, reply): (String, Reply)| (format!("{path}?ns={}", registry.replace(':', "%3A")), reply);
         replies.extend(of_this.into_iter().map(by_query));
     }
 
@@ -228,9 +227,9 @@ async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
         assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
         assert_eq!(error.waiting_reason(), "ErrImagePull");
     };
-    let place = certs.path().join(&registry.host).display().to_string();
+    let location = certs.path().join(&registry.host).display().to_string();
     let untrusted =
-        [&format!("registry {0}: get the manifest: {0} is not trusted", registry.host), "UnknownIssuer", &place];
+        [&format!("registry {0}: get the manifest: {0} is not trusted", registry.host), "UnknownIssuer", &location];
     refused(&registry.host, &untrusted).await;
     // The registry must stay untrusted with another CA's certificate, and with a certificate in the directory of
     // another host.
@@ -265,13 +264,13 @@ async fn a_registry_may_have_signed_its_certificate_itself() {
     let image = format!("{}/a/busybox:1", registry.host);
 
     // Another self-signed certificate for the same name must not be accepted.
-    let place = certs.path().join(&registry.host);
+    let location = certs.path().join(&registry.host);
     for other in [None, Some(self_signed())] {
         if let Some(other) = &other {
             trust(certs.path(), &registry.host, other.path(), &[("server.pem", "ca.crt")]);
         }
         let text = minipod_nodeagent::report::chain(&pull(&puller, &image).await.expect_err("unknown"));
-        let advice = format!("into {}/ca.crt", place.display());
+        let advice = format!("into {}/ca.crt", location.display());
         assert!(text.contains("its certificate is self-signed") && text.contains(&advice), "{text}");
     }
 
@@ -306,11 +305,11 @@ async fn a_node_shows_the_certificate_that_a_registry_wants() {
 
     // Sometimes the client reads the registry's refusal, and sometimes the connection closes first. The error must be
     // the same.
-    let place = certs.path().join(&registry.host).display().to_string();
+    let location = certs.path().join(&registry.host).display().to_string();
     for _ in 0..20 {
         let error = pull(&puller, &image).await.expect_err("it wants to know who asks");
         let text = minipod_nodeagent::report::chain(&error);
-        assert!(text.contains(&format!("{place} wants a certificate that it accepts")), "{text}");
+        assert!(text.contains(&format!("{location} wants a certificate that it accepts")), "{text}");
     }
 
     trust(certs.path(), &registry.host, keys.path(), &[("client.pem", "node.cert"), ("client-key.pem", "node.key")]);
@@ -527,12 +526,12 @@ async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
     replies.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Reply::Body(MANIFEST, manifest.clone()));
     replies.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Reply::Body("x/y", config));
     let index_for_this_platform = index(&format!(r#","platform":{{"os":"linux","architecture":"{ours}"}}"#));
-    for (answer, is_accepted) in [
+    for (reply, is_accepted) in [
         (Reply::Body(MANIFEST, manifest.clone()), true),
         (index_for_this_platform, true),
         (index(r#","platform":null"#), false),
     ] {
-        replies.insert("/v2/a/b/manifests/1".to_owned(), answer);
+        replies.insert("/v2/a/b/manifests/1".to_owned(), reply);
         let (outcome, _) = pull_from(replies.clone(), "HOST/a/b:1").await;
         if is_accepted {
             let warning = outcome.expect("pulled").platform_warning().expect("it is for another one");
@@ -601,9 +600,8 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
 
     let own_at = format!("/v2/a/b/blobs/{}", digest(&own));
     let slow = Reply::Slowly(own.clone(), 4, Duration::from_millis(200));
-    for (answer, is_pulled) in [(slow, true), (Reply::Hangs(own), false)] {
-        let fake_registry =
-            FakeRegistry::start(replies.clone().into_iter().chain([(own_at.clone(), answer)]).collect());
+    for (reply, is_pulled) in [(slow, true), (Reply::Hangs(own), false)] {
+        let fake_registry = FakeRegistry::start(replies.clone().into_iter().chain([(own_at.clone(), reply)]).collect());
         let dir = tempfile::tempdir().expect("a directory");
         let new_puller = if is_pulled { puller } else { short_timeout_puller };
         let (store, puller) = new_puller(dir.path(), &fake_registry.host);
@@ -797,7 +795,7 @@ async fn of_several_credentials_for_a_registry_the_one_that_opens_is_found_and_r
     let keys = |entries: &[(&str, &str)]| {
         let entries: Vec<String> = entries
             .iter()
-            .map(|(place, word)| format!(r#""{host}{place}": {{"username": "user", "password": "{word}"}}"#))
+            .map(|(location, word)| format!(r#""{host}{location}": {{"username": "user", "password": "{word}"}}"#))
             .collect();
         Registries::docker_config(format!(r#"{{"auths": {{{}}}}}"#, entries.join(",")).as_bytes()).expect("readable")
     };
@@ -1032,16 +1030,17 @@ async fn a_registry_sends_nobody_to_what_only_this_machine_can_reach() {
     // Listen on the same port of the IPv6 loopback address too.
     let ipv6_socket = std::net::TcpListener::bind(format!("[::1]:{port}")).expect("free");
     ipv6_socket.set_nonblocking(true).expect("set");
-    for place in ["http://127.0.0.1", "https://127.0.0.1", "http://localhost", "https://localhost", "https://[::1]"] {
-        let place = format!("{place}:{port}/secret");
-        let wants = Reply::Unauthorized(format!("Bearer realm=\"{place}\""));
+    for location in ["http://127.0.0.1", "https://127.0.0.1", "http://localhost", "https://localhost", "https://[::1]"]
+    {
+        let location = format!("{location}:{port}/secret");
+        let wants = Reply::Unauthorized(format!("Bearer realm=\"{location}\""));
         for (url_path, lie) in
-            [(layer_at.clone(), Reply::Redirect(place.clone())), ("/v2/a/b/manifests/1".to_owned(), wants)]
+            [(layer_at.clone(), Reply::Redirect(location.clone())), ("/v2/a/b/manifests/1".to_owned(), wants)]
         {
             let (outcome, _) =
                 pull_from(good.clone().into_iter().chain([(url_path, lie)]).collect(), "HOST/a/b:1").await;
-            let text = minipod_nodeagent::report::chain(&outcome.expect_err(&place));
-            assert!(text.contains("sends us on to") || text.contains("this machine itself"), "{place}: {text}");
+            let text = minipod_nodeagent::report::chain(&outcome.expect_err(&location));
+            assert!(text.contains("sends us on to") || text.contains("this machine itself"), "{location}: {text}");
         }
     }
     assert_eq!(victim.requests(), 0, "somebody was there");
@@ -1173,8 +1172,8 @@ async fn a_registry_that_fails_for_a_moment_is_asked_again() {
     let (good, _, _) = image(b"hello");
     let busy = || Reply::Status("429 Too Many Requests\r\nRetry-After: 0", b"slow down".to_vec());
     let down = || Reply::Status("503 Service Unavailable", b"<html>".to_vec());
-    let in_turn = |answer: Reply| Reply::Sequence(Arc::default(), vec![busy(), down(), Reply::HangsUp, answer]);
-    let replies = good.clone().into_iter().map(|(path, answer)| (path, in_turn(answer))).collect();
+    let in_turn = |reply: Reply| Reply::Sequence(Arc::default(), vec![busy(), down(), Reply::HangsUp, reply]);
+    let replies = good.clone().into_iter().map(|(path, reply)| (path, in_turn(reply))).collect();
     let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
     outcome.expect("it has it in the end");
     assert_eq!(requests, 12);

@@ -46,8 +46,10 @@ async fn read(node: &Node, namespace_uid: &str, uid: &str, logs: LogsRequest) ->
 }
 
 async fn wait_retained(node: &Node, count: usize) {
-    let kept = || entries(&node.data_dir().join("kept-logs"));
-    node.api.wait_for("the kept logs", || (kept().len() == count).then_some(()), || format!("{:?}", kept())).await;
+    let retained = || entries(&node.data_dir().join("kept-logs"));
+    node.api
+        .wait_for("the kept logs", || (retained().len() == count).then_some(()), || format!("{:?}", retained()))
+        .await;
 }
 
 #[test]

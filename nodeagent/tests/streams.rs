@@ -442,8 +442,8 @@ fn connections_reach_the_pods_localhost() {
 
             for (count, mut tunnel) in tunnels {
                 tunnel.send(port_frame(port_frame::Frame::Closed(true))).await;
-                let answer = received(&mut tunnel).await;
-                assert_eq!(String::from_utf8_lossy(&answer), format!("{}\n", count * 1000), "in round {round}");
+                let response = received(&mut tunnel).await;
+                assert_eq!(String::from_utf8_lossy(&response), format!("{}\n", count * 1000), "in round {round}");
                 let end = tunnel.next().await;
                 assert!(matches!(end, Some(Frame::End(TunnelEnd { code: 0, .. }))), "{end:?}");
             }
@@ -453,8 +453,8 @@ fn connections_reach_the_pods_localhost() {
         // Connect to a server that listens only on localhost, and receive more than all buffers can hold.
         let mut tunnel = port(&node, uid, 8081).await;
         tunnel.send(port_frame(port_frame::Frame::Data("GET /big HTTP/1.0\r\n\r\n".into()))).await;
-        let answer = received(&mut tunnel).await;
-        assert!(answer.starts_with(b"HTTP/1.") && answer.len() > 3_000_000, "{} bytes", answer.len());
+        let response = received(&mut tunnel).await;
+        assert!(response.starts_with(b"HTTP/1.") && response.len() > 3_000_000, "{} bytes", response.len());
 
         for (number, part) in
             [(9, "nothing in the pod listens there"), (0, "not between 1 and 65535"), (65_536, "not between")]
@@ -540,11 +540,11 @@ fn a_response_arrives_despite_a_connection_reset() {
                 tunnel.send(port_frame(port_frame::Frame::Data(vec![b'x'; 60_000].into()))).await;
             }
 
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             loop {
                 match tunnel.next().await {
                     Some(Frame::Port(PortFrame { frame: Some(port_frame::Frame::Data(data)) })) => {
-                        answer.extend_from_slice(&data);
+                        response.extend_from_slice(&data);
                     }
                     Some(Frame::Port(_) | Frame::Taken(_)) => {}
                     // The end may carry an error or not, depending on whether the agent notices the reset first.
@@ -552,7 +552,7 @@ fn a_response_arrives_despite_a_connection_reset() {
                     other => panic!("{other:?} in round {round}"),
                 }
             }
-            assert_eq!(String::from_utf8_lossy(&answer), "too long", "in round {round}");
+            assert_eq!(String::from_utf8_lossy(&response), "too long", "in round {round}");
         }
     });
 }

@@ -153,9 +153,9 @@ fn empty_response(request: &Message) -> Message {
     answer.metadata = Metadata::response_from_request(&request.metadata);
     answer.metadata.recursion_available = true;
     answer.queries.extend(request.queries.first().cloned());
-    if let Some(asked) = &request.edns {
+    if let Some(requested) = &request.edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(PAYLOAD_BYTES).set_dnssec_ok(asked.flags().dnssec_ok);
+        edns.set_max_payload(PAYLOAD_BYTES).set_dnssec_ok(requested.flags().dnssec_ok);
         answer.set_edns(edns);
     }
 

@@ -146,7 +146,7 @@ pub struct Backend {
     /// The endpoints.
     pub endpoints: Vec<Endpoint>,
     /// Counts the requests for the round robin. All versions of the row share it.
-    pub turn: Arc<AtomicUsize>,
+    pub round_robin: Arc<AtomicUsize>,
     /// Set while its workload sleeps.
     pub wake: Option<rows::Wake>,
     /// The requests that do not count as activity of its workload.
@@ -292,9 +292,9 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
         let token = hash.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes);
         Endpoint { address: *address, token }
     };
-    let turn = old.map(|old| Arc::clone(&old.turn)).unwrap_or_default();
+    let round_robin = old.map(|old| Arc::clone(&old.round_robin)).unwrap_or_default();
     let endpoints = backend.endpoints.iter().map(endpoint).collect();
-    Ok(Backend { endpoints, turn, wake: backend.wake, ignored: backend.ignored })
+    Ok(Backend { endpoints, round_robin, wake: backend.wake, ignored: backend.ignored })
 }
 
 fn certificate(row: Row) -> Result<Certificate, RowError> {
@@ -353,6 +353,6 @@ mod tests {
 
         let [old, new] = [&old, &new].map(|table| table.backend("b").expect("a backend"));
         assert_eq!(new.endpoints[0].address.port(), 2);
-        assert!(Arc::ptr_eq(&old.turn, &new.turn));
+        assert!(Arc::ptr_eq(&old.round_robin, &new.round_robin));
     }
 }

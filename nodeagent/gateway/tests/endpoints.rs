@@ -60,9 +60,9 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
 
     // With a full queue, the kernel drops the first packet of each additional connection.
     let listener = bound().listen(0).expect("a listener");
-    let silent = listener.local_addr().expect("a port");
-    let _queued = TcpStream::connect(silent).await.expect("the only place in the queue");
-    for bad in [refusing, silent] {
+    let unresponsive = listener.local_addr().expect("a port");
+    let _queued = TcpStream::connect(unresponsive).await.expect("the only place in the queue");
+    for bad in [refusing, unresponsive] {
         let gateway = steady(&shop([route("/", web())], &[bad, backend.address])).await;
         for _ in 0..6 {
             let reply = Connection::http1(gateway.http).await.fetch_with(Request::post("/"), full("hi")).await;
@@ -71,7 +71,7 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
         assert_eq!(gateway.metric(RETRIES).await, Some(1.0));
     }
 
-    for (addresses, want) in [(&[][..], 503), (&[refusing], 502), (&[silent], 504)] {
+    for (addresses, want) in [(&[][..], 503), (&[refusing], 502), (&[unresponsive], 504)] {
         let connect_timeout_ms = (want == 504).then_some(200);
         let gateway = steady(&shop([route("/", Forward { connect_timeout_ms, ..web() })], addresses)).await;
         assert_eq!(gateway.fetch(get("/")).await.status, want);

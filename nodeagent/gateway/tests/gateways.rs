@@ -145,8 +145,8 @@ async fn sni_decides_who_terminates_tls() {
     let gateway = start(&rows, address, vec![]).await;
     let config = Arc::new(trusting(&[&own, &second, &ended, &of_pod], "http/1.1"));
 
-    for entrance in [address, gateway.https] {
-        assert_eq!(rest(&mut tls(entrance, "pod.test", &config).await.expect("TLS")).await, "from the pod");
+    for entry_point in [address, gateway.https] {
+        assert_eq!(rest(&mut tls(entry_point, "pod.test", &config).await.expect("TLS")).await, "from the pod");
     }
     assert_eq!(gateway.log("a/TLSRoute/pod", "").await.entries.len(), 2);
     let mut plain = Connection::over(tls(address, "ended.test", &config).await.expect("TLS"), false).await;

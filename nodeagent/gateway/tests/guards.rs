@@ -22,7 +22,7 @@ fn basic(users: &[(&str, &str)]) -> Option<BasicAuth> {
     Some(BasicAuth { realm: "the \"shop\"\r\nX: y".into(), users })
 }
 
-fn login(user: &str, password: &str) -> String {
+fn basic_auth_header(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
@@ -117,7 +117,8 @@ async fn a_password_opens_a_route_until_its_hash_changes() {
     let reply = gateway.fetch(get("/")).await;
     assert_eq!((reply.status, reply.header("www-authenticate")), (401, r#"Basic realm="the \"shop\"  X: y""#));
 
-    let fetch = async |user, password| gateway.fetch(get("/").header("authorization", login(user, password))).await;
+    let fetch =
+        async |user, password| gateway.fetch(get("/").header("authorization", basic_auth_header(user, password))).await;
     for (user, _) in [USERS, USERS].concat() {
         let reply = fetch(user, PASSWORD).await;
         assert_eq!((reply.status, reply.seen("authorization").len()), (200, 0), "{user}");
@@ -259,7 +260,7 @@ async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
         ("/password", "wrong", 200, (401, "")),
         ("/list", PASSWORD, 200, (403, "")),
     ] {
-        let request = get(path).header("authorization", login("sha", password)).header("x-user", "claimed");
+        let request = get(path).header("authorization", basic_auth_header("sha", password)).header("x-user", "claimed");
         let reply = gateway.fetch(request.header("status-from-auth", verdict)).await;
         assert_eq!((reply.status, &*reply.seen("x-name").concat()), want, "{path} {password} {verdict}");
         assert!(reply.seen("x-user").is_empty(), "{reply:?}");

@@ -31,9 +31,9 @@ async fn put(sender: &SendRequest<Bytes>, path: &str) -> (ResponseFuture, SendSt
 async fn upload(stream: &mut SendStream<Bytes>, mut bytes: usize) -> Option<()> {
     while bytes > 0 {
         stream.reserve_capacity(bytes);
-        let room = with_timeout(poll_fn(|cx| stream.poll_capacity(cx))).await?.ok()?.min(bytes);
-        stream.send_data(vec![b'a'; room].into(), false).ok()?;
-        bytes -= room;
+        let capacity = with_timeout(poll_fn(|cx| stream.poll_capacity(cx))).await?.ok()?.min(bytes);
+        stream.send_data(vec![b'a'; capacity].into(), false).ok()?;
+        bytes -= capacity;
     }
     Some(())
 }
@@ -68,9 +68,12 @@ async fn stalled_uploads_stop_no_other_while_the_gateway_has_spare_memory() {
     const WINDOW: usize = 512 << 10;
     let backend = Backend::start("a");
     // No body is read while the auth server hangs.
-    let silent = ExternalAuth { backend: "web".into(), host: HOST.into(), path: "/hang".into(), ..Default::default() };
-    let routes =
-        [guarded("/stalled", AccessRules { external: Some(silent), ..AccessRules::default() }), route("/", web())];
+    let unresponsive =
+        ExternalAuth { backend: "web".into(), host: HOST.into(), path: "/hang".into(), ..Default::default() };
+    let routes = [
+        guarded("/stalled", AccessRules { external: Some(unresponsive), ..AccessRules::default() }),
+        route("/", web()),
+    ];
     let limits = Limits { h2_spare_bytes: 4 * WINDOW, read: NEVER, ..Limits::default() };
     let gateway = Gateway::with_limits(&shop(routes, &[backend.address]), limits).await;
     let sender = connect(&gateway).await;

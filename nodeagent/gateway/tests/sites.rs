@@ -22,13 +22,13 @@ async fn an_internal_route_answers_only_at_its_addresses() {
     let [public, public_tls] = sockets.each_ref().map(|socket: &TcpListener| socket.local_addr().expect("a port"));
     let internal =
         |path| guarded(path, AccessRules { addresses: Some(vec![[127, 0, 0, 1].into()]), ..AccessRules::default() });
-    let login = guarded("/both", AccessRules { basic: Some(BasicAuth::default()), ..AccessRules::default() });
+    let auth_route = guarded("/both", AccessRules { basic: Some(BasicAuth::default()), ..AccessRules::default() });
     let certificate = certificate("tls", HOST);
     let settings = Settings { service_ports: Some([public.port(), public_tls.port()]), ..Settings::default() };
     let mut rows = [
         Row::Settings(settings.clone()),
         Row::Site(with_certificate([internal("/")])),
-        site("mixed.test", [internal("/admin"), internal("/both"), login, route("/", web())]),
+        site("mixed.test", [internal("/admin"), internal("/both"), auth_route, route("/", web())]),
         site("*.test", [route("/", web())]),
         Row::Certificate(certificate.clone()),
         endpoints("web", &[backend.address]),

@@ -113,8 +113,8 @@ mod tests {
             (100, false, &[2, 3, 1]),
             (0, false, &[2, 3, 1]),
         ] {
-            let gone: Vec<Digest> = want.iter().map(|number| Digest::from_hash(&[*number; 32])).collect();
-            assert_eq!(plan(&policy, (1000, free), &images, (0, 1000), pressed), gone, "{free} free");
+            let removed: Vec<Digest> = want.iter().map(|number| Digest::from_hash(&[*number; 32])).collect();
+            assert_eq!(plan(&policy, (1000, free), &images, (0, 1000), pressed), removed, "{free} free");
         }
 
         let never = GcPolicy { high_percent: 100, ..policy };
@@ -129,8 +129,8 @@ mod tests {
     fn images_past_the_max_age_are_removed_despite_free_space() {
         let policy = GcPolicy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 500 };
         let images = [image(1, 10, 500, false), image(2, 10, 499, false), image(3, 10, 1, true)];
-        let gone = |known_since_ms| plan(&policy, (1000, 900), &images, (known_since_ms, 1000), false);
-        assert_eq!(gone(499), [Digest::from_hash(&[2; 32])]);
-        assert_eq!(gone(500), [], "a pod may have used it until then");
+        let removed = |known_since_ms| plan(&policy, (1000, 900), &images, (known_since_ms, 1000), false);
+        assert_eq!(removed(499), [Digest::from_hash(&[2; 32])]);
+        assert_eq!(removed(500), [], "a pod may have used it until then");
     }
 }

@@ -267,8 +267,8 @@ fn overlayfs_xattrs_and_host_labels_in_a_layer_are_ignored() {
     tar.append(&header(DIR, "d", ""), std::io::empty()).expect("append");
 
     let image = load(&store, dir.path(), &tar.into_inner().expect("a tar"), "x").expect("load").remove(0);
-    let place = store.lower_dirs(&image)[0].join("d");
-    let kept: Vec<_> = xattr::list(&place).expect("list").filter(|name| name != "security.selinux").collect();
+    let location = store.lower_dirs(&image)[0].join("d");
+    let kept: Vec<_> = xattr::list(&location).expect("list").filter(|name| name != "security.selinux").collect();
     assert_eq!(kept, ["user.own"]);
 }
 
@@ -277,7 +277,7 @@ fn a_config_is_bounded_and_its_texts_are_not_repeated_at_length() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let huge = "u".repeat(3 << 20);
-    let spoil = |with: &'static str, text: String| {
+    let corrupt = |with: &'static str, text: String| {
         let layer = tarball(&[(FILE, "a", "a")]);
         oci(&[layer], move |name, bytes| {
             if name.starts_with("blobs/") && bytes.starts_with(b"{\"architecture") {
@@ -287,10 +287,10 @@ fn a_config_is_bounded_and_its_texts_are_not_repeated_at_length() {
     };
 
     // The store checks the size and the digest before it reads the text as a config.
-    let bigger = load(&store, dir.path(), &spoil("A=1", "x".repeat(5 << 20)), "").expect_err("5 MiB");
+    let bigger = load(&store, dir.path(), &corrupt("A=1", "x".repeat(5 << 20)), "").expect_err("5 MiB");
     assert!(matches!(bigger, ImageError::TooBig { unit: "bytes", .. }), "{bigger}");
 
-    let other = load(&store, dir.path(), &spoil("web", huge.clone()), "").expect_err("not what was promised");
+    let other = load(&store, dir.path(), &corrupt("web", huge.clone()), "").expect_err("not what was promised");
     assert!(matches!(other, ImageError::DigestMismatch { .. }), "{other}");
     let error = user::resolve(&huge, "", "").expect_err("nobody is called that");
     let text = minipod_component_base::report::chain(&error);

@@ -409,7 +409,7 @@ fn digest_mismatches_are_rejected() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let layer = tarball(&[(FILE, "a", "content")]);
-    let spoil = |what: &'static str, with: fn(&mut Vec<u8>)| {
+    let corrupt = |what: &'static str, with: fn(&mut Vec<u8>)| {
         let layer_name = format!("blobs/sha256/{}", sha(&layer).hex());
         let change = move |name: &str, bytes: &mut Vec<u8>| {
             let is_layer = name == layer_name;
@@ -425,11 +425,11 @@ fn digest_mismatches_are_rejected() {
         let archive = oci(std::slice::from_ref(&layer), change);
         load(&store, dir.path(), &archive, "").expect_err(what)
     };
-    assert!(matches!(spoil("layer", |bytes| bytes[512] ^= 1), ImageError::DigestMismatch { .. }));
-    assert!(matches!(spoil("layer", |bytes| bytes.truncate(700)), ImageError::Malformed(_)));
-    assert!(matches!(spoil("blob", |bytes| bytes.push(b' ')), ImageError::DigestMismatch { .. }));
-    assert!(matches!(spoil("index.json", |bytes| bytes.truncate(10)), ImageError::Malformed(_)));
-    assert!(matches!(spoil("index.json", |bytes| *bytes = b"{}".to_vec()), ImageError::Malformed(_)));
+    assert!(matches!(corrupt("layer", |bytes| bytes[512] ^= 1), ImageError::DigestMismatch { .. }));
+    assert!(matches!(corrupt("layer", |bytes| bytes.truncate(700)), ImageError::Malformed(_)));
+    assert!(matches!(corrupt("blob", |bytes| bytes.push(b' ')), ImageError::DigestMismatch { .. }));
+    assert!(matches!(corrupt("index.json", |bytes| bytes.truncate(10)), ImageError::Malformed(_)));
+    assert!(matches!(corrupt("index.json", |bytes| *bytes = b"{}".to_vec()), ImageError::Malformed(_)));
 
     for garbage in [&b"not a tar"[..], &[7; 2048], &gzip(b"nor this")] {
         let error = load(&store, dir.path(), garbage, "x").expect_err("garbage");

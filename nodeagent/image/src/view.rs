@@ -134,9 +134,9 @@ mod tests {
     fn links_are_followed_across_the_layers_and_never_out_of_them() {
         let dir = tempfile::tempdir().expect("tempdir");
         let at = |path: &str| {
-            let place = dir.path().join(path);
-            fs::create_dir_all(place.parent().expect("a parent")).expect("make");
-            place
+            let location = dir.path().join(path);
+            fs::create_dir_all(location.parent().expect("a parent")).expect("make");
+            location
         };
         for (path, text) in [
             ("secret", "the node's"),

@@ -98,14 +98,14 @@ impl AsFd for EchoSocket {
 pub(super) fn probe(from: Ipv4Addr, nodes: &[NodeRoute]) -> io::Result<Vec<(NodeRoute, ProbeResult)>> {
     let answering_gateways = answering_addresses(from, &nodes.iter().map(|node| node.pod_cidr.gateway()).collect())?;
     let reached = |node: &NodeRoute| answering_gateways.contains(&node.pod_cidr.gateway());
-    let silent_nodes = nodes.iter().filter(|node| !reached(node)).map(|node| node.via).collect();
-    let answering_nodes = answering_addresses(Ipv4Addr::UNSPECIFIED, &silent_nodes)?;
-    let answer = |node: &NodeRoute| match (reached(node), answering_nodes.contains(&node.via)) {
+    let unreached_nodes = nodes.iter().filter(|node| !reached(node)).map(|node| node.via).collect();
+    let answering_nodes = answering_addresses(Ipv4Addr::UNSPECIFIED, &unreached_nodes)?;
+    let response = |node: &NodeRoute| match (reached(node), answering_nodes.contains(&node.via)) {
         (true, _) => ProbeResult::PodNetwork,
         (false, true) => ProbeResult::NodeOnly,
         (false, false) => ProbeResult::NoAnswer,
     };
-    Ok(nodes.iter().map(|node| (*node, answer(node))).collect())
+    Ok(nodes.iter().map(|node| (*node, response(node))).collect())
 }
 
 /// Sends small requests from the address `from` to all addresses in `to`, and returns those that have answered.

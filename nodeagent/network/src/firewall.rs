@@ -50,7 +50,7 @@ pub struct ApiForward {
     /// The secure port of the API server.
     pub server: SocketAddrV4,
     /// Whether the agent itself connects to that address. If so, the API calls of pods can bypass WireGuard.
-    pub is_way_of_agent: bool,
+    pub is_used_by_agent: bool,
 }
 
 /// The inputs of the firewall rules.
@@ -134,10 +134,10 @@ pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
 /// # Errors
 /// An error of netlink.
 pub(super) fn table_exists(table: &str) -> io::Result<bool> {
-    let question = nfnetlink::message(NFT_MSG_GETTABLE, NLM_F_ACK, &nfnetlink::text(NFTA_TABLE_NAME, table));
-    match nfnetlink::request(&question) {
+    let request = nfnetlink::message(NFT_MSG_GETTABLE, NLM_F_ACK, &nfnetlink::text(NFTA_TABLE_NAME, table));
+    match nfnetlink::request(&request) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        answer => answer.map(|()| true),
+        response => response.map(|()| true),
     }
 }
 

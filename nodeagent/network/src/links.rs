@@ -155,8 +155,8 @@ pub(super) fn all_addresses() -> RouteNetlinkMessage {
 }
 
 /// Reads a reply to [`all_addresses`]: an address of this machine, and the subnet of its link. `None` for a virtual IP.
-pub(super) fn own_address(answer: &RouteNetlinkMessage) -> Option<(Ipv4Addr, Cidr)> {
-    let RouteNetlinkMessage::NewAddress(address) = answer else { return None };
+pub(super) fn own_address(response: &RouteNetlinkMessage) -> Option<(Ipv4Addr, Cidr)> {
+    let RouteNetlinkMessage::NewAddress(address) = response else { return None };
     let ip = local_address(address).filter(|_| virtual_ip_address(address).is_none())?;
     Some((ip, Cidr::around(ip, address.header.prefix_len)))
 }
@@ -243,8 +243,8 @@ pub(super) struct Hop {
 
 impl Hop {
     /// Reads the reply to [`look_up_route`]. `None` if it names no link.
-    pub(super) fn of(answer: &RouteNetlinkMessage) -> Option<Self> {
-        let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
+    pub(super) fn of(response: &RouteNetlinkMessage) -> Option<Self> {
+        let RouteNetlinkMessage::NewRoute(route) = response else { return None };
         let mut link = None;
         let mut via_router = false;
         let mut source = None;

@@ -19,7 +19,7 @@ pub(super) const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 pub(super) struct Netlink {
     socket: Socket,
     sequence: u32,
-    answer: Vec<u8>,
+    receive_buffer: Vec<u8>,
 }
 
 impl std::fmt::Debug for Netlink {
@@ -41,7 +41,7 @@ impl Netlink {
         let socket = connect_to_kernel(socket)?;
         // With this option, the kernel's error messages have no copy of the request.
         socket.set_cap_ack(true)?;
-        Ok(Self { socket, sequence: 0, answer: Vec::with_capacity(RECEIVE_BUFFER_BYTES) })
+        Ok(Self { socket, sequence: 0, receive_buffer: Vec::with_capacity(RECEIVE_BUFFER_BYTES) })
     }
 
     /// Opens a socket in another namespace.
@@ -64,11 +64,11 @@ impl Netlink {
         while results.iter().any(Option::is_none) {
             for message in self.receive()? {
                 let slot = message.header.sequence_number.wrapping_sub(first) as usize;
-                let NetlinkPayload::Error(answer) = message.payload else { continue };
+                let NetlinkPayload::Error(response) = message.payload else { continue };
                 if let Some(result) = results.get_mut(slot) {
-                    *result = Some(match answer.code {
+                    *result = Some(match response.code {
                         None => Ok(()),
-                        Some(_) => Err(answer.to_io()),
+                        Some(_) => Err(response.to_io()),
                     });
                 }
             }
@@ -107,7 +107,7 @@ impl Netlink {
                     NetlinkPayload::InnerMessage(object) if flags & NLM_F_DUMP == 0 => return Ok(vec![object]),
                     NetlinkPayload::InnerMessage(object) => objects.push(object),
                     NetlinkPayload::Done(_) => return Ok(objects),
-                    NetlinkPayload::Error(answer) if answer.code.is_some() => return Err(answer.to_io()),
+                    NetlinkPayload::Error(response) if response.code.is_some() => return Err(response.to_io()),
                     _ => {}
                 }
             }
@@ -133,10 +133,10 @@ impl Netlink {
     /// Receives one datagram, which may hold several messages. Messages that the library cannot decode are left out: a
     /// link of an unknown kind is never one of the agent's.
     fn receive(&mut self) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
-        self.answer.clear();
-        let Self { socket, answer, .. } = self;
-        retry(|| socket.recv(answer, 0))?;
-        messages(&self.answer)
+        self.receive_buffer.clear();
+        let Self { socket, receive_buffer, .. } = self;
+        retry(|| socket.recv(receive_buffer, 0))?;
+        messages(&self.receive_buffer)
     }
 }
 

@@ -372,8 +372,8 @@ impl Network {
     /// # Errors
     /// When the namespace cannot be entered or read.
     pub fn addresses_in(&self, netns: &Netns) -> io::Result<Vec<Ipv4Addr>> {
-        let answers = Netlink::open_in(netns)?.dump(links::all_addresses())?;
-        let all = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);
+        let responses = Netlink::open_in(netns)?.dump(links::all_addresses())?;
+        let all = responses.iter().filter_map(links::own_address).map(|(ip, _)| ip);
         // The bridge's address does not count as a pod address.
         Ok(all.filter(|ip| self.shared.config.pod_cidr.pod_number(*ip).is_some()).collect())
     }
@@ -674,7 +674,7 @@ fn remove_veths(netlink: &mut Netlink, uid: &str) -> Result<(), NetError> {
 /// only address that the pod reaches directly. So packets to the other pods of the node pass the node's rules too,
 /// which Services and NetworkPolicies need.
 fn configure_inside(inside: &mut Netlink, uid: &str, index: u32, ip: Ipv4Addr, cidr: Cidr) -> Result<(), NetError> {
-    let anew = NLM_F_CREATE | NLM_F_REPLACE;
+    let create_or_replace = NLM_F_CREATE | NLM_F_REPLACE;
     let address = RouteNetlinkMessage::NewAddress(links::address_without_route(index, ip, cidr.prefix));
     let to_gateway = RouteNetlinkMessage::NewRoute(links::route_to_neighbour(cidr.gateway(), index));
     let default_route = RouteNetlinkMessage::NewRoute(links::route(None, cidr.gateway(), RouteProtocol::Static));
@@ -682,9 +682,9 @@ fn configure_inside(inside: &mut Netlink, uid: &str, index: u32, ip: Ipv4Addr, c
         ("set up lo in pod", (links::set_up(LOOPBACK), 0)),
         ("keep IPv6 from eth0 in pod", (links::set_no_link_local(POD_IFNAME), 0)),
         ("set up eth0 in pod", (links::set_up(index), 0)),
-        ("add the address of pod", (address, anew)),
-        ("add the route to the gateway of pod", (to_gateway, anew)),
-        ("add the default route of pod", (default_route, anew)),
+        ("add the address of pod", (address, create_or_replace)),
+        ("add the route to the gateway of pod", (to_gateway, create_or_replace)),
+        ("add the default route of pod", (default_route, create_or_replace)),
     ];
     let (operations, requests): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
     let results = inside.batch(requests).map_err(|e| netlink_error("talk to the namespace of pod", uid, e))?;

@@ -67,11 +67,11 @@ pub(crate) fn request(bytes: &[u8]) -> io::Result<()> {
 
 /// Reads one reply completely: all parts of a dump, or the acknowledgement.
 pub(crate) fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
-    let mut answer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
+    let mut response = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {
-        answer.clear();
-        socket.recv(&mut answer, 0)?;
-        for (kind, body) in messages(&answer) {
+        response.clear();
+        socket.recv(&mut response, 0)?;
+        for (kind, body) in messages(&response) {
             match kind {
                 NLMSG_DONE => return Ok(()),
                 NLMSG_ERROR => {

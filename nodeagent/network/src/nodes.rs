@@ -179,28 +179,28 @@ impl OtherNodes {
 
     /// The sizes of the MTU probes to send after these replies, and the number of packets that this node's pods have
     /// sent.
-    pub(crate) fn next_sizes(&mut self, bridge: &str, answers: &[(NodeRoute, ProbeResult)]) -> (EchoSizes, u64) {
+    pub(crate) fn next_sizes(&mut self, bridge: &str, results: &[(NodeRoute, ProbeResult)]) -> (EchoSizes, u64) {
         let pod_packets = packet_counts(&mut self.netlink, bridge).map_or(0, |counts| counts.received);
-        (self.mtus.next_round(answering(answers, ProbeResult::PodNetwork), pod_packets), pod_packets)
+        (self.mtus.next_round(nodes_with_result(results, ProbeResult::PodNetwork), pod_packets), pod_packets)
     }
 
     /// Records the replies to small echoes, and those to the echoes of [`OtherNodes::next_sizes`].
     pub(crate) fn record(
         &mut self,
         config: &NetConfig,
-        answers: &[(NodeRoute, ProbeResult)],
-        (asked, pod_packets): &(EchoSizes, u64),
+        results: &[(NodeRoute, ProbeResult)],
+        (requested, pod_packets): &(EchoSizes, u64),
         answered: &EchoSizes,
     ) -> ProbeOutcome {
         if self.view.stage >= Stage::Sending {
-            self.answering = answering(answers, ProbeResult::NodeOnly).collect();
+            self.answering = nodes_with_result(results, ProbeResult::NodeOnly).collect();
             return ProbeOutcome {
                 has_new_paths: false,
                 is_undecided: diagnosis::is_undecided(&self.encryption.paths()),
             };
         }
 
-        let has_new_tunnels = self.probed.record(answers, config.tunnel);
+        let has_new_tunnels = self.probed.record(results, config.tunnel);
         if has_new_tunnels {
             self.view.tunnelled = self.probed.tunnelled();
             tracing::info!(
@@ -209,7 +209,7 @@ impl OtherNodes {
             );
         }
 
-        let has_new_mtus = self.mtus.record(asked, answered, *pod_packets);
+        let has_new_mtus = self.mtus.record(requested, answered, *pod_packets);
         ProbeOutcome {
             has_new_paths: has_new_tunnels || has_new_mtus,
             is_undecided: self.probed.is_undecided() || self.mtus.is_undecided(),
@@ -286,6 +286,6 @@ fn with_ipv6_nodes(unreachable: Vec<String>, view: &ClusterView) -> Vec<String> 
 }
 
 /// The pod CIDRs of the nodes that have given this reply.
-fn answering(answers: &[(NodeRoute, ProbeResult)], wanted: ProbeResult) -> impl Iterator<Item = Cidr> {
-    answers.iter().filter(move |(_, answer)| *answer == wanted).map(|(node, _)| node.pod_cidr)
+fn nodes_with_result(results: &[(NodeRoute, ProbeResult)], wanted: ProbeResult) -> impl Iterator<Item = Cidr> {
+    results.iter().filter(move |(_, result)| *result == wanted).map(|(node, _)| node.pod_cidr)
 }

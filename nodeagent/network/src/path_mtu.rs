@@ -28,7 +28,7 @@ enum Phase {
     Unconfirmed,
     Confirmed,
     /// One echo of the result's size is missing. It may have been lost for another reason.
-    Doubted,
+    Rechecking,
     /// The MTU is at least `passes` and less than `fails`.
     Narrowing {
         passes: u32,
@@ -85,8 +85,8 @@ impl MtuSearch {
             }
             _ if largest > self.found => self.narrow(largest, self.full),
             _ if largest == self.found || self.found <= MIN_BYTES => self.phase = Phase::Confirmed,
-            Phase::Doubted => self.narrow(MIN_BYTES, self.found),
-            Phase::Unconfirmed | Phase::Confirmed => self.phase = Phase::Doubted,
+            Phase::Rechecking => self.narrow(MIN_BYTES, self.found),
+            Phase::Unconfirmed | Phase::Confirmed => self.phase = Phase::Rechecking,
         }
     }
 

@@ -30,6 +30,6 @@ pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
 
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("{program}: {}", complaint.lines().next().unwrap_or("failed without a word"))))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(io::Error::other(format!("{program}: {}", stderr.lines().next().unwrap_or("failed without a word"))))
 }

@@ -66,9 +66,9 @@ struct NodeState {
 
 impl NodeState {
     /// Records a reply. `may_use_tunnel`: the agent may switch to the tunnel.
-    fn record(&mut self, answer: ProbeResult, may_use_tunnel: bool) {
+    fn record(&mut self, result: ProbeResult, may_use_tunnel: bool) {
         self.probes = self.probes.saturating_add(1);
-        match answer {
+        match result {
             ProbeResult::NoAnswer => {}
             ProbeResult::PodNetwork => {
                 self.has_worked = true;
@@ -131,11 +131,11 @@ impl ProbedNodes {
     }
 
     /// Records replies. Returns whether the path to any node changes.
-    pub(super) fn record(&mut self, answers: &[(NodeRoute, ProbeResult)], tunnel: Tunnel) -> bool {
+    pub(super) fn record(&mut self, results: &[(NodeRoute, ProbeResult)], tunnel: Tunnel) -> bool {
         let before = self.tunnelled();
-        for (node, answer) in answers {
+        for (node, result) in results {
             if let Some((_, state)) = self.known.get_mut(&node.via).filter(|(known, _)| known == node) {
-                state.record(*answer, tunnel == Tunnel::Needed);
+                state.record(*result, tunnel == Tunnel::Needed);
             }
         }
         self.tunnelled() != before
@@ -208,7 +208,7 @@ mod tests {
     /// then whether the tunnel is used in the end, and the expected reachability.
     #[test]
     fn a_path_that_does_not_work_is_left() {
-        for (tunnel, answers, uses_tunnel, reach) in [
+        for (tunnel, results, uses_tunnel, reach) in [
             (Tunnel::Needed, "", false, "unknown"),
             (Tunnel::Needed, "---------", false, "unknown"),
             (Tunnel::Needed, "p", false, "complete"),
@@ -230,13 +230,13 @@ mod tests {
             (Tunnel::Always, "nnn", false, "broken"),
         ] {
             let mut nodes = one(&[]);
-            for answer in answers.chars() {
-                let answer = match answer {
+            for result in results.chars() {
+                let result = match result {
                     'p' => ProbeResult::PodNetwork,
                     'n' => ProbeResult::NodeOnly,
                     _ => ProbeResult::NoAnswer,
                 };
-                nodes.record(&[(node(7), answer)], tunnel);
+                nodes.record(&[(node(7), result)], tunnel);
             }
 
             let found = match nodes.reachability(tunnel) {
@@ -247,7 +247,7 @@ mod tests {
                     "broken"
                 }
             };
-            assert_eq!((!nodes.tunnelled().is_empty(), found), (uses_tunnel, reach), "{tunnel:?} {answers}");
+            assert_eq!((!nodes.tunnelled().is_empty(), found), (uses_tunnel, reach), "{tunnel:?} {results}");
         }
     }
 
@@ -259,11 +259,11 @@ mod tests {
             let mut b = one(&[]);
             let tunnelled = |side: &ProbedNodes| !side.tunnelled().is_empty();
             for round in 0..60 {
-                let answer =
+                let result =
                     if tunnelled(&a) && tunnelled(&b) { ProbeResult::PodNetwork } else { ProbeResult::NodeOnly };
-                a.record(&[(node(7), answer)], Tunnel::Needed);
+                a.record(&[(node(7), result)], Tunnel::Needed);
                 if round >= late {
-                    b.record(&[(node(7), answer)], Tunnel::Needed);
+                    b.record(&[(node(7), result)], Tunnel::Needed);
                 }
             }
 

@@ -53,9 +53,9 @@ pub(super) fn set_single_addresses(
     mut wanted: Vec<(Ipv4Addr, AddressScope)>,
 ) -> Result<(), NetError> {
     let failed = |error| netlink_error("set the addresses of", name, error);
-    for answer in netlink.dump(links::all_addresses()).map_err(failed)? {
-        let ip = links::own_address(&answer).map(|(ip, _)| ip);
-        let RouteNetlinkMessage::NewAddress(address) = answer else { continue };
+    for response in netlink.dump(links::all_addresses()).map_err(failed)? {
+        let ip = links::own_address(&response).map(|(ip, _)| ip);
+        let RouteNetlinkMessage::NewAddress(address) = response else { continue };
         if address.header.index == index && wanted.extract_if(.., |(own, _)| Some(*own) == ip).count() == 0 {
             netlink.call(RouteNetlinkMessage::DelAddress(address), 0).map_err(failed)?;
         }

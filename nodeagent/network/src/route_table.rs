@@ -130,8 +130,8 @@ fn message(key: &RouteKey, route: &AgentRoute) -> RouteMessage {
 }
 
 /// `None` for a route that no agent has created.
-fn parse(answer: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
-    let RouteNetlinkMessage::NewRoute(RouteMessage { header, attributes, .. }) = answer else { return None };
+fn parse(response: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
+    let RouteNetlinkMessage::NewRoute(RouteMessage { header, attributes, .. }) = response else { return None };
     if header.protocol != links::ROUTE_PROTOCOL {
         return None;
     }

@@ -157,8 +157,8 @@ impl LocalNode {
 /// Finds out how the kernel reaches each node, and decides on the route to the node's pods.
 pub(super) fn plan(netlink: &mut Netlink, local: &LocalNode, nodes: &[NodeRoute]) -> RoutePlan {
     let hops = nodes.iter().map(|node| {
-        let answer = netlink.get(links::look_up_route(node.via)).map_err(|error| error.to_string());
-        (*node, answer.and_then(|answer| Hop::of(&answer).ok_or_else(|| "the kernel names no link".to_owned())))
+        let response = netlink.get(links::look_up_route(node.via)).map_err(|error| error.to_string());
+        (*node, response.and_then(|response| Hop::of(&response).ok_or_else(|| "the kernel names no link".to_owned())))
     });
     decide(local, hops)
 }

@@ -77,7 +77,7 @@ pub(crate) fn wait_until(what: &str, mut is_met: impl FnMut() -> bool) {
 }
 
 /// The output of `ip` in a namespace. It checks the result independently of the agent's code.
-pub(crate) fn ip_says(netns: &Netns, args: &[&str]) -> String {
+pub(crate) fn ip_output(netns: &Netns, args: &[&str]) -> String {
     let output = netns.run(|| Command::new("ip").args(args).output()).expect("enter the namespace");
     let output = output.expect("run ip; install iproute2");
     assert!(output.status.success(), "ip {args:?}: {output:?}");
@@ -116,11 +116,11 @@ fn two_pods_reach_each_other() {
         assert_eq!(pod_a.ip, Ipv4Addr::new(10, 99, 0, 2));
         assert_ne!(pod_a.ip, pod_b.ip);
 
-        let link = ip_says(&a, &["link", "show", "eth0"]);
+        let link = ip_output(&a, &["link", "show", "eth0"]);
         assert!(link.contains("link/ether 0a:58:0a:63:00:02") && link.contains(",UP"), "{link}");
-        assert!(ip_says(&a, &["addr", "show", "eth0"]).contains("inet 10.99.0.2/24"));
-        assert!(ip_says(&a, &["route"]).contains("default via 10.99.0.1 dev eth0"));
-        assert!(ip_says(&a, &["link", "show", "lo"]).contains("<LOOPBACK,UP"));
+        assert!(ip_output(&a, &["addr", "show", "eth0"]).contains("inet 10.99.0.2/24"));
+        assert!(ip_output(&a, &["route"]).contains("default via 10.99.0.1 dev eth0"));
+        assert!(ip_output(&a, &["link", "show", "lo"]).contains("<LOOPBACK,UP"));
 
         talk(&a, &b, pod_b.ip);
         talk(&b, &a, pod_a.ip);
@@ -130,8 +130,8 @@ fn two_pods_reach_each_other() {
 
         // Neither end of the veth has an IPv6 address, which the kernel would announce to all pods of the node. Each
         // pod has its own `::1`.
-        assert_eq!(ip_says(&a, &["-6", "addr", "show", "dev", "eth0"]), "");
-        assert!(ip_says(&a, &["-6", "addr", "show", "dev", "lo"]).contains("::1/128"));
+        assert_eq!(ip_output(&a, &["-6", "addr", "show", "dev", "eth0"]), "");
+        assert!(ip_output(&a, &["-6", "addr", "show", "dev", "lo"]).contains("::1/128"));
 
         let host = Command::new("ip").args(["-6", "addr", "show", "dev", &pod_a.host_ifname]).output();
         assert_eq!(String::from_utf8_lossy(&host.expect("run ip").stdout), "");
@@ -618,10 +618,10 @@ fn the_tunnel_follows_its_port() {
             let config = NetConfig { tunnel_port: port, ..config(dir, "10.99.0.0/24") };
             let network = Network::open(config).expect("a network");
             network.set_routes(&[node]).expect("routes");
-            let device = ip_says(&here, &["-d", "link", "show", "mptest0-t"]);
+            let device = ip_output(&here, &["-d", "link", "show", "mptest0-t"]);
             assert!(device.contains(&format!("dstport {port}")), "{device}");
 
-            let routes = ip_says(&here, &["route", "show", "10.99.1.0/24"]);
+            let routes = ip_output(&here, &["route", "show", "10.99.1.0/24"]);
             assert!(routes.contains("dst 192.168.2.2") && routes.contains("dev mptest0-t"), "{routes}");
 
             // udev does this to each new link.
@@ -752,8 +752,8 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
         };
         let expect = |client: &Netns, address: &str, is_accepted: bool| {
             let address = address.parse().expect("an address");
-            let patience = Duration::from_millis(if is_accepted { 60_000 } else { 200 });
-            let outcome = client.run(|| TcpStream::connect_timeout(&address, patience)).expect("enter");
+            let timeout = Duration::from_millis(if is_accepted { 60_000 } else { 200 });
+            let outcome = client.run(|| TcpStream::connect_timeout(&address, timeout)).expect("enter");
             let want = (!is_accepted).then_some(std::io::ErrorKind::TimedOut);
             assert_eq!(outcome.err().map(|error| error.kind()), want, "{address}");
         };
@@ -832,14 +832,14 @@ fn ports_of_the_node_lead_to_pods() {
             TcpStream::connect_timeout(&address, Duration::from_secs(5)).map(drop)
         };
         let all = |when: &str| {
-            for (who, answer) in [
+            for (who, response) in [
                 ("the node", connect(gateway, 80)),
                 ("the node at the one address", connect(gateway, 81)),
                 ("the node by its loopback", connect(Ipv4Addr::LOCALHOST, 80)),
                 ("another pod", b.run(|| connect(gateway, 80)).expect("enter")),
                 ("the pod itself", a.run(|| connect(gateway, 80)).expect("enter")),
             ] {
-                answer.unwrap_or_else(|error| panic!("{who}, {when}: {error}"));
+                response.unwrap_or_else(|error| panic!("{who}, {when}: {error}"));
                 wait_until(who, || listener.accept().is_ok());
             }
         };

@@ -30,11 +30,11 @@ impl UnencryptedMtus {
     pub(crate) fn set_paths(&mut self, paths: impl Iterator<Item = (Cidr, NextHop, u32)>, existing: &AgentRoutes) {
         let mut before = std::mem::take(&mut self.0);
         for (pods, next_hop, full) in paths {
-            let kept = before.remove(&pods).filter(|path| path.next_hop == next_hop && path.search.full() == full);
+            let previous = before.remove(&pods).filter(|path| path.next_hop == next_hop && path.search.full() == full);
             let route = existing.get(&RouteKey::of_pods(pods)).filter(|route| route.next_hop == next_hop);
             let search = MtuSearch::new(full, route.and_then(|route| route.mtu));
             let new = PathSearch { next_hop, search, pod_packets: None, is_under_way: false };
-            self.0.insert(pods, kept.unwrap_or(new));
+            self.0.insert(pods, previous.unwrap_or(new));
         }
     }
 
@@ -49,11 +49,11 @@ impl UnencryptedMtus {
     }
 
     /// Ends a round. Returns whether the MTU of a path has changed.
-    pub(crate) fn record(&mut self, asked: &EchoSizes, answered: &EchoSizes, pod_packets: u64) -> bool {
+    pub(crate) fn record(&mut self, requested: &EchoSizes, answered: &EchoSizes, pod_packets: u64) -> bool {
         let mut has_changed = false;
         for (pods, path) in &mut self.0 {
             // The path may have got a new search during the round.
-            if asked.get(&pods.gateway()).is_none_or(|sizes| *sizes != path.search.sizes()) {
+            if requested.get(&pods.gateway()).is_none_or(|sizes| *sizes != path.search.sizes()) {
                 continue;
             }
 
@@ -91,9 +91,9 @@ mod tests {
 
         // Runs a round on a path that carries everything, and returns whether the round had any echo.
         let round = |mtus: &mut UnencryptedMtus, is_reached: bool, pod_packets: u64| {
-            let asked = mtus.next_round(is_reached.then_some(pods).into_iter(), pod_packets);
-            assert!(!mtus.record(&asked, &asked, pod_packets) && !mtus.is_undecided());
-            !asked.is_empty()
+            let requested = mtus.next_round(is_reached.then_some(pods).into_iter(), pod_packets);
+            assert!(!mtus.record(&requested, &requested, pod_packets) && !mtus.is_undecided());
+            !requested.is_empty()
         };
 
         mtus.set_paths(via(7), &AgentRoutes::new());

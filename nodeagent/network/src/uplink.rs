@@ -22,8 +22,8 @@ struct Route {
 }
 
 impl Route {
-    fn parse(answer: &RouteNetlinkMessage) -> Option<Self> {
-        let RouteNetlinkMessage::NewRoute(message) = answer else { return None };
+    fn parse(response: &RouteNetlinkMessage) -> Option<Self> {
+        let RouteNetlinkMessage::NewRoute(message) = response else { return None };
         let destination = Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: message.header.destination_prefix_length };
         let mut route =
             Self { table: message.header.table.into(), destination, metric: 0, link: None, has_gateway: false };

@@ -188,7 +188,7 @@ mod tests {
         let (here, mut there) = UnixStream::pair().expect("a pair of sockets");
         here.set_nonblocking(true).expect("set up the socket");
         let mut client = Client::new(here);
-        let mut piece = vec![0; MAX_DATA_BYTES / 2];
+        let mut chunk = vec![0; MAX_DATA_BYTES / 2];
 
         // Send 16 MiB, always more than the socket accepts at once.
         for _ in 0..512 {
@@ -197,7 +197,7 @@ mod tests {
                 client.respond(1, ResponseKind::ExecOutput(ExecOutput { output: Some(data) }));
             }
             client.flush();
-            there.read_exact(&mut piece).expect("what was sent");
+            there.read_exact(&mut chunk).expect("what was sent");
         }
 
         assert!(

@@ -137,14 +137,14 @@ mod tests {
         let ((mut slow, a), (mut quick, b), (gone, c)) = (pipe(), pipe(), pipe());
         let mut taps = [a, b, c, None];
         drop(gone);
-        let piece = [b'x'; 32 << 10];
+        let chunk = [b'x'; 32 << 10];
         let mut got = 0;
         for _ in 0..10 {
-            copy_to_all(&mut taps, &piece, 1, &FirstClient::default());
+            copy_to_all(&mut taps, &chunk, 1, &FirstClient::default());
             got += read(&mut quick);
         }
 
-        assert_eq!(got, 10 * piece.len(), "one that reads gets all");
+        assert_eq!(got, 10 * chunk.len(), "one that reads gets all");
         assert!(taps[2].is_none(), "nobody reads there");
         assert!(taps[0].as_ref().expect("still there").lags);
         assert_eq!(read(&mut slow), 64 << 10, "what its pipe holds");
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn output_is_kept_for_the_first_client_and_a_needed_one_is_waited_for() {
-        let piece = [b'x'; 100 << 10];
+        let chunk = [b'x'; 100 << 10];
         let (mut client, tap) = pipe();
         let first = FirstClient::default();
         first.start_keeping(false);
@@ -164,15 +164,15 @@ mod tests {
         assert!(first.stop_keeping(), "all is there");
         assert_eq!(read(&mut client), 5);
         first.start_keeping(false);
-        copy_to_all(&mut taps, &piece, 1, &first);
+        copy_to_all(&mut taps, &chunk, 1, &first);
         assert!(!first.stop_keeping(), "the pipe had no room for all");
         assert_eq!(read(&mut client), 64 << 10);
 
         first.start_keeping(true);
         std::thread::scope(|scope| {
-            let writer = scope.spawn(|| copy_to_all(&mut taps, &piece, 1, &first));
+            let writer = scope.spawn(|| copy_to_all(&mut taps, &chunk, 1, &first));
             let mut got = 0;
-            while got < piece.len() {
+            while got < chunk.len() {
                 got += read(&mut client);
             }
             writer.join().expect("it ends");
@@ -180,7 +180,7 @@ mod tests {
         assert!(first.stop_keeping(), "nothing was lost");
         first.start_keeping(true);
         drop(client);
-        copy_to_all(&mut taps, &piece, 1, &first);
+        copy_to_all(&mut taps, &chunk, 1, &first);
         assert!(taps[0].is_none(), "nobody is waited for whose end is closed");
     }
 }

@@ -568,12 +568,12 @@ fn mounts_below_a_volume() {
 
     let script =
         "touch /data/x 2>/dev/null || echo top read-only; touch /data/below/x 2>/dev/null || echo below read-only";
-    for (name, shallow, told) in
+    for (name, shallow, expected) in
         [("shallow", true, "top read-only\n"), ("whole", false, "top read-only\nbelow read-only\n")]
     {
         let mut spec = pod.spec(name, script);
         spec.mounts.push(Mount { readonly: true, shallow_readonly: shallow, ..bind(&volume, "/data") });
-        assert_eq!(pod.run_spec(spec).1, told, "{name}");
+        assert_eq!(pod.run_spec(spec).1, expected, "{name}");
     }
 
     // Only the container that asks for it may see mounts that the node makes later.
@@ -596,11 +596,11 @@ fn mounts_below_a_volume() {
             running.retain(|name| *name != ended.name);
         }
     }
-    for (name, told) in [("apart", "ready\n"), ("follows", "ready\nseen\n")] {
-        assert_eq!(pod.output(name, 0), told, "{name}");
+    for (name, expected) in [("apart", "ready\n"), ("follows", "ready\nseen\n")] {
+        assert_eq!(pod.output(name, 0), expected, "{name}");
     }
-    for place in [&later, &below, &volume] {
-        umount2(place, MntFlags::MNT_DETACH).expect("unmount");
+    for location in [&later, &below, &volume] {
+        umount2(location, MntFlags::MNT_DETACH).expect("unmount");
     }
     pod.stop();
 }

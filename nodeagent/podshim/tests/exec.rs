@@ -102,8 +102,8 @@ fn input_flows_through_without_a_deadlock() {
     let mut copy = process.agent.try_clone();
     let sent = data.clone();
     let writer = std::thread::spawn(move || {
-        for piece in sent.chunks(60_000) {
-            copy.send_input(Input::Stdin(piece.to_vec()));
+        for chunk in sent.chunks(60_000) {
+            copy.send_input(Input::Stdin(chunk.to_vec()));
         }
         copy.send_input(Input::StdinClosed(Empty {}));
     });

@@ -151,14 +151,14 @@ fn nested_containers_need_an_open_procfs() {
 fn volumes_show_the_ids_that_the_pod_knows() {
     let mut pod = Pod::with(own_users());
     let dir = pod.data.path().join("volumes");
-    let place = |name: &str| {
+    let location = |name: &str| {
         let path = dir.join(name);
         fs::create_dir_all(&path).expect("make");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).expect("mode");
         path
     };
-    let disk = place("disk");
-    let memory = place("memory");
+    let disk = location("disk");
+    let memory = location("memory");
 
     // On disk, the file belongs to id 1000. The memory volume already belongs to the node's ids of the pod.
     fs::write(disk.join("old"), "x").expect("write");

@@ -16,15 +16,15 @@ impl Agent {
     pub async fn run_device_plugins(&self) {
         let devices = &self.host.devices;
         let mut generation = devices.generation();
-        let note_counts = || {
+        let publish_counts = || {
             let counts = devices.counts();
             self.host.node.update_observations(|node| node.devices = counts);
         };
-        note_counts();
+        publish_counts();
 
         let report = async {
             while generation.changed().await.is_ok() {
-                note_counts();
+                publish_counts();
                 self.host.start_inputs.send_replace(());
             }
         };

@@ -196,7 +196,7 @@ impl Agent {
             sleep,
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
-            kept_logs: RetainedLogs::new(paths.kept_logs(), config.log_retention_limits()),
+            retained_logs: RetainedLogs::new(paths.retained_logs(), config.log_retention_limits()),
             kubelet_dirs,
             paths: paths.clone(),
             node,
@@ -313,8 +313,8 @@ impl Agent {
 
     /// Registers CSI drivers, and maintains the mounted volumes. Never returns.
     pub async fn run_volume_manager(&self) {
-        let is_gone = |uid: &str| self.host.states.has_snapshot() && !self.pods.has(&Uid(uid.to_owned()));
-        self.host.mounter.run(self.host.kubelet_dirs.until_prepared(), is_gone).await;
+        let is_deleted = |uid: &str| self.host.states.has_snapshot() && !self.pods.has(&Uid(uid.to_owned()));
+        self.host.mounter.run(self.host.kubelet_dirs.until_prepared(), is_deleted).await;
     }
 
     /// The API servers that the agent has learned of in its sessions, `https://HOST:PORT` each.

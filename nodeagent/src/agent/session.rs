@@ -114,8 +114,8 @@ impl SessionHandler for Agent {
             // Volumes keep their contents, as in Kubernetes. New containers that need this object wait for it.
             Some(Message::SourceGone(gone)) => self.host.sources.remove(&gone),
             Some(Message::PodGone(gone)) => {
-                self.host.policies.note_gone(&gone.uid);
-                self.host.kept_logs.forget_origin(&gone.uid);
+                self.host.policies.mark_deleted(&gone.uid);
+                self.host.retained_logs.forget_origin(&gone.uid);
                 self.pods.remove(&gone);
             }
             Some(Message::LeaseGrant(grant)) => self.host.leases.apply_grant(&grant),
@@ -143,7 +143,7 @@ impl SessionHandler for Agent {
             Some(Message::PodOrigins(origins)) => self.update_origins(origins),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::ClusterImages(changes)) => self.host.images.apply_table(server, &changes),
-            Some(Message::Heartbeat(response)) => self.warnings.note_server_time(server, response.server_time_ms),
+            Some(Message::Heartbeat(response)) => self.warnings.record_server_time(server, response.server_time_ms),
             None => {}
         }
     }
@@ -181,7 +181,7 @@ impl Agent {
     async fn apply_snapshot(&self, mut pods: Vec<Pod>) {
         self.host.sources.settle();
         self.host.policies.save().await;
-        self.host.policies.note_snapshot(&pods);
+        self.host.policies.apply_pod_snapshot(&pods);
         pods.iter_mut().for_each(use_versioned_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
@@ -199,7 +199,7 @@ impl Agent {
     async fn apply_pod(&self, mut pod: Pod) {
         let uid = pod.uid().to_owned();
         self.host.policies.save().await;
-        self.host.policies.note_pod(&pod);
+        self.host.policies.update_pod(&pod);
         use_versioned_names(&mut pod);
         let has_projection = pod.spec().ordinary_volumes().any(is_projection);
 
@@ -211,9 +211,9 @@ impl Agent {
     }
 
     fn update_origins(&self, origins: PodOrigins) {
-        if self.host.kept_logs.update_origins(origins) {
+        if self.host.retained_logs.update_origins(origins) {
             let host = self.host.clone();
-            spawn_blocking(move || host.kept_logs.prune(Timers::now()));
+            spawn_blocking(move || host.retained_logs.prune(Timers::now()));
         }
     }
 
@@ -282,12 +282,12 @@ impl Agent {
     async fn use_routes(&self, message: Routes) {
         let stage = Stage::from_api(message.encryption());
         let holders = message.moving_addresses.iter();
-        let moving = holders.filter_map(|(address, node)| Some((address.parse().ok()?, node.clone()))).collect();
+        let vip_owners = holders.filter_map(|(address, node)| Some((address.parse().ok()?, node.clone()))).collect();
         let Some(routes) = self.sessions.routes.apply(message) else { return };
         let others = routes.iter().filter(|route| route.node != self.host.node.name);
         let nodes = others.clone().filter_map(other_node).collect();
         let peers = others.filter_map(peer).collect();
-        self.host.network.use_routes(OtherNodes { stage, nodes, peers, moving }).await;
+        self.host.network.use_routes(OtherNodes { stage, nodes, peers, vip_owners }).await;
         if self.sessions.known.update_from_routes(&self.sessions.routes) {
             self.host.network.use_api(self.sessions.known.forward()).await;
         }

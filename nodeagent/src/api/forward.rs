@@ -15,9 +15,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The network path from pods to an API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ApiPath {
-    /// The node has a route to the TLS port at `server`. `is_way_of_agent` is set if the agent's own connection uses
+    /// The node has a route to the TLS port at `server`. `is_used_by_agent` is set if the agent's own connection uses
     /// that address too.
-    Direct { server: SocketAddrV4, is_way_of_agent: bool },
+    Direct { server: SocketAddrV4, is_used_by_agent: bool },
     /// The node has no IPv4 route to the server, so traffic crosses the pod network to the node with one of these
     /// addresses.
     ThroughNode(Vec<SocketAddr>),
@@ -50,9 +50,9 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
         Some(direct) if IpAddr::V4(*direct.ip()) == node_ip && !ip::is_own(node_ip) => {
             let local = SocketAddrV4::new(Ipv4Addr::LOCALHOST, direct.port());
             let is_here = matches!(timeout(LOOKUP_TIMEOUT, TcpStream::connect(local)).await, Ok(Ok(_)));
-            ApiPath::Direct { server: if is_here { local } else { direct }, is_way_of_agent: false }
+            ApiPath::Direct { server: if is_here { local } else { direct }, is_used_by_agent: false }
         }
-        Some(direct) => ApiPath::Direct { server: direct, is_way_of_agent: of_url.contains(&direct.into()) },
+        Some(direct) => ApiPath::Direct { server: direct, is_used_by_agent: of_url.contains(&direct.into()) },
         None => {
             // This server's machine may not be a node, while another server's is.
             addresses.extend(running.addresses.iter().filter_map(|other| other.parse::<SocketAddr>().ok()));

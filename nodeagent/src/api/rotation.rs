@@ -145,13 +145,13 @@ mod tests {
     fn nodes_are_spread_and_so_are_those_of_a_server_that_dies() {
         let mut first = [0; 3];
         let mut second = [[0; 3]; 3];
-        let place = |server: &str| usize::from(server.as_bytes()["http://".len()] - b'a');
+        let index_of = |server: &str| usize::from(server.as_bytes()["http://".len()] - b'a');
         for node in 0..300 {
             let mut rotation = rotation(THREE, &format!("node-{node}"));
-            let begin = place(rotation.current());
+            let begin = index_of(rotation.current());
             first[begin] += 1;
             rotation.leave(true);
-            second[begin][place(rotation.current())] += 1;
+            second[begin][index_of(rotation.current())] += 1;
         }
 
         assert!(first.iter().all(|nodes| *nodes > 60), "{first:?}");

@@ -27,9 +27,9 @@ struct ServerRecord {
     addresses: Vec<String>,
     /// The service address that pods call, and the server to which the node forwards these calls.
     forward: Option<(SocketAddrV4, SocketAddrV4)>,
-    /// Whether the agent's own connection uses the forwarding target too. See [`ApiForward::is_way_of_agent`].
+    /// Whether the agent's own connection uses the forwarding target too. See [`ApiForward::is_used_by_agent`].
     #[serde(default, rename = "is_way_of_agent")]
-    is_way_of_agent: bool,
+    is_used_by_agent: bool,
 }
 
 /// The API servers that the agent has learned of.
@@ -58,8 +58,8 @@ impl KnownServers {
     /// Where the node forwards the API calls of pods. `None` if no server is known for them.
     #[must_use]
     pub fn forward(&self) -> Option<ApiForward> {
-        let ServerRecord { forward, is_way_of_agent, .. } = *lock(&self.record);
-        forward.map(|(service, server)| ApiForward { service, server, is_way_of_agent })
+        let ServerRecord { forward, is_used_by_agent, .. } = *lock(&self.record);
+        forward.map(|(service, server)| ApiForward { service, server, is_used_by_agent })
     }
 
     /// Records the list of running servers that the API server at the URL `server` has sent. The first address in the
@@ -69,7 +69,8 @@ impl KnownServers {
         let path =
             if running.addresses.is_empty() { None } else { Some(forward::find(server, running, node_ip).await) };
         let old = lock(&self.record).clone();
-        let is_way_of_agent = service.is_some() && matches!(path, Some(ApiPath::Direct { is_way_of_agent: true, .. }));
+        let is_used_by_agent =
+            service.is_some() && matches!(path, Some(ApiPath::Direct { is_used_by_agent: true, .. }));
         let (forward, through_node) = match path {
             Some(ApiPath::Direct { server, .. }) => (service.zip(Some(server)).or(old.forward), None),
             Some(ApiPath::ThroughNode(addresses)) => {
@@ -83,7 +84,7 @@ impl KnownServers {
         };
         *lock(&self.through_node) = through_node;
         let addresses = merge_addresses(&old.addresses, &in_family_of(server, running));
-        self.keep(ServerRecord { addresses, forward, is_way_of_agent });
+        self.keep(ServerRecord { addresses, forward, is_used_by_agent });
     }
 
     /// Forwards the pods' API requests to the node of an API server, if this machine has no IPv4 route to the server.
@@ -134,8 +135,8 @@ fn is_ipv4(address: &str) -> Option<bool> {
 }
 
 fn merge_addresses(before: &[String], running: &[String]) -> Vec<String> {
-    let gone = before.iter().filter(|address| !running.contains(address)).take(MAX_STOPPED_SERVERS);
-    running.iter().chain(gone).cloned().collect()
+    let removed = before.iter().filter(|address| !running.contains(address)).take(MAX_STOPPED_SERVERS);
+    running.iter().chain(removed).cloned().collect()
 }
 
 #[cfg(test)]

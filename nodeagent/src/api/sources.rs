@@ -81,8 +81,8 @@ impl Sources {
     pub fn settle(&self) {
         let mut inner = lock(&self.inner);
         let Some(received) = inner.received.take() else { return };
-        let gone: Vec<Key> = inner.objects.keys().filter(|key| !received.contains(key)).cloned().collect();
-        for key in gone {
+        let removed: Vec<Key> = inner.objects.keys().filter(|key| !received.contains(key)).cloned().collect();
+        for key in removed {
             inner.objects.remove(&key);
             self.remove_saved_file(&key);
         }
@@ -115,13 +115,13 @@ impl Sources {
     }
 
     /// Removes an object that was deleted or that no pod refers to any more.
-    pub fn remove(&self, gone: &SourceGone) {
-        let reference: fn(String) -> Reference = match gone.kind.as_str() {
+    pub fn remove(&self, removed: &SourceGone) {
+        let reference: fn(String) -> Reference = match removed.kind.as_str() {
             "Secret" => Reference::Secret,
             "PersistentVolumeClaim" => Reference::Claim,
             _ => Reference::ConfigMap,
         };
-        let key = (gone.namespace.clone(), reference(gone.name.clone()));
+        let key = (removed.namespace.clone(), reference(removed.name.clone()));
         lock(&self.inner).objects.remove(&key);
         self.remove_saved_file(&key);
     }
@@ -291,8 +291,8 @@ mod tests {
 
         again.settle();
         assert_eq!((again.of_pod(&user_in("ns")).len(), again.of_pod(&user_in("other")).len()), (1, 0));
-        let gone = SourceGone { kind: "Secret".into(), namespace: "ns".into(), name: "b".into() };
-        again.remove(&gone);
+        let removed = SourceGone { kind: "Secret".into(), namespace: "ns".into(), name: "b".into() };
+        again.remove(&removed);
         assert!(Sources::load(sources_dir).of_pod(&user_in("ns")).is_empty());
     }
 

@@ -108,7 +108,7 @@ impl ClaimData {
                 transfer::receive(claim_copies, &claim, link)
             }),
             Work::Snapshot { claims, recorded } => {
-                let _turns = claims.iter().map(|claim| self.lock_claim(claim)).collect::<Result<Vec<_>, _>>()?;
+                let _guards = claims.iter().map(|claim| self.lock_claim(claim)).collect::<Result<Vec<_>, _>>()?;
                 link.report(&Report::Snapshots(vec![standby::snapshot(
                     claim_copies,
                     &self.freezer,
@@ -184,7 +184,7 @@ impl ClaimData {
     /// When the directory is still in use, or cannot be removed.
     pub fn remove_deleted(&self, request: &ClaimRemoveRequest) -> Result<(), Status> {
         let (uid, _) = split_copy_id(&request.uid);
-        let _turn =
+        let _guard =
             self.lock_claim(&CopyName { name: request.name.clone(), uid: uid.to_owned(), ..CopyName::default() })?;
 
         claims::remove(&self.claim_copies.paths, request)
@@ -201,7 +201,7 @@ impl ClaimData {
     }
 
     fn with_lock<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
-        let _turn = self.lock_claim(claim)?;
+        let _guard = self.lock_claim(claim)?;
         work()
     }
 

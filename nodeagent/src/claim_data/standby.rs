@@ -59,8 +59,8 @@ fn next_number(highest: u64, now_ms: u64) -> u64 {
 }
 
 fn prune(disk: &BtrfsDisk, recorded: u64) -> Result<(), FileError> {
-    let kept = retained_snapshots(&complete(disk), recorded);
-    for number in numbers(disk).into_iter().filter(|number| !kept.contains(number)) {
+    let retained = retained_snapshots(&complete(disk), recorded);
+    for number in numbers(disk).into_iter().filter(|number| !retained.contains(number)) {
         delete(disk, number)?;
     }
     Ok(())

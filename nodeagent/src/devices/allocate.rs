@@ -75,7 +75,7 @@ impl DeviceManager {
         count: usize,
     ) -> Result<Grant, DeviceError> {
         let plugin = self.plugin(&holder.resource)?;
-        let _turn = plugin.lock_allocations().await?;
+        let _guard = plugin.lock_allocations().await?;
         let Candidates { reused, free } = self.state().candidates(holder, spec, count)?;
         let mut preferred = Vec::new();
         if plugin.options.get_preferred_allocation_available && reused.len() < count {

@@ -163,14 +163,14 @@ impl DeviceManager {
         if let Err(error) = self.save() {
             tracing::warn!(error = crate::report::chain(&error), "the release of devices is not saved");
         }
-        self.note_change();
+        self.mark_changed();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_change(&self) {
+    fn mark_changed(&self) {
         self.generation.send_modify(|generation| *generation += 1);
     }
 

@@ -136,7 +136,7 @@ async fn within<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CallError> {
     match tokio::time::timeout(timeout, call).await {
-        Ok(answer) => answer.map_err(|status| CallError::Failed(what, status.message().to_owned())),
+        Ok(response) => response.map_err(|status| CallError::Failed(what, status.message().to_owned())),
         Err(_) => Err(CallError::Timeout(what, timeout)),
     }
 }

@@ -99,20 +99,20 @@ impl DeviceManager {
         if let Some(former) = former {
             former.replaced.notify_one();
             // A call that the former plugin has failed may work now.
-            self.note_change();
+            self.mark_changed();
         }
 
         tracing::info!(resource = name, "a device plugin has registered");
         tokio::spawn(async move {
             tokio::select! {
-                () = self.follow(&name, &plugin) => {}
+                () = self.watch_devices(&name, &plugin) => {}
                 () = plugin.replaced.notified() => {}
             }
         });
         Ok(())
     }
 
-    async fn follow(&self, name: &str, plugin: &Arc<Plugin>) {
+    async fn watch_devices(&self, name: &str, plugin: &Arc<Plugin>) {
         let watched = async {
             let mut lists = plugin.list_and_watch().await?;
             while let Some(list) = lists.message().await? {
@@ -139,7 +139,7 @@ impl DeviceManager {
             change(resource);
             // Some plugins repeat their list all the time, which must not reset the back-off of pods.
             if resource.is_online != before.is_online || resource.devices != before.devices {
-                self.note_change();
+                self.mark_changed();
             }
         }
     }

@@ -70,7 +70,7 @@ impl Freezer {
     /// When a process of the pods may have run during the work.
     pub fn pause<T>(&self, uids: &[String], limit: Duration, work: impl FnOnce(Instant) -> T) -> Result<T, PauseError> {
         let hierarchy = Hierarchy::find(&self.cgroup_root)?;
-        let turn = self.lock_pods(uids, limit)?;
+        let guard = self.lock_pods(uids, limit)?;
         let deadline = Instant::now() + limit;
         let (mut watchdog, mut dismissal) = start_watchdog(SHELL, &hierarchy, uids, limit)?;
         let frozen = Mutex::new(Some(self.freeze(uids).inspect_err(|_| {
@@ -85,7 +85,7 @@ impl Freezer {
                     drop(take_frozen());
                     self.refreeze_sleeping_pods(&hierarchy, uids);
                 }
-                drop(turn);
+                drop(guard);
                 is_dismissed
             })?;
 

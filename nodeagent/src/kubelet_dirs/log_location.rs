@@ -44,21 +44,21 @@ fn is_own_link(logs: &Path) -> bool {
 /// Replaces the link by a directory with the logs of this node's pods. Other logs stay, because a kubelet may own them.
 fn move_logs_back(paths: &Paths) -> io::Result<()> {
     let logs = paths.logs();
-    let draft = logs.with_extension("new");
-    if draft.is_symlink() {
-        fs::remove_file(&draft)?;
+    let temp_path = logs.with_extension("new");
+    if temp_path.is_symlink() {
+        fs::remove_file(&temp_path)?;
     }
 
-    fs::create_dir_all(&draft)?;
+    fs::create_dir_all(&temp_path)?;
     let is_of_node = |uid: &str| paths.pods_run().join(uid).exists() || paths.pods_data().join(uid).exists();
     for name in entries(&logs).filter(|name| name.rsplit('_').next().is_some_and(is_of_node)) {
-        if let Err(error) = fs::rename(logs.join(&name), draft.join(&name)) {
+        if let Err(error) = fs::rename(logs.join(&name), temp_path.join(&name)) {
             tracing::warn!(name, %error, "the earlier logs of a pod stay in their old place");
         }
     }
 
-    exchange(&draft, &logs)?;
-    fs::remove_file(draft)
+    exchange(&temp_path, &logs)?;
+    fs::remove_file(temp_path)
 }
 
 fn move_or_mount(logs: &Path, location: &Path) -> io::Result<()> {

@@ -42,12 +42,12 @@ impl AccessReviewer {
 
     pub async fn check(&self, request: ReviewPageRequest) -> Result<(), Status> {
         let key = Sha256::digest(request.encode_to_vec()).into();
-        let review = tokio::time::timeout(TIMEOUT, self.ask(request)).await.ok().flatten();
+        let review = tokio::time::timeout(TIMEOUT, self.request_review(request)).await.ok().flatten();
         let review = review.unwrap_or_else(|| Err(Status::unavailable("none answers")));
         self.permissions.lock().unwrap_or_else(PoisonError::into_inner).decide(key, review, boot_ms())
     }
 
-    async fn ask(&self, request: ReviewPageRequest) -> Option<Result<ReviewPageResponse, Status>> {
+    async fn request_review(&self, request: ReviewPageRequest) -> Option<Result<ReviewPageResponse, Status>> {
         let _permit = self.permits.acquire().await.ok()?;
         let mut client = NodePagesClient::new(self.session.connection().await?);
         Some(client.review(request).await.map(tonic::Response::into_inner))

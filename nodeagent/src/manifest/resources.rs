@@ -99,9 +99,9 @@ impl Resources {
             container.resources.as_ref().is_some_and(|resources| resources.limits.contains_key(name))
         };
         let limit = |name: &str| {
-            let stated = spec.resources.as_ref().is_some_and(|resources| resources.limits.contains_key(name));
+            let specified = spec.resources.as_ref().is_some_and(|resources| resources.limits.contains_key(name));
             let mut containers = spec.init_containers.iter().chain(&spec.containers);
-            let bounded = stated || containers.all(|container| has_limit(container, name));
+            let bounded = specified || containers.all(|container| has_limit(container, name));
             positive(pod_limit(spec, name)).filter(|_| bounded)
         };
         Self {
@@ -113,12 +113,12 @@ impl Resources {
         }
     }
 
-    /// Returns the manifest's resources `stated`, with CPU and memory replaced by the values of `self`. The agent uses
+    /// Returns the manifest's resources `specified`, with CPU and memory replaced by the values of `self`. The agent uses
     /// this to report the values that are in force, which can differ from the manifest during a resize.
     #[must_use]
-    pub fn within(&self, stated: &ResourceRequirements) -> ResourceRequirements {
-        let mut all = stated.clone();
-        let present = Self::of(Some(stated));
+    pub fn within(&self, specified: &ResourceRequirements) -> ResourceRequirements {
+        let mut all = specified.clone();
+        let present = Self::of(Some(specified));
         let cpu = |milli: u64| Quantity::from_milli(i64::try_from(milli).unwrap_or(i64::MAX)).to_string();
         let memory = |bytes: u64| Quantity::from_size(bytes).to_string();
         let put = |map: &mut BTreeMap<String, String>, name: &str, text: Option<String>| match text {
@@ -183,8 +183,10 @@ pub fn pod_limit(spec: &PodSpec, name: &str) -> i64 {
     let mut spec = spec.clone();
     spec.overhead.retain(|resource, _| resource == name);
     let containers = spec.containers.iter_mut().chain(&mut spec.init_containers);
-    for stated in containers.filter_map(|container| container.resources.as_mut()).chain(spec.resources.as_deref_mut()) {
-        stated.limits.retain(|resource, _| resource == name);
+    for specified in
+        containers.filter_map(|container| container.resources.as_mut()).chain(spec.resources.as_deref_mut())
+    {
+        specified.limits.retain(|resource, _| resource == name);
     }
 
     match pod_resources::pod_limits(&spec) {
@@ -251,13 +253,14 @@ mod tests {
 
     #[test]
     fn applied_resources_are_reported_in_the_manifests_format() {
-        let stated = requirements(&[("cpu", "1.0"), ("memory", "1Gi")], &[("memory", "2Gi"), ("example.com/x", "1")]);
-        assert_eq!(Resources::of(Some(&stated)).within(&stated), stated, "words that say the same stay");
+        let specified =
+            requirements(&[("cpu", "1.0"), ("memory", "1Gi")], &[("memory", "2Gi"), ("example.com/x", "1")]);
+        assert_eq!(Resources::of(Some(&specified)).within(&specified), specified, "words that say the same stay");
         let other = requirements(&[("cpu", "500m"), ("memory", "1Gi")], &[("memory", "3Gi")]);
-        let reported = Resources::of(Some(&other)).within(&stated);
+        let reported = Resources::of(Some(&other)).within(&specified);
         let want = requirements(&[("cpu", "500m"), ("memory", "1Gi")], &[("memory", "3Gi"), ("example.com/x", "1")]);
         assert_eq!(reported, want);
-        assert_eq!(Resources::default().within(&stated).requests, BTreeMap::new());
+        assert_eq!(Resources::default().within(&specified).requests, BTreeMap::new());
     }
 
     #[test]
@@ -270,11 +273,11 @@ mod tests {
             (("memory", "1Mi"), 200_000, 1 << 20),
             (("memory", "0"), 200_000, 1 << 30),
         ] {
-            let stated = requirements(&[], &[own]);
-            let resources = Resources::of(Some(&stated)).inheriting(&spec);
+            let specified = requirements(&[], &[own]);
+            let resources = Resources::of(Some(&specified)).inheriting(&spec);
             let limits = resources.limits();
             assert_eq!((limits.cpu_quota_us, limits.memory_limit_bytes), (Some(quota_us), Some(bytes)), "{own:?}");
-            assert_eq!(resources.within(&stated), stated);
+            assert_eq!(resources.within(&specified), specified);
         }
     }
 }

@@ -29,23 +29,23 @@ pub fn use_versioned_names(pod: &mut Pod) {
     }
 }
 
-fn with_versioned_names(helper: &PodHelper) -> PodHelper {
-    let rename_volume = |name: &mut String| *name = helper.volume_run_name(name).to_owned();
+fn with_versioned_names(sidecar: &PodHelper) -> PodHelper {
+    let rename_volume = |name: &mut String| *name = sidecar.volume_run_name(name).to_owned();
     let rename_container = |selector: &mut ResourceFieldSelector| {
-        if selector.container_name == helper.name() {
-            selector.container_name.clone_from(&helper.run_name);
+        if selector.container_name == sidecar.name() {
+            selector.container_name.clone_from(&sidecar.run_name);
         }
     };
 
-    let mut renamed = helper.clone();
+    let mut renamed = sidecar.clone();
     let container = renamed.container.get_or_insert_default();
-    container.name.clone_from(&helper.run_name);
+    container.name.clone_from(&sidecar.run_name);
     container.volume_mounts.iter_mut().for_each(|mount| rename_volume(&mut mount.name));
     for source in container.env.iter_mut().flat_map(|variable| &mut variable.value_from) {
         source.resource_field_ref.iter_mut().for_each(rename_container);
         source.file_key_ref.iter_mut().for_each(|file| rename_volume(&mut file.volume_name));
     }
-    if helper.role() != Role::Current {
+    if sidecar.role() != Role::Current {
         container.ports.iter_mut().for_each(|port| port.host_port = 0);
     }
 
@@ -63,8 +63,8 @@ fn with_versioned_names(helper: &PodHelper) -> PodHelper {
 /// A container's user-visible name. All versions of an injected sidecar share that of the current version.
 #[must_use]
 pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
-    let Some(helper) = spec.helper_run_as(name) else { return name };
-    spec.helper_from(&helper.source, Role::Current).unwrap_or(helper).name()
+    let Some(sidecar) = spec.helper_run_as(name) else { return name };
+    spec.helper_from(&sidecar.source, Role::Current).unwrap_or(sidecar).name()
 }
 
 /// The volumes of one version of an injected sidecar, or with `None` those of the pod itself. The volume of the token
@@ -72,7 +72,7 @@ pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
 pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodHelper>) -> impl Iterator<Item = &'a Volume> {
     spec.ordinary_volumes().filter(move |volume| {
         let has_it =
-            |helper: &PodHelper| helper.volumes.iter().any(|it| helper.volume_run_name(&it.name) == volume.name);
+            |sidecar: &PodHelper| sidecar.volumes.iter().any(|it| sidecar.volume_run_name(&it.name) == volume.name);
         owner.map_or_else(|| !spec.helpers.iter().any(has_it), has_it)
     })
 }

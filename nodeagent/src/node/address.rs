@@ -166,9 +166,9 @@ mod tests {
         let first = defaults.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
         assert_eq!(address_towards(server).expect("an address"), first);
         // The last one is an address of TEST-NET-1, which no machine has.
-        for stated in ["127.0.0.1", "0.0.0.0", "192.0.2.1"] {
-            let own = own_addresses(stated.parse().expect("an address"), Some(server), Vec::new());
-            assert_eq!(own, defaults, "{stated}");
+        for specified in ["127.0.0.1", "0.0.0.0", "192.0.2.1"] {
+            let own = own_addresses(specified.parse().expect("an address"), Some(server), Vec::new());
+            assert_eq!(own, defaults, "{specified}");
         }
     }
 }

@@ -66,14 +66,14 @@ impl NodeDaemon {
 
     /// Starts the daemon and waits until it is ready. On failure, the previous process keeps running.
     pub fn start(&mut self, mut command: Command, settings: &str) -> io::Result<()> {
-        let draft = temp_lock_path(&self.lock);
+        let temp_path = temp_lock_path(&self.lock);
         // A process holds the temporary lock file only if an agent was killed before renaming it.
-        let held = kill_holder(&draft)?;
+        let held = kill_holder(&temp_path)?;
         let mut child = command.stdin(held).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let pid = child.id();
         let output = child.stdout.take();
         self.children.push(child);
-        fs::write(&draft, format!("{pid} {} {settings}", own_binary_id()?))?;
+        fs::write(&temp_path, format!("{pid} {} {settings}", own_binary_id()?))?;
 
         let mut line = String::new();
         if let Some(output) = output {
@@ -83,7 +83,7 @@ impl NodeDaemon {
             return Err(io::Error::other(format!("it has ended: {}", line.trim())));
         }
 
-        fs::rename(draft, &self.lock)
+        fs::rename(temp_path, &self.lock)
     }
 }
 
@@ -113,10 +113,10 @@ pub(super) fn last_holder(lock: &Path) -> Option<RunningDaemon> {
 /// # Errors
 /// When a lock file cannot be opened, or stays locked.
 pub fn stop(lock: &Path) -> io::Result<()> {
-    let draft = temp_lock_path(lock);
-    if draft.exists() {
-        kill_holder(&draft)?;
-        fs::remove_file(draft)?;
+    let temp_path = temp_lock_path(lock);
+    if temp_path.exists() {
+        kill_holder(&temp_path)?;
+        fs::remove_file(temp_path)?;
     }
     if lock.exists() {
         kill_holder(lock)?;
@@ -191,12 +191,12 @@ pub(super) fn announce(problem: Option<&str>) {
 
 /// A future that completes when this daemon's lock file is deleted or replaced. Call it before [`announce`].
 pub(super) fn until_replaced(lock: &Path) -> impl Future<Output = ()> + use<> {
-    let (lock, draft) = (lock.to_owned(), temp_lock_path(lock));
+    let (lock, temp_path) = (lock.to_owned(), temp_lock_path(lock));
     let inode = |file: &Path| fs::metadata(file).ok().map(|file| file.ino());
-    let own = inode(&draft);
+    let own = inode(&temp_path);
     async move {
         // In this order, a rename between the two checks does no harm.
-        while own.is_some() && (inode(&draft) == own || inode(&lock) == own) {
+        while own.is_some() && (inode(&temp_path) == own || inode(&lock) == own) {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }

@@ -78,7 +78,7 @@ pub(super) struct DebouncedReport {
 
 impl DebouncedReport {
     /// Records the stage from a registration response.
-    pub(super) fn note_registration(&mut self, stage: Stage) {
+    pub(super) fn record_registration(&mut self, stage: Stage) {
         self.without_peers = (self.shown.wanted == Stage::Off && stage != Stage::Off).then_some(stage);
     }
 
@@ -144,12 +144,12 @@ mod tests {
     #[test]
     fn a_new_node_shows_its_stage_only_with_its_peers() {
         let mut reports = DebouncedReport::default();
-        reports.note_registration(Stage::On);
+        reports.record_registration(Stage::On);
         reports.record(report(Stage::On, 0));
         assert!(!reports.show_latest() && reports.shown.stage == Stage::Off);
         reports.without_peers = None;
         assert!(reports.show_latest());
-        reports.note_registration(Stage::On);
+        reports.record_registration(Stage::On);
         assert_eq!(reports.without_peers, None, "a new session must not make the node wait");
     }
 

@@ -151,9 +151,9 @@ mod tests {
     async fn ask() -> io::Result<String> {
         let mut stream = TcpStream::connect("127.0.0.1:31000").await?;
         stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: node\r\n\r\n").await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok(response)
     }
 
     fn wanted(local_endpoints: usize, wants_connections: bool) -> BTreeMap<u16, ServiceHealth> {
@@ -178,9 +178,9 @@ mod tests {
         {
             assert_eq!(ports.reconcile(wanted(endpoints, wants_connections), has_rules), []);
             let _silent_client = TcpStream::connect("127.0.0.1:31000").await.expect("a connection");
-            let answer = ask().await.expect("an answer");
+            let response = ask().await.expect("an answer");
             let parts = [format!("1.1 {status}"), format!("weight: {weight}"), format!("Endpoints\": {endpoints}")];
-            assert!(parts.iter().all(|part| answer.contains(part)), "{answer}");
+            assert!(parts.iter().all(|part| response.contains(part)), "{response}");
         }
 
         ports.reconcile(BTreeMap::new(), true);

@@ -64,8 +64,8 @@ impl NodeSettings {
 
     /// The node's IP address, and the source addresses that the search for it has found.
     fn find_addresses(&self, ignores_vpn: bool) -> std::io::Result<(IpAddr, Vec<IpAddr>)> {
-        if let Some(stated) = self.configured_ip {
-            return Ok((stated, Vec::new()));
+        if let Some(specified) = self.configured_ip {
+            return Ok((specified, Vec::new()));
         }
 
         let mut found = Err(std::io::ErrorKind::NotFound.into());
@@ -271,10 +271,11 @@ impl LocalNode {
 
     fn measure(&self) -> NodeStatus {
         let StatusInputs { network, cluster, images, .. } = &self.inputs;
-        let reach = network.reach();
+        let reachability = network.reachability();
         let is_other_cluster = cluster.is_connected_to_other_cluster();
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
-        let measured = NodeMeasurements::now(&self.settings.data_dir, (network.is_set_up(), &reach), self.conditions());
+        let measured =
+            NodeMeasurements::now(&self.settings.data_dir, (network.is_set_up(), &reachability), self.conditions());
         let mut last = lock(&self.last_status);
         let NodeObservations { refused_ports, gateway, moving_addresses, warnings, devices, is_shutting_down, .. } =
             lock(&self.observations).clone();

@@ -38,12 +38,12 @@ impl ServerAddresses {
     }
 
     async fn resolve(&self, servers: Vec<String>) {
-        let answers = join_all(servers.iter().map(|server| look_up(server))).await;
+        let results = join_all(servers.iter().map(|server| look_up(server))).await;
         let mut known = lock(&self.0);
-        for (server, answer) in servers.into_iter().zip(answers) {
+        for (server, result) in servers.into_iter().zip(results) {
             let addresses = known.entry(server).or_default();
-            if !answer.is_empty() {
-                *addresses = answer;
+            if !result.is_empty() {
+                *addresses = result;
             }
         }
     }

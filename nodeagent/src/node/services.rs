@@ -43,7 +43,7 @@ struct ServiceCache {
 }
 
 impl ServiceCache {
-    fn note_loaded(&mut self, changes: ServiceChanges) {
+    fn record_loaded(&mut self, changes: ServiceChanges) {
         for (key, service) in changes {
             match service {
                 Some(service) => self.loaded.insert(key, service),
@@ -203,7 +203,7 @@ impl NodeServices {
 
     /// Whether a Service still routes to one of these ports of an address, as far as this node knows.
     #[must_use]
-    pub fn leads_to(&self, ip: &str, ports: &[u32]) -> bool {
+    pub fn routes_to(&self, ip: &str, ports: &[u32]) -> bool {
         let known = lock(&self.known);
         known.iter().flat_map(|known| known.services.values().chain(known.loaded.values())).any(|service| {
             let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
@@ -285,7 +285,7 @@ impl NodeServices {
         *lock(&self.refused) = refused;
 
         // Rules that fail to load do not get better if pods wait for them.
-        lock(&self.known).get_or_insert_default().note_loaded(changes.clone());
+        lock(&self.known).get_or_insert_default().record_loaded(changes.clone());
         self.network.problems.record(Subsystem::Services, outcome);
         let settings = NetworkRules { reserved_addresses: Some(reserved), zone: Some(zone), ..NetworkRules::default() };
         let saved = self.save(data_plane, changes, settings);
@@ -324,9 +324,9 @@ impl NodeServices {
 
     /// Updates the file. `settings` contains the reserved addresses and the zone.
     fn save(&self, data_plane: &mut DataPlane, changes: ServiceChanges, settings: NetworkRules) -> io::Result<()> {
-        let has_new_facts = settings != data_plane.saved_settings;
-        if data_plane.file.is_current() && (!changes.is_empty() || has_new_facts) {
-            let mut change = if has_new_facts { settings.clone() } else { NetworkRules::default() };
+        let has_new_settings = settings != data_plane.saved_settings;
+        if data_plane.file.is_current() && (!changes.is_empty() || has_new_settings) {
+            let mut change = if has_new_settings { settings.clone() } else { NetworkRules::default() };
             for (key, service) in changes {
                 match service {
                     Some(service) => change.services.push(Arc::unwrap_or_clone(service)),
@@ -400,7 +400,7 @@ mod tests {
             known.update(NetworkRules { services: vec![service], ..Default::default() });
             let before = known.is_endpoint("10.0.0.1", false);
             let changes = std::mem::take(&mut known.changes);
-            known.note_loaded(changes);
+            known.record_loaded(changes);
             assert_eq!([before, known.is_endpoint("10.0.0.1", false)], wanted, "{is_ending:?}");
         }
     }

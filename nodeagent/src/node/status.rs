@@ -32,9 +32,9 @@ pub struct NodeMeasurements<'a> {
     /// Whether the pod network works: the agent knows its address range, and the bridge exists.
     pub network_ready: bool,
     /// Whether pods of other nodes can be reached, or why there is no pod network.
-    pub reach: &'a Reachability,
+    pub reachability: &'a Reachability,
     /// The resources that are short, according to the thresholds for evictions.
-    pub short: PressureConditions,
+    pub pressure_conditions: PressureConditions,
     /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
     /// ready. Otherwise empty.
     pub other_cluster: &'a str,
@@ -47,7 +47,11 @@ pub struct NodeMeasurements<'a> {
 impl<'a> NodeMeasurements<'a> {
     /// Measures the current values. Leaves `other_cluster` and `not_ready_reason` empty, and `is_shutting_down` false.
     #[must_use]
-    pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: PressureConditions) -> Self {
+    pub fn now(
+        data_dir: &Path,
+        (network_ready, reachability): (bool, &'a Reachability),
+        pressure_conditions: PressureConditions,
+    ) -> Self {
         let disk = FileSystem::of(data_dir).unwrap_or_default();
         Self {
             memory_available_bytes: memory().1,
@@ -55,8 +59,8 @@ impl<'a> NodeMeasurements<'a> {
             pids_free_percent: tasks()
                 .map_or(100, |(max_tasks, all)| max_tasks.saturating_sub(all) * 10 / max_tasks.max(1) * 10),
             network_ready,
-            reach,
-            short,
+            reachability,
+            pressure_conditions,
             other_cluster: "",
             not_ready_reason: None,
             is_shutting_down: false,
@@ -94,10 +98,10 @@ pub fn node_status(
 }
 
 fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now_wall_ms: u64) -> Vec<NodeCondition> {
-    let PressureConditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.short;
+    let PressureConditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.pressure_conditions;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
     let disk = format!("{} % of the disk free", measured.disk_free_percent);
-    let not_ready = match (measured.network_ready, measured.reach) {
+    let not_ready = match (measured.network_ready, measured.reachability) {
         // The Node object keeps this message while the machine is off, so the text covers both states.
         _ if measured.is_shutting_down => Some((SHUTDOWN, "the machine is shutting down or has shut down".to_owned())),
         _ if !measured.other_cluster.is_empty() => Some((OTHER_CLUSTER, measured.other_cluster.to_owned())),
@@ -118,7 +122,7 @@ fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now
         pressure("MemoryPressure", low_memory, ["NodeHasInsufficientMemory", "NodeHasSufficientMemory"], memory),
         pressure("DiskPressure", low_disk, ["NodeHasDiskPressure", "NodeHasNoDiskPressure"], disk),
         pressure("PIDPressure", low_pids, ["NodeHasInsufficientPID", "NodeHasSufficientPID"], pids),
-        match measured.reach {
+        match measured.reachability {
             Reachability::Unknown => {
                 let message = "no other node has answered over the pod network yet".to_owned();
                 (NETWORK_UNAVAILABLE, "Unknown", "NoAnswerYet", message)
@@ -191,8 +195,8 @@ mod tests {
 
     #[test]
     fn this_machine_is_described() {
-        let stated = BTreeMap::from([("memory".to_owned(), "1.25Gi".parse().expect("a quantity"))]);
-        let machine = Machine::read(Path::new("/tmp"), stated);
+        let specified = BTreeMap::from([("memory".to_owned(), "1.25Gi".parse().expect("a quantity"))]);
+        let machine = Machine::read(Path::new("/tmp"), specified);
         let measured =
             NodeMeasurements::now(Path::new("/tmp"), (true, &Reachability::Complete), PressureConditions::default());
         let status = node_status(&machine, "192.0.2.1".parse().expect("ip"), measured, &[], (None, 5_000));
@@ -215,7 +219,7 @@ mod tests {
 
         let cut = |why: &str| Reachability::Broken(why.to_owned());
         let no_bridge = cut("set up the pod network: no bridge");
-        let broken = NodeMeasurements { network_ready: false, reach: &no_bridge, ..measured };
+        let broken = NodeMeasurements { network_ready: false, reachability: &no_bridge, ..measured };
         let broken = node_status(&machine, "192.0.2.1".parse().expect("ip"), broken, &[], (Some(&later), 9_000));
         let condition = broken.conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
         assert_eq!(
@@ -225,28 +229,28 @@ mod tests {
 
         let no_way = cut("no way");
         let to_two = cut("no way to two");
-        let cut_off = NodeMeasurements { reach: &no_way, ..measured };
+        let cut_off = NodeMeasurements { reachability: &no_way, ..measured };
         let cut_off = node_status(&machine, "192.0.2.1".parse().expect("ip"), cut_off, &[], (Some(&later), 9_000));
         let condition =
             cut_off.conditions.iter().find(|condition| condition.r#type == "NetworkUnavailable").expect("told");
         assert_eq!((condition.status.as_str(), condition.message.as_str()), ("True", "no way"));
 
-        let from_more = NodeMeasurements { reach: &to_two, ..measured };
+        let from_more = NodeMeasurements { reachability: &to_two, ..measured };
         let from_more = node_status(&machine, "192.0.2.1".parse().expect("ip"), from_more, &[], (Some(&later), 9_000));
         assert!(differs(&cut_off, &from_more));
 
-        for (reach, other_cluster, network, is_ready) in [
+        for (reachability, other_cluster, network, is_ready) in [
             (&Reachability::Unknown, "", "Unknown", "True"),
             (&Reachability::Complete, "", "False", "True"),
             (&Reachability::Complete, "pods of another cluster", "False", "False"),
         ] {
-            let now = NodeMeasurements { reach, other_cluster, ..measured };
+            let now = NodeMeasurements { reachability, other_cluster, ..measured };
             let now = node_status(&machine, "192.0.2.1".parse().expect("ip"), now, &[], (None, 9_000));
             let condition = ["NetworkUnavailable", "Ready"].map(|kind| {
                 let found = now.conditions.iter().find(|condition| condition.r#type == kind).expect("told");
                 (found.status.as_str(), found.message.as_str())
             });
-            assert_eq!((condition[0].0, condition[1].0), (network, is_ready), "{reach:?} {other_cluster}");
+            assert_eq!((condition[0].0, condition[1].0), (network, is_ready), "{reachability:?} {other_cluster}");
             assert!(condition[1].1.contains(other_cluster), "{condition:?}");
         }
 
@@ -259,12 +263,14 @@ mod tests {
         assert_eq!([&ready.status, &ready.reason, &ready.message], ["False", "PacketRulesFailed", "no nft"]);
         assert!(differs(&lacking[0], &lacking[1]));
 
-        let short = NodeMeasurements {
-            short: PressureConditions { memory: true, ..PressureConditions::default() },
+        let pressure_conditions = NodeMeasurements {
+            pressure_conditions: PressureConditions { memory: true, ..PressureConditions::default() },
             ..measured
         };
-        let short = node_status(&machine, "192.0.2.1".parse().expect("ip"), short, &[], (Some(&later), 9_000));
-        let condition = short.conditions.iter().find(|condition| condition.r#type == "MemoryPressure").expect("told");
+        let pressure_conditions =
+            node_status(&machine, "192.0.2.1".parse().expect("ip"), pressure_conditions, &[], (Some(&later), 9_000));
+        let condition =
+            pressure_conditions.conditions.iter().find(|condition| condition.r#type == "MemoryPressure").expect("told");
         assert_eq!((condition.status.as_str(), condition.last_transition_time), ("True", Some(time(9_000))));
     }
 }

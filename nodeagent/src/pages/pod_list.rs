@@ -30,9 +30,9 @@ fn with_public_names(on_node: &Pod) -> Pod {
     let own = on_node.spec();
     let mut pod = on_node.clone();
     let spec = pod.spec_mut();
-    for helper in &own.helpers {
-        spec.init_containers.retain(|container| container.name != helper.run_name);
-        spec.volumes.retain(|volume| volumes_of(own, Some(helper)).all(|it| it.name != volume.name));
+    for sidecar in &own.helpers {
+        spec.init_containers.retain(|container| container.name != sidecar.run_name);
+        spec.volumes.retain(|volume| volumes_of(own, Some(sidecar)).all(|it| it.name != volume.name));
     }
     for debug in &mut spec.ephemeral_containers {
         debug.target_container_name = public_name(own, &debug.target_container_name).to_owned();
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn an_injected_sidecar_has_its_public_name() {
-        let helper = PodHelper {
+        let sidecar = PodHelper {
             run_name: "proxy-x7k2qb".into(),
             container: Some(Container { name: "proxy".into(), ..Container::default() }),
             volumes: vec![Volume { name: "cache".into(), ..Volume::default() }],
@@ -59,7 +59,7 @@ mod tests {
         };
 
         let mut public = Pod::default();
-        helpers::edit(&mut public, |all| all.push(helper));
+        helpers::edit(&mut public, |all| all.push(sidecar));
         let mut on_node = public.clone();
         use_versioned_names(&mut on_node);
         assert_ne!(on_node, public);

@@ -66,7 +66,7 @@ pub struct PodHost {
     /// The node's view of `/var/lib/kubelet` and `/var/log`.
     pub kubelet_dirs: KubeletDirs,
     /// The retained logs of deleted pods.
-    pub kept_logs: RetainedLogs,
+    pub retained_logs: RetainedLogs,
     /// This node.
     pub node: Arc<LocalNode>,
     /// The pods' addresses, and the routes to the pods of other nodes.
@@ -127,7 +127,7 @@ impl PodHost {
     /// The values that the manifest of a pod can refer to. Values that are known only later, such as the pod's IP
     /// address, stay empty.
     #[must_use]
-    pub fn facts(&self, pod: &Pod) -> PodContext {
+    pub fn pod_context(&self, pod: &Pod) -> PodContext {
         PodContext {
             node_name: self.node.name.clone(),
             kubelet_dirs: self.kubelet_dirs.clone(),
@@ -151,7 +151,7 @@ impl PodHost {
             let Some(pod) = pods.get(&uid).filter(|pod| concerns(pod)) else { continue };
             let pod = granted(pod, None);
             let how = (&self.sources.writing, self.security.users_of(&uid));
-            for error in crate::volumes::refresh(&pod, &self.paths.pod(&uid), &self.facts(&pod), how) {
+            for error in crate::volumes::refresh(&pod, &self.paths.pod(&uid), &self.pod_context(&pod), how) {
                 tracing::warn!(%uid, error = crate::report::chain(&error), "a volume keeps its former content");
             }
         }
@@ -249,7 +249,7 @@ pub(super) mod tests {
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
-            kept_logs: RetainedLogs::new(paths.kept_logs(), Default::default()),
+            retained_logs: RetainedLogs::new(paths.retained_logs(), Default::default()),
             mounter: mounter(
                 &node,
                 &paths,

@@ -25,20 +25,20 @@ const RECENT_MS: u64 = 24 * 3_600_000;
 
 /// Saves the pod's description next to its logs, because a reboot deletes the agent's other state for the pod. Blocks.
 pub fn save_checkpoint(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
-    host.kept_logs.save_checkpoint(&host.paths.logs_of(pod, uid), describe(pod, record, wall_ms()));
+    host.retained_logs.save_checkpoint(&host.paths.logs_of(pod, uid), describe(pod, record, wall_ms()));
 }
 
 /// Retains the tails of a pod's logs. Call this before they are removed. Blocks.
 pub fn retain_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
     let now_ms = wall_ms();
-    host.kept_logs.keep(&host.paths.logs_of(pod, uid), Some(describe(pod, record, now_ms)), now_ms.cast_signed());
+    host.retained_logs.keep(&host.paths.logs_of(pod, uid), Some(describe(pod, record, now_ms)), now_ms.cast_signed());
 }
 
 /// Writes the checkpoints of pods that started under an older version of the agent or API server. Blocks.
 pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
     for uid in pods.uids() {
         if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
-            && host.kept_logs.needs_checkpoint(&host.paths.logs_of(&pod, &uid), &uid.0)
+            && host.retained_logs.needs_checkpoint(&host.paths.logs_of(&pod, &uid), &uid.0)
         {
             save_checkpoint(host, &uid, &pod, &Record::load(&host.paths.pod(&uid).run));
         }
@@ -214,16 +214,16 @@ mod tests {
                 Terminal { succeeded, reason: reason.into(), message: String::new(), since_ms: 0, grace_ms: None };
             let record =
                 Record { terminal: Some(terminal), containers: [("app".into(), app)].into(), ..Record::default() };
-            let gone = describe(&pod, &record, NOW_MS);
-            let mut runs = gone.containers[0].last.iter().chain(&gone.containers[0].previous);
-            assert_eq!((gone.has_failed || runs.any(|run| run.has_failed), gone.ending().as_str()), expected);
+            let deleted = describe(&pod, &record, NOW_MS);
+            let mut runs = deleted.containers[0].last.iter().chain(&deleted.containers[0].previous);
+            assert_eq!((deleted.has_failed || runs.any(|run| run.has_failed), deleted.ending().as_str()), expected);
         }
     }
 
     /// The pod starts at second 100. Its deletion at second 200 stops it.
     #[test]
     fn a_pod_that_has_not_done_its_work_has_failed_without_a_crash() {
-        for (facts, unready_since, expected) in [
+        for (case, unready_since, expected) in [
             ("", 200, ""),
             ("", 191, ""),
             ("", 190, "NotReady"),
@@ -239,7 +239,7 @@ mod tests {
             ("exited", 199, ""),
             ("exited backs-off", 199, "CrashLoopBackOff"),
         ] {
-            let has = |fact| facts.contains(fact);
+            let has = |fact| case.contains(fact);
             let mut pod = Pod::default();
             let delay = Probe { initial_delay_seconds: 95, ..Probe::default() };
             let readiness_probe = has("long-delay").then(|| delay.into());
@@ -267,9 +267,9 @@ mod tests {
                 Box::new(ContainerRecord { run, backoff_ms: has("backs-off").into(), ..ContainerRecord::default() })
             };
             let containers = [("app".into(), record(!has("exited"))), ("side".into(), record(true))].into();
-            let gone = describe(&pod, &Record { containers, ..Record::default() }, NOW_MS);
-            let found = (gone.has_failed, gone.reason.as_str());
-            assert_eq!(found, (!expected.is_empty(), expected), "{facts}, not ready since {unready_since}");
+            let deleted = describe(&pod, &Record { containers, ..Record::default() }, NOW_MS);
+            let found = (deleted.has_failed, deleted.reason.as_str());
+            assert_eq!(found, (!expected.is_empty(), expected), "{case}, not ready since {unready_since}");
         }
     }
 

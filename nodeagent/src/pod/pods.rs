@@ -126,8 +126,8 @@ impl Pods {
     }
 
     /// Terminates a pod that the API server has deleted.
-    pub fn remove(&self, gone: &PodGone) {
-        let Some(uid) = Uid::parse(&gone.uid) else { return };
+    pub fn remove(&self, deleted: &PodGone) {
+        let Some(uid) = Uid::parse(&deleted.uid) else { return };
 
         let mut inner = lock(&self.inner);
         inner.ended.remove(&uid);
@@ -343,9 +343,9 @@ mod tests {
         let (pods, spawned) = pods();
         pods.snapshot(vec![pod("a", "1"), pod("b", "2")]);
         pods.snapshot(vec![pod("b", "2")]);
-        let gone: Vec<bool> =
+        let deleted: Vec<bool> =
             spawned.lock().expect("lock").iter().map(|(_, desired)| desired.borrow().is_deleted).collect();
-        assert_eq!((uids(&spawned), gone), (vec!["1".into(), "2".into()], vec![true, false]));
+        assert_eq!((uids(&spawned), deleted), (vec!["1".into(), "2".into()], vec![true, false]));
     }
 
     #[test]

@@ -108,7 +108,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
     for (uid, dir) in pod_log_dirs(paths, |uid| !pods.has(uid)) {
         // The pod may have arrived meanwhile.
         if !pods.has(&uid) {
-            host.kept_logs.keep(&dir, None, wall_ms().cast_signed());
+            host.retained_logs.keep(&dir, None, wall_ms().cast_signed());
             remove_if_stray(pods, &uid, &dir);
         }
     }

@@ -21,7 +21,7 @@ const ROUNDS_PER_QUERY: u32 = 6;
 #[derive(Debug)]
 pub struct NamedImages {
     max_age: Duration,
-    kept: ProtectedImages,
+    protected: ProtectedImages,
     answered_at: Instant,
 }
 
@@ -39,7 +39,7 @@ impl NamedImages {
     #[must_use]
     pub fn new(interval: Duration) -> Self {
         let max_age = interval.saturating_mul(ROUNDS_PER_QUERY);
-        Self { max_age, kept: ProtectedImages::default(), answered_at: Instant::now() }
+        Self { max_age, protected: ProtectedImages::default(), answered_at: Instant::now() }
     }
 
     /// Lets `plan` choose among the removable images. Queries the API server again before any is removed. Blocks.
@@ -51,9 +51,9 @@ impl NamedImages {
         plan: impl Fn(&[GcCandidate]) -> Vec<Digest>,
     ) -> Vec<Digest> {
         if self.answered_at.elapsed() > self.max_age {
-            self.kept = ProtectedImages::default();
+            self.protected = ProtectedImages::default();
         }
-        if self.kept.choose(all, has_disk_pressure, &plan).is_empty() {
+        if self.protected.choose(all, has_disk_pressure, &plan).is_empty() {
             return Vec::new();
         }
 
@@ -63,9 +63,9 @@ impl NamedImages {
             Ok(v1::NamedImages { references, needed }) => {
                 let named = references.into_iter().chain(needed.iter().cloned()).collect();
                 let needed = ids_with(&present, &needed.into_iter().collect());
-                self.kept = ProtectedImages { loaded: ids_with(&loaded, &named), needed };
+                self.protected = ProtectedImages { loaded: ids_with(&loaded, &named), needed };
                 self.answered_at = Instant::now();
-                self.kept.choose(all, has_disk_pressure, &plan)
+                self.protected.choose(all, has_disk_pressure, &plan)
             }
             Err(status) => {
                 tracing::info!(reason = status.message(), "the images stay, because a workload may need them");
@@ -96,7 +96,7 @@ impl ProtectedImages {
 /// When no API server answers.
 pub async fn needed_references(images: &Images) -> Result<HashSet<String>, Status> {
     match query(images, &[], &images.store.list()).await {
-        Ok(answer) => Ok(answer.needed.into_iter().collect()),
+        Ok(response) => Ok(response.needed.into_iter().collect()),
         // The API server is too old for this request.
         Err(status) if status.code() == Code::Unimplemented => Ok(HashSet::new()),
         Err(status) => {
@@ -112,18 +112,18 @@ pub(crate) fn ids_with(images: &[ImageRecord], references: &HashSet<String>) -> 
     found.map(|image| image.id.clone()).collect()
 }
 
-pub(crate) fn without(all: &[GcCandidate], kept: &HashSet<Digest>) -> Vec<GcCandidate> {
-    all.iter().filter(|image| !kept.contains(&image.id)).cloned().collect()
+pub(crate) fn without(all: &[GcCandidate], protected: &HashSet<Digest>) -> Vec<GcCandidate> {
+    all.iter().filter(|image| !protected.contains(&image.id)).cloned().collect()
 }
 
 async fn query(images: &Images, loaded: &[ImageRecord], present: &[ImageRecord]) -> Result<v1::NamedImages, Status> {
-    let silent = || Status::unavailable("no API server of this node's cluster answers");
+    let unavailable = || Status::unavailable("no API server of this node's cluster answers");
     let channel = images.session.borrow().clone().filter(|_| !images.node.is_connected_to_other_cluster());
-    let mut client = NodeImagesClient::new(channel.ok_or_else(silent)?);
+    let mut client = NodeImagesClient::new(channel.ok_or_else(unavailable)?);
     let [references, present] =
         [loaded, present].map(|list| list.iter().flat_map(ImageRecord::names_and_digests).map(str::to_owned).collect());
     let call = client.named(NamedImagesRequest { node: images.node.name.clone(), references, present });
-    Ok(tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| silent())??.into_inner())
+    Ok(tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| unavailable())??.into_inner())
 }
 
 #[cfg(test)]
@@ -136,10 +136,10 @@ mod tests {
         let ids = [1, 2, 3].map(|number| Digest::from_hash(&[number; 32]));
         let all = ids.clone().map(|id| GcCandidate { id, bytes: 1, last_used_ms: 0, in_use: false, named: true });
         let [loaded, pulled, unused] = ids;
-        let kept = ProtectedImages { loaded: [loaded.clone()].into(), needed: [loaded, pulled.clone()].into() };
+        let protected = ProtectedImages { loaded: [loaded.clone()].into(), needed: [loaded, pulled.clone()].into() };
         let plan = |images: &[GcCandidate]| gc::prune(images, true);
-        assert_eq!(kept.choose(&all, true, &plan), [unused]);
-        assert!(kept.choose(&all[..2], false, &plan).is_empty());
-        assert_eq!(kept.choose(&all[..2], true, &plan), [pulled]);
+        assert_eq!(protected.choose(&all, true, &plan), [unused]);
+        assert!(protected.choose(&all[..2], false, &plan).is_empty());
+        assert_eq!(protected.choose(&all[..2], true, &plan), [pulled]);
     }
 }

@@ -168,8 +168,8 @@ impl PodStates {
         seen: &BTreeSet<(String, u32)>,
     ) -> Option<(String, u32)> {
         let current = |state: &PodState| {
-            let helper = state.pod.spec().helper_from(source, Role::Current).filter(|_| !state.pod.is_terminal())?;
-            Some(helper.run_name.clone())
+            let sidecar = state.pod.spec().helper_from(source, Role::Current).filter(|_| !state.pod.is_terminal())?;
+            Some(sidecar.run_name.clone())
         };
         let next = |state: &PodState| {
             let name = current(state)?;

@@ -27,7 +27,7 @@ const MAX_MESSAGES_BYTES: usize = 12 << 10;
 
 /// Facts for the status that are not in the planner's view.
 #[derive(Debug, Clone, Default)]
-pub struct StatusFacts<'a> {
+pub struct PodStatusInputs<'a> {
     /// The node's address.
     pub host_ip: String,
     /// The pod's address; empty before it has one.
@@ -45,7 +45,7 @@ pub struct StatusFacts<'a> {
 pub fn pod_status(
     pod: &Pod,
     view: &PodView,
-    facts: &StatusFacts<'_>,
+    inputs: &PodStatusInputs<'_>,
     previous: &PodStatus,
     now_wall_ms: u64,
 ) -> PodStatus {
@@ -54,7 +54,7 @@ pub fn pod_status(
         view.containers
             .iter()
             .filter(|container| belongs(container.kind))
-            .map(|container| as_users_see_it(container_status(pod, container, facts), pod.spec(), view))
+            .map(|container| to_public_status(container_status(pod, container, inputs), pod.spec(), view))
             .collect()
     };
 
@@ -66,12 +66,12 @@ pub fn pod_status(
         message: view.message.clone(),
         reason: view.reason.clone(),
         nominated_node_name: stored.nominated_node_name,
-        host_ip: facts.host_ip.clone(),
-        host_ips: ips(&facts.host_ip).map(|ip| HostIp { ip }).into_iter().collect(),
-        pod_ip: facts.pod_ip.clone(),
-        pod_ips: ips(&facts.pod_ip).map(|ip| PodIp { ip }).into_iter().collect(),
-        start_time: Some(time(facts.start_wall_ms)),
-        init_container_statuses: of(Kind::is_of_init_list),
+        host_ip: inputs.host_ip.clone(),
+        host_ips: ips(&inputs.host_ip).map(|ip| HostIp { ip }).into_iter().collect(),
+        pod_ip: inputs.pod_ip.clone(),
+        pod_ips: ips(&inputs.pod_ip).map(|ip| PodIp { ip }).into_iter().collect(),
+        start_time: Some(time(inputs.start_wall_ms)),
+        init_container_statuses: of(Kind::is_init_container),
         container_statuses: of(|kind| kind == Kind::App),
         ephemeral_container_statuses: of(|kind| kind == Kind::Debug),
         qos_class: stored.qos_class,
@@ -80,7 +80,7 @@ pub fn pod_status(
         helpers: view
             .helpers
             .iter()
-            .map(|injected| with_image(with_time(injected, previous, now_wall_ms), pod, facts))
+            .map(|injected| with_image(with_time(injected, previous, now_wall_ms), pod, inputs))
             .collect(),
         ..PodStatus::default()
     }
@@ -88,24 +88,24 @@ pub fn pod_status(
 
 /// CPU and memory of the whole pod. `None` if the pod has neither requests nor limits.
 fn resources_in_force(spec: &PodSpec, view: &PodView) -> Option<Box<ResourceRequirements>> {
-    let stated = resize::pod_resources(spec);
-    let in_force = view.applied.map(|applied| applied.within(&stated)).unwrap_or(stated);
+    let specified = resize::pod_resources(spec);
+    let in_force = view.applied.map(|applied| applied.within(&specified)).unwrap_or(specified);
     (!in_force.requests.is_empty() || !in_force.limits.is_empty()).then(|| Box::new(in_force))
 }
 
 /// Rewrites the status of an injected sidecar version with the user-facing names and the restart count of all its
 /// versions.
-fn as_users_see_it(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) -> ContainerStatus {
+fn to_public_status(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) -> ContainerStatus {
     let Some(shown) = spec.helper_run_as(&status.name) else { return status };
     let current = spec.helper_from(&shown.source, Role::Current).unwrap_or(shown);
     let restarts = view.helpers.iter().find(|it| it.run_name == current.run_name).map_or(0, |it| it.restarts);
     current.name().clone_into(&mut status.name);
     status.restart_count = current.earlier_restarts.saturating_add(restarts);
     status.last_state.take_if(|last| last.terminated.as_ref().is_some_and(|ended| ended.reason == REPLACED));
-    for (reported, stated) in
+    for (reported, specified) in
         status.volume_mounts.iter_mut().zip(shown.container.iter().flat_map(|it| &it.volume_mounts))
     {
-        reported.name.clone_from(&stated.name);
+        reported.name.clone_from(&specified.name);
     }
 
     status
@@ -121,8 +121,8 @@ fn with_time(status: &PodHelperStatus, previous: &PodStatus, now_wall_ms: u64) -
     }
 }
 
-fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts<'_>) -> PodHelperStatus {
-    let found = facts.containers.get(status.run_name.as_str()).and_then(|record| record.sidecar_image());
+fn with_image(mut status: PodHelperStatus, pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodHelperStatus {
+    let found = inputs.containers.get(status.run_name.as_str()).and_then(|record| record.sidecar_image());
     let container = pod.spec().container(&status.run_name);
     status.image = found.zip(container).map(|(found, it)| PinnedImage { name: it.image.clone(), ..found });
     status
@@ -184,8 +184,8 @@ fn apply_readiness_gates(pod: &Pod, stored: &PodStatus, ready: &ConditionView) -
     ConditionView { kind: ready.kind, status: false, reason: "ReadinessGatesNotReady", message }
 }
 
-fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts<'_>) -> ContainerStatus {
-    let record = facts.containers.get(view.name.as_str()).copied();
+fn container_status(pod: &Pod, view: &ContainerView, inputs: &PodStatusInputs<'_>) -> ContainerStatus {
+    let record = inputs.containers.get(view.name.as_str()).copied();
     let path_ids = record.map(|record| record.path_ids).unwrap_or_default();
     let id = |attempt| format!("{SCHEME}{}", path_ids.form(attempt).id(pod.uid(), &view.name, attempt));
     let state = match &view.state {
@@ -207,7 +207,8 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts<'_>) ->
     // Clients expect `resources` in the status of a running container, even if it is empty.
     let none = ResourceRequirements::default();
     let is_running = matches!(view.state, StateView::Running { .. });
-    let stated = pod.spec().container(&view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
+    let specified =
+        pod.spec().container(&view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
     let process = record.and_then(|record| record.process.as_deref());
     let ran = view.last.is_some() || !matches!(view.state, StateView::Waiting { .. });
     ContainerStatus {
@@ -220,7 +221,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts<'_>) ->
         image_id: record.map(image_id).unwrap_or_default(),
         container_id: if ran { id(view.restarts) } else { String::new() },
         started: Some(view.started),
-        allocated_resources: stated.map(|stated| stated.requests.clone()).unwrap_or_default(),
+        allocated_resources: specified.map(|specified| specified.requests.clone()).unwrap_or_default(),
         stop_signal: process.map_or_else(String::new, |process| signal_name(process.stop_signal)),
         volume_mounts: if ran {
             any_container(pod, &view.name).map_or_else(Vec::new, |of| mounts(&of))
@@ -228,7 +229,8 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts<'_>) ->
             Vec::new()
         },
         user: process.map(user),
-        resources: stated.map(|stated| view.applied.map_or_else(|| stated.clone(), |in_force| in_force.within(stated))),
+        resources: specified
+            .map(|specified| view.applied.map_or_else(|| specified.clone(), |in_force| in_force.within(specified))),
     }
 }
 
@@ -334,10 +336,10 @@ mod tests {
         // These conditions say that something was in progress at the last report. It is over by now.
         let over = [sandbox_restart::RESTARTING, resize::IN_PROGRESS];
         let pod = pod_with(&[("PodScheduled", "True"), (over[0], "True"), (over[1], "True")], &[]);
-        let facts = StatusFacts::default();
-        let first = pod_status(&pod, &view(false), &facts, &PodStatus::default(), 10_000);
-        let second = pod_status(&pod, &view(false), &facts, &first, 20_000);
-        let third = pod_status(&pod, &view(true), &facts, &second, 30_000);
+        let inputs = PodStatusInputs::default();
+        let first = pod_status(&pod, &view(false), &inputs, &PodStatus::default(), 10_000);
+        let second = pod_status(&pod, &view(false), &inputs, &first, 20_000);
+        let third = pod_status(&pod, &view(true), &inputs, &second, 30_000);
         let times = |status: &PodStatus| {
             status.conditions.iter().map(|c| c.last_transition_time.map_or(0, |t| t.seconds)).collect::<Vec<_>>()
         };
@@ -352,10 +354,10 @@ mod tests {
         let pod = pod_with(&[("Ready", "True")], &[]);
         let time = |status: &PodStatus| status.conditions[0].last_transition_time.map_or(0, |time| time.seconds);
         let stored = pod.status.clone().expect("status");
-        let down = pod_status(&pod, &view(false), &StatusFacts::default(), &stored, 10_000);
-        let up = pod_status(&pod, &view(true), &StatusFacts::default(), &down, 12_000);
+        let down = pod_status(&pod, &view(false), &PodStatusInputs::default(), &stored, 10_000);
+        let up = pod_status(&pod, &view(true), &PodStatusInputs::default(), &down, 12_000);
         assert_eq!((time(&stored), time(&down), time(&up)), (5, 10, 12));
-        let as_stored = pod_status(&pod, &view(true), &StatusFacts::default(), &PodStatus::default(), 20_000);
+        let as_stored = pod_status(&pod, &view(true), &PodStatusInputs::default(), &PodStatus::default(), 20_000);
         assert_eq!(time(&as_stored), 5, "of what was never told here, the API server knows since when");
     }
 
@@ -375,7 +377,7 @@ mod tests {
     #[test]
     fn a_readiness_gate_holds_ready_back() {
         let status = |pod: &Pod| {
-            let status = pod_status(pod, &view(true), &StatusFacts::default(), &PodStatus::default(), 1);
+            let status = pod_status(pod, &view(true), &PodStatusInputs::default(), &PodStatus::default(), 1);
             (status.conditions[0].status.clone(), status.conditions[1].status.clone())
         };
         assert_eq!(status(&pod_with(&[], &["example.com/up"])), ("False".into(), "True".into()));

@@ -44,7 +44,7 @@ impl Security {
         if !pod.spec().has_own_users() {
             return Ok(None);
         }
-        lock(&self.users).hold(&uid.0).map(Some)
+        lock(&self.users).reserve(&uid.0).map(Some)
     }
 
     /// The pod's range of user ids, if it has its own.

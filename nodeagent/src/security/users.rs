@@ -156,20 +156,20 @@ impl UserRanges {
     ///
     /// # Errors
     /// When no range is free, or a file cannot be written.
-    pub fn hold(&mut self, uid: &str) -> Result<IdRange, UsersError> {
+    pub fn reserve(&mut self, uid: &str) -> Result<IdRange, UsersError> {
         if let Some(range) = self.get(uid) {
             return Ok(range);
         }
 
         let exhausted = UsersError::Exhausted { span: self.span, pods: self.span.pods() };
         let first = choose(self.span, &self.owners, self.cursor).ok_or(exhausted)?;
-        let draft = self.dir.join(format!("{TEMP_PREFIX}{uid}"));
+        let temp_path = self.dir.join(format!("{TEMP_PREFIX}{uid}"));
         let range_file = self.dir.join(first.to_string());
-        fs::write(&draft, uid).map_err(file_error("write", &draft))?;
+        fs::write(&temp_path, uid).map_err(file_error("write", &temp_path))?;
 
         // This fails if the file exists. Only a second agent with the same directory could have created it.
-        fs::hard_link(&draft, &range_file).map_err(file_error("create", &range_file))?;
-        remove::file(&draft)?;
+        fs::hard_link(&temp_path, &range_file).map_err(file_error("create", &range_file))?;
+        remove::file(&temp_path)?;
         self.owners.insert(first, uid.to_owned());
         self.cursor = (first - self.span.first) / IDS_PER_POD + 1;
         Ok(IdRange { first, count: IDS_PER_POD })
@@ -253,8 +253,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let open = || UserRanges::open(dir.path().to_owned(), span("65536-262143")).expect("open");
         let mut ranges = open();
-        let a = ranges.hold("a").expect("hold").first;
-        let b = ranges.hold("b").expect("hold").first;
+        let a = ranges.reserve("a").expect("hold").first;
+        let b = ranges.reserve("b").expect("hold").first;
         assert_eq!((a, b), (65_536, 131_072));
 
         // Files that can be left: a temporary file whose hard link is missing, a temporary file whose hard link exists,
@@ -264,7 +264,7 @@ mod tests {
         }
 
         let mut ranges = open();
-        assert_eq!(ranges.hold("a").expect("again").first, a);
+        assert_eq!(ranges.reserve("a").expect("again").first, a);
         let b = ranges.get("b").expect("one of the two that it had").first;
         assert!(b == 131_072 || b == 999_999);
 
@@ -272,7 +272,7 @@ mod tests {
         ranges.release("a").expect("release twice");
 
         // A released range is used again only if no other one is free.
-        let c = ranges.hold("c").expect("hold").first;
+        let c = ranges.reserve("c").expect("hold").first;
         assert!(c != a || b == 999_999, "the freed one rests");
 
         let live = HashSet::from(["c".to_owned()]);
@@ -281,10 +281,10 @@ mod tests {
         assert_eq!((ranges.get("a"), ranges.get("b")), (None, None));
 
         for uid in ["d", "e"] {
-            ranges.hold(uid).expect("hold");
+            ranges.reserve(uid).expect("hold");
         }
 
-        let error = ranges.hold("f").expect_err("there are three").to_string();
+        let error = ranges.reserve("f").expect_err("there are three").to_string();
         assert_eq!(error, "hostUsers: false: all 3 ranges of 65536 ids in --pod-user-ids 65536-262143 are taken");
     }
 
@@ -299,7 +299,7 @@ mod tests {
             for step in 0..120 {
                 let uid = format!("pod-{}", random.u32(0..14));
                 match random.u32(0..10) {
-                    0..=5 => match ranges.hold(&uid) {
+                    0..=5 => match ranges.reserve(&uid) {
                         Ok(range) => {
                             let before = expected.insert(uid, range);
                             assert!(before.is_none_or(|before| before == range), "seed {seed}, step {step}");

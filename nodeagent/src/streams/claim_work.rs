@@ -44,13 +44,13 @@ pub(super) async fn serve(
     // Whichever arm ends, the others are not needed any more. Without the feed, the thread's next read fails.
     tokio::select! {
         outcome = outcome => outcome.unwrap_or_else(|_| Err(Status::internal("the work's thread has ended early"))),
-        ended = pass_on(&mut tunnel.incoming, feed) => ended,
+        ended = forward_frames(&mut tunnel.incoming, feed) => ended,
         ended = report_progress(&tunnel.sender, &progress) => ended,
     }
 }
 
 /// Returns only with an error. Frames for a thread that has exited are dropped, because its own result says more.
-async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: OperationFeed) -> Result<(), Status> {
+async fn forward_frames(incoming: &mut Streaming<TunnelFrame>, feed: OperationFeed) -> Result<(), Status> {
     while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
         match frame {
             Some(Frame::Data(chunk)) if !chunk.is_empty() => drop(feed.data.send(chunk).await),

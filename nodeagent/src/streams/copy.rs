@@ -215,8 +215,8 @@ pub(super) async fn receive(
             ended = &mut outcome => return tunnel.send(part(Part::Done(ended.map_err(thread_lost_error)??))).await,
             // Cancel safe: `message` keeps a partly read frame.
             message = tunnel.incoming.message() => {
-                let gone = || Status::cancelled("the copy was broken off");
-                let Some(Frame::Copy(copy)) = message.ok().flatten().ok_or_else(gone)?.frame else { return Err(gone()) };
+                let disconnected = || Status::cancelled("the copy was broken off");
+                let Some(Frame::Copy(copy)) = message.ok().flatten().ok_or_else(disconnected)?.frame else { return Err(disconnected()) };
                 let bytes = copy.encoded_len();
                 let Some(part) = copy.frame else { continue };
                 let complete = matches!(part, Part::Complete(_));

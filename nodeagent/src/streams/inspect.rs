@@ -59,7 +59,7 @@ fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectE
     let mut found = PodInventory::default();
 
     // Retained logs may outlive their pod, but not their retention period.
-    for dir in host.kept_logs.leftovers(Timers::now()) {
+    for dir in host.retained_logs.leftovers(Timers::now()) {
         found.pod(&dir.file_name().unwrap_or_default().to_string_lossy()).log_directory = path_text(&dir);
     }
 

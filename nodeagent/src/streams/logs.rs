@@ -29,14 +29,14 @@ pub(super) async fn send(
     request: &LogsRequest,
 ) -> Result<(), Status> {
     let mut name = pod.run_name(container, |_| true).to_owned();
-    let helper = pod.pod.spec().helper_run_as(&name);
+    let sidecar = pod.pod.spec().helper_run_as(&name);
     let not_started = || Status::failed_precondition(format!("container {container:?} has not started yet"));
     let run = pod.runs.get(&name).ok_or_else(not_started)?;
     let mut attempt = run.attempt;
 
     if request.previous {
         let of_earlier_version = || {
-            let earlier = helper.map(|helper| helper.previous_run_name.clone()).filter(|name| !name.is_empty())?;
+            let earlier = sidecar.map(|sidecar| sidecar.previous_run_name.clone()).filter(|name| !name.is_empty())?;
             attempts_in(&paths.log_dir(&pod.pod, uid, &earlier)).max().map(|attempt| (earlier, attempt))
         };
         let no_previous_run = || Status::failed_precondition(format!("container {container:?} has no previous run"));
@@ -54,15 +54,15 @@ pub(super) async fn send(
     let options = options_of(request);
     let later = LogOptions { tail_lines: None, since: options.since.max(Some(SystemTime::now())), ..options.clone() };
     forward(tunnel, read_log(path, options, pods.run_over(uid, &name, attempt))).await?;
-    let goes_on = request.follow && !request.previous && request.limit_bytes.is_none();
-    let Some(helper) = helper.filter(|_| goes_on) else { return Ok(()) };
+    let follows_next_version = request.follow && !request.previous && request.limit_bytes.is_none();
+    let Some(sidecar) = sidecar.filter(|_| follows_next_version) else { return Ok(()) };
     let ended = pod.runs.iter().filter(|(_, run)| !run.running);
     let mut seen: BTreeSet<(String, u32)> = ended.map(|(name, run)| (name.clone(), run.attempt)).collect();
 
     loop {
         seen.insert((name.clone(), attempt));
         let next = tokio::select! {
-            next = pods.next_sidecar_run(uid, (&helper.source, &name), &seen) => next,
+            next = pods.next_sidecar_run(uid, (&sidecar.source, &name), &seen) => next,
             () = tunnel.sender.closed() => return Err(Status::cancelled("the reader is gone")),
         };
         let Some(next) = next else { return Ok(()) };
@@ -76,18 +76,18 @@ pub(super) async fn send(
 pub(super) async fn send_retained(
     tunnel: &mut Tunnel,
     host: Arc<PodHost>,
-    asked: KeptLogsQuestion,
+    query: KeptLogsQuestion,
 ) -> Result<(), Status> {
-    let KeptLogsQuestion { namespace_uid, question } = asked;
+    let KeptLogsQuestion { namespace_uid, question } = query;
     match question.ok_or_else(|| Status::unimplemented("this agent does not know the question"))? {
         Question::Find(request) => {
-            let list = blocking(move || host.kept_logs.find(&namespace_uid, &request, Timers::now())).await?;
+            let list = blocking(move || host.retained_logs.find(&namespace_uid, &request, Timers::now())).await?;
             tunnel.send(Frame::GonePods(list)).await
         }
         Question::Logs(GonePodLogsRequest { logs, uid, .. }) => {
             let request = logs.unwrap_or_default();
             let options = LogOptions { follow: false, ..options_of(&request) };
-            let path = blocking(move || host.kept_logs.log_file(&namespace_uid, &uid, &request)).await?;
+            let path = blocking(move || host.retained_logs.log_file(&namespace_uid, &uid, &request)).await?;
             forward(tunnel, read_log(path.map_err(Status::not_found)?, options, std::future::ready(()))).await
         }
     }

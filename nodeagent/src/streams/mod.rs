@@ -165,7 +165,7 @@ impl Streams {
                 let stages = self.find_pod(uid).await?.1.stages.to_api();
                 tunnel.send(Frame::Timeline(Timeline { stages, ..Timeline::default() })).await
             }
-            Some(Request::PodUse(_)) => self.send_use(tunnel, uid).await,
+            Some(Request::PodUse(_)) => self.send_activity(tunnel, uid).await,
             Some(Request::ImageLoad(start)) => images::load(images, tunnel, start).await,
             Some(Request::ImageList(_)) => images::list(images, tunnel).await,
             Some(Request::ImagePrune(request)) => images::prune(images, tunnel, request.all).await,
@@ -179,9 +179,9 @@ impl Streams {
             Some(Request::Measure(request)) => usage::send(tunnel, (states, self.host.cgroup_root()), &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
-            Some(Request::GatewayQuestion(question)) => pages::query_gateway(tunnel, paths.clone(), question).await,
+            Some(Request::GatewayQuestion(query)) => pages::query_gateway(tunnel, paths.clone(), query).await,
             Some(Request::ImageWork(work)) => image_work::serve(images, tunnel, &work).await,
-            Some(Request::KeptLogs(question)) => logs::send_retained(tunnel, self.host.clone(), question).await,
+            Some(Request::KeptLogs(query)) => logs::send_retained(tunnel, self.host.clone(), query).await,
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }
@@ -195,10 +195,10 @@ impl Streams {
         self.cluster.accept().then_some(()).ok_or_else(already_member)
     }
 
-    async fn send_use(&self, tunnel: &mut Tunnel, uid: &str) -> Result<(), Status> {
+    async fn send_activity(&self, tunnel: &mut Tunnel, uid: &str) -> Result<(), Status> {
         let sleep = Arc::clone(&self.host.sleep);
         let uid = uid.to_owned();
-        let found = blocking(move || sleep.use_of(&uid)).await?;
+        let found = blocking(move || sleep.activity_of(&uid)).await?;
         let found = found.map_err(|error| Status::internal(format!("read the clients of the pod: {error}")))?;
         tunnel.send(Frame::PodUse(found)).await
     }
@@ -217,9 +217,9 @@ impl Streams {
 
     /// The pod's uid and its state. Waits until the agent knows the state.
     async fn find_pod(&self, uid: &str) -> Result<(Uid, PodState), Status> {
-        let gone = || Status::not_found("the pod is not on its node (any more)");
-        let uid = Uid::parse(uid).ok_or_else(gone)?;
-        let pod = self.host.states.get_when_known(&uid).await.ok_or_else(gone)?;
+        let not_found = || Status::not_found("the pod is not on its node (any more)");
+        let uid = Uid::parse(uid).ok_or_else(not_found)?;
+        let pod = self.host.states.get_when_known(&uid).await.ok_or_else(not_found)?;
         if !pod.is_known {
             return Err(Status::unavailable(
                 "the node's agent has just started, and the pod's supervisor does not answer it",

@@ -22,10 +22,11 @@ pub(super) async fn send(tunnel: &Tunnel, pages: &Arc<KubeletPages>, request: &N
     send_content(tunnel, &pages.get(page, &request.query).await?).await
 }
 
-pub(super) async fn query_gateway(tunnel: &Tunnel, paths: Paths, question: Bytes) -> Result<(), Status> {
-    let answer = blocking(move || gateway::send_query(&paths, &question)).await?;
-    let answer = answer.map_err(|error| Status::unavailable(format!("the node's gateway does not answer: {error}")))?;
-    send_content(tunnel, &answer).await
+pub(super) async fn query_gateway(tunnel: &Tunnel, paths: Paths, request: Bytes) -> Result<(), Status> {
+    let response = blocking(move || gateway::send_query(&paths, &request)).await?;
+    let response =
+        response.map_err(|error| Status::unavailable(format!("the node's gateway does not answer: {error}")))?;
+    send_content(tunnel, &response).await
 }
 
 async fn send_content(tunnel: &Tunnel, content: &[u8]) -> Result<(), Status> {

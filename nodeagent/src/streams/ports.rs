@@ -44,7 +44,7 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
 
     // Both directions run in one task and do not wait for each other, because a program may answer before it has read
     // everything.
-    tokio::try_join!(to_user(reader, sender), to_program(incoming, writer, sender)).map(|_| ())
+    tokio::try_join!(forward_to_client(reader, sender), forward_to_pod(incoming, writer, sender)).map(|_| ())
 }
 
 /// The network namespace of the pod's `pause` process, which holds the pod's namespaces. `None` if that process does
@@ -78,7 +78,7 @@ async fn connect(netns: Netns, pod_ip: Option<Ipv4Addr>, port: u16) -> io::Resul
     let [first, second, third] = sockets.await??;
     let refusal = match connect_socket(first, SocketAddr::new(v4, port)).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => error,
-        answer => return answer,
+        response => return response,
     };
 
     // The program may listen only on IPv6, or only on the pod's address.
@@ -96,15 +96,15 @@ async fn connect_socket(socket: io::Result<TcpSocket>, to: SocketAddr) -> io::Re
     tokio::time::timeout(CONNECT_TIMEOUT, socket?.connect(to)).await?
 }
 
-async fn to_user(mut reader: OwnedReadHalf, sender: &mpsc::Sender<TunnelFrame>) -> Result<(), Status> {
-    let gone = || Status::cancelled("the user is gone");
+async fn forward_to_client(mut reader: OwnedReadHalf, sender: &mpsc::Sender<TunnelFrame>) -> Result<(), Status> {
+    let disconnected = || Status::cancelled("the user is gone");
     let mut buffer = vec![0; READ_BYTES];
     loop {
         let bytes_read = tokio::select! {
             // Cancel safe: if another branch wins, nothing was read.
             bytes_read = reader.read(&mut buffer) => bytes_read,
             // Cancel safe: a closed channel stays closed.
-            () = sender.closed() => return Err(gone()),
+            () = sender.closed() => return Err(disconnected()),
         };
         let bytes_read =
             bytes_read.map_err(|error| Status::unavailable(format!("read from the program in the pod: {error}")))?;
@@ -112,22 +112,22 @@ async fn to_user(mut reader: OwnedReadHalf, sender: &mpsc::Sender<TunnelFrame>) 
             Some(data) if !data.is_empty() => port_frame::Frame::Data(data.to_vec().into()),
             _ => port_frame::Frame::Closed(true),
         };
-        sender.send(port_frame(content)).await.map_err(|_| gone())?;
+        sender.send(port_frame(content)).await.map_err(|_| disconnected())?;
         if bytes_read == 0 {
             return Ok(());
         }
     }
 }
 
-async fn to_program(
+async fn forward_to_pod(
     incoming: &mut Streaming<TunnelFrame>,
     mut writer: OwnedWriteHalf,
     sender: &mpsc::Sender<TunnelFrame>,
 ) -> Result<(), Status> {
     let lost = |error: io::Error| Status::unavailable(format!("write to the program in the pod: {error}"));
-    let gone = || Status::cancelled("the user is gone");
+    let disconnected = || Status::cancelled("the user is gone");
     loop {
-        let message = incoming.message().await.ok().flatten().ok_or_else(gone)?;
+        let message = incoming.message().await.ok().flatten().ok_or_else(disconnected)?;
         match message.frame {
             Some(Frame::Port(PortFrame { frame: Some(port_frame::Frame::Data(data)) })) => {
                 tokio::select! {
@@ -142,9 +142,9 @@ async fn to_program(
                     },
                     // Cancel safe: a closed channel stays closed. If the program reads nothing and the other direction
                     // has already ended, only this branch notices that the user is gone.
-                    () = sender.closed() => return Err(gone()),
+                    () = sender.closed() => return Err(disconnected()),
                 }
-                sender.send(frame(Frame::Taken(data.len() as u64))).await.map_err(|_| gone())?;
+                sender.send(frame(Frame::Taken(data.len() as u64))).await.map_err(|_| disconnected())?;
             }
             Some(Frame::Port(PortFrame { frame: Some(port_frame::Frame::Closed(_)) }) | Frame::End(_)) => {
                 // `NotConnected` means that the program has already closed its side.

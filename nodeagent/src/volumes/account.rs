@@ -55,8 +55,8 @@ pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: WriteInputs<'_>) -> R
 
 /// Writes the pod's newest token into the volume. If the agent has not fetched a token yet, the volume keeps its files.
 pub(super) fn refresh(pod: &Pod, paths: &PodPaths, inputs: WriteInputs<'_>) -> Result<(), FileError> {
-    let (facts, ..) = inputs;
-    if !facts.tokens.contains_key(&TokenSpec::AUTOMATIC) {
+    let (pod_context, ..) = inputs;
+    if !pod_context.tokens.contains_key(&TokenSpec::AUTOMATIC) {
         return Ok(());
     }
     find(paths).map_or(Ok(()), |dir| write(pod, &dir, inputs))
@@ -72,10 +72,10 @@ pub fn remove(paths: &PodPaths) -> Result<(), FileError> {
     if dir.exists() { std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir)) } else { Ok(()) }
 }
 
-fn write(pod: &Pod, dir: &Path, (facts, writing, users): WriteInputs<'_>) -> Result<(), FileError> {
+fn write(pod: &Pod, dir: &Path, (pod_context, writing, users): WriteInputs<'_>) -> Result<(), FileError> {
     let file = |name: &str, text: &str| (name.to_owned(), File { bytes: text.into(), mode: 0o644 });
     let mut files = Files::from([file("namespace", pod.namespace())]);
-    if let Some(token) = facts.tokens.get(&TokenSpec::AUTOMATIC) {
+    if let Some(token) = pod_context.tokens.get(&TokenSpec::AUTOMATIC) {
         files.extend([file("token", &token.text), file("ca.crt", &token.authority)]);
     }
     let _guard = writing.lock().unwrap_or_else(PoisonError::into_inner);

@@ -64,8 +64,8 @@ pub(crate) fn file_name(namespace: &str, name: &str, id: &str) -> Option<String>
 /// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
 /// claim.
 #[must_use]
-pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodContext) -> Option<PathBuf> {
-    let known = facts.sources.get(&Reference::Claim(claim.to_owned()))?;
+pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, pod_context: &PodContext) -> Option<PathBuf> {
+    let known = pod_context.sources.get(&Reference::Claim(claim.to_owned()))?;
     // Another claim may happen to have the name of an ephemeral volume's claim.
     if is_ephemeral(pod, claim) && known.file(CLAIM_OWNER)?.as_slice() != pod.uid().as_bytes() {
         return None;
@@ -77,25 +77,25 @@ pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodContext) -> O
 /// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never creates
 /// another one, because the pod would mistake the empty directory for its data.
 #[must_use]
-pub fn had_directory(claim: &str, facts: &PodContext) -> bool {
-    let known = facts.sources.get(&Reference::Claim(claim.to_owned()));
+pub fn had_directory(claim: &str, pod_context: &PodContext) -> bool {
+    let known = pod_context.sources.get(&Reference::Claim(claim.to_owned()));
     known.is_some_and(|known| known.file(CLAIM_HAD_DIRECTORY).is_some())
 }
 
-fn text_of(claim: &str, facts: &PodContext, key: &str) -> Option<String> {
-    String::from_utf8(facts.sources.get(&Reference::Claim(claim.to_owned()))?.file(key)?.clone()).ok()
+fn text_of(claim: &str, pod_context: &PodContext, key: &str) -> Option<String> {
+    String::from_utf8(pod_context.sources.get(&Reference::Claim(claim.to_owned()))?.file(key)?.clone()).ok()
 }
 
 /// Why the claim is locked against new pods, such as during a move or a restore.
 #[must_use]
-pub fn lock_reason(claim: &str, facts: &PodContext) -> Option<String> {
-    text_of(claim, facts, CLAIM_LOCKED)
+pub fn lock_reason(claim: &str, pod_context: &PodContext) -> Option<String> {
+    text_of(claim, pod_context, CLAIM_LOCKED)
 }
 
 /// The enforced size of a claim that has a [`BtrfsDisk`].
 #[must_use]
-pub fn disk_bytes(claim: &str, facts: &PodContext) -> Option<u64> {
-    text_of(claim, facts, CLAIM_DISK_BYTES)?.parse().ok()
+pub fn disk_bytes(claim: &str, pod_context: &PodContext) -> Option<u64> {
+    text_of(claim, pod_context, CLAIM_DISK_BYTES)?.parse().ok()
 }
 
 /// Creates the directory `dir` of a claim in a new [`BtrfsDisk`], unless it exists. See [`prepare`] for the other
@@ -289,9 +289,9 @@ pub(crate) fn discard(dir: &Path) -> Result<(), FileError> {
         return std::fs::remove_file(dir).map_err(file_error("remove", dir));
     }
     // The inode makes the name unique, as long as the directory exists.
-    let gone = dir.with_file_name(format!("{DELETING_PREFIX}{}", found.ino()));
-    std::fs::rename(dir, &gone).map_err(file_error("put aside", dir))?;
-    std::thread::spawn(move || delete_renamed(&gone));
+    let trash_path = dir.with_file_name(format!("{DELETING_PREFIX}{}", found.ino()));
+    std::fs::rename(dir, &trash_path).map_err(file_error("put aside", dir))?;
+    std::thread::spawn(move || delete_renamed(&trash_path));
     Ok(())
 }
 
@@ -315,12 +315,12 @@ pub(crate) fn delete_unlinked_disks(
     disks.iter().try_for_each(BtrfsDisk::delete)
 }
 
-/// The uids of the pods with a volume whose link `leads_there` selects.
-pub(crate) fn pods_linked_to(paths: &Paths, leads_there: impl Fn(&Path) -> bool) -> Vec<String> {
+/// The uids of the pods with a volume whose link `matches_target` selects.
+pub(crate) fn pods_linked_to(paths: &Paths, matches_target: impl Fn(&Path) -> bool) -> Vec<String> {
     let pods = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
     let users = pods.filter(|pod| {
         let volumes = std::fs::read_dir(pod.path().join("volumes")).into_iter().flatten().flatten();
-        volumes.into_iter().any(|volume| std::fs::read_link(volume.path()).is_ok_and(|target| leads_there(&target)))
+        volumes.into_iter().any(|volume| std::fs::read_link(volume.path()).is_ok_and(|target| matches_target(&target)))
     });
     users.map(|pod| pod.file_name().to_string_lossy().into_owned()).collect()
 }

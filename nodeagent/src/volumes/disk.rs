@@ -153,9 +153,10 @@ impl BtrfsDisk {
     pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
         let file = self.file();
         if !file.exists() {
-            let draft = self.top.with_added_extension("new");
-            let made = format(&draft, disk_file_bytes(claim_bytes)).and_then(|()| std::fs::rename(&draft, &file));
-            let _ = std::fs::remove_file(&draft);
+            let temp_path = self.top.with_added_extension("new");
+            let made =
+                format(&temp_path, disk_file_bytes(claim_bytes)).and_then(|()| std::fs::rename(&temp_path, &file));
+            let _ = std::fs::remove_file(&temp_path);
             made.and_then(|()| sync_parent(&file)).map_err(file_error("create the disk", &file))?;
         }
         self.mount()?;

@@ -61,12 +61,12 @@ pub fn path_on_host(
     pod: &Pod,
     volume: &str,
     mounted: MountedVolume,
-    facts: &PodContext,
+    pod_context: &PodContext,
 ) -> Result<PathBuf, VolumeError> {
     check_mode(pod, volume, matches!(mounted, MountedVolume::Device(_)))?;
     match mounted {
         MountedVolume::Directory { path, .. } | MountedVolume::Device(path) => Ok(path),
-        MountedVolume::HostPath(source) => prepare_host_path(volume, &source, facts),
+        MountedVolume::HostPath(source) => prepare_host_path(volume, &source, pod_context),
     }
 }
 

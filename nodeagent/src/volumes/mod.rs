@@ -151,7 +151,7 @@ pub enum VolumeError {
 #[derive(Debug, Clone, Copy)]
 pub struct VolumeInputs<'a> {
     /// Values for the files of volumes.
-    pub facts: &'a PodContext,
+    pub pod_context: &'a PodContext,
     /// Locked while files are written.
     pub writing: &'a Mutex<()>,
     /// The directory with the data of all claims.
@@ -186,7 +186,7 @@ pub fn empty_dirs(pod: &Pod, paths: &PodPaths) -> BTreeMap<String, PathBuf> {
 /// # Errors
 /// When a volume cannot be created. The remaining volumes are then not tried.
 pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result<(), VolumeError> {
-    account::prepare(pod, paths, (inputs.facts, inputs.writing, inputs.users))?;
+    account::prepare(pod, paths, (inputs.pod_context, inputs.writing, inputs.users))?;
     prepare_each(pod, volumes_of(pod.spec(), None), paths, inputs)
 }
 
@@ -200,10 +200,10 @@ pub fn prepare_each<'a>(
     paths: &PodPaths,
     inputs: &VolumeInputs<'_>,
 ) -> Result<(), VolumeError> {
-    let VolumeInputs { facts, writing, claims: all_claims, images, external, users } = *inputs;
+    let VolumeInputs { pod_context, writing, claims: all_claims, images, external, users } = *inputs;
     for volume in volumes {
         if let Some(source) = &volume.host_path {
-            prepare_host_path(&volume.name, source, facts)?;
+            prepare_host_path(&volume.name, source, pod_context)?;
             continue;
         }
         if external.contains(&volume.name) {
@@ -220,15 +220,15 @@ pub fn prepare_each<'a>(
         if let Some(claim) = minipod_proto::claims::of_volume(pod, volume) {
             let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: claim.clone() };
             // The claim has arrived after the caller has mounted the external volumes.
-            if external::is_external(pod, volume, |claim| facts.sources.get(claim).cloned()) {
+            if external::is_external(pod, volume, |claim| pod_context.sources.get(claim).cloned()) {
                 return Err(missing());
             }
-            if let Some(why) = claims::lock_reason(&claim, facts).filter(|_| dir.symlink_metadata().is_err()) {
+            if let Some(why) = claims::lock_reason(&claim, pod_context).filter(|_| dir.symlink_metadata().is_err()) {
                 return Err(VolumeError::LockedClaim { volume: volume.name.clone(), why });
             }
 
-            let claim_dir = claims::claim_dir(all_claims, pod, &claim, facts);
-            if claims::had_directory(&claim, facts) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
+            let claim_dir = claims::claim_dir(all_claims, pod, &claim, pod_context);
+            if claims::had_directory(&claim, pod_context) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
                 return Err(VolumeError::LostClaim { volume: volume.name.clone(), claim });
             }
 
@@ -237,7 +237,7 @@ pub fn prepare_each<'a>(
 
             // A pod that only reads the volume must not change its files' group.
             let group = fs_group(pod).filter(|_| !is_read_only(volume));
-            if let Some(size) = claims::disk_bytes(&claim, facts) {
+            if let Some(size) = claims::disk_bytes(&claim, pod_context) {
                 claims::create_on_disk(&claim_dir, size, group, writing)?;
             }
 
@@ -247,9 +247,9 @@ pub fn prepare_each<'a>(
 
         if projection::is_projection(volume) {
             generated::make_dir(paths, &dir, users)?;
-            write_files(pod, volume, &dir, (facts, writing, users))?;
+            write_files(pod, volume, &dir, (pod_context, writing, users))?;
         } else {
-            prepare_empty_dir(volume, &dir, (fs_group(pod), users), || default_tmpfs_size(pod, facts))?;
+            prepare_empty_dir(volume, &dir, (fs_group(pod), users), || default_tmpfs_size(pod, pod_context))?;
         }
     }
 
@@ -262,21 +262,21 @@ pub fn prepare_each<'a>(
 pub fn refresh(
     pod: &Pod,
     paths: &PodPaths,
-    facts: &PodContext,
+    pod_context: &PodContext,
     (writing, users): (&Mutex<()>, Option<IdRange>),
 ) -> Vec<VolumeError> {
     let mut errors = Vec::new();
     for volume in pod.spec().ordinary_volumes().filter(|volume| projection::is_projection(volume)) {
         let dir = paths.volume(&volume.name);
         if publish::is_published(&dir) {
-            errors.extend(write_files(pod, volume, &dir, (facts, writing, users)).err());
+            errors.extend(write_files(pod, volume, &dir, (pod_context, writing, users)).err());
         }
     }
 
     // A missing token is no error here. A restarted agent has no tokens at first, and updates these volumes again when
     // it has fetched them.
     errors.retain(|error| !matches!(error, VolumeError::Projection { source: ProjectionError::NoToken(_), .. }));
-    errors.extend(account::refresh(pod, paths, (facts, writing, users)).err().map(VolumeError::from));
+    errors.extend(account::refresh(pod, paths, (pod_context, writing, users)).err().map(VolumeError::from));
     errors
 }
 
@@ -310,10 +310,10 @@ fn write_files(
     pod: &Pod,
     volume: &Volume,
     dir: &Path,
-    (facts, writing, users): WriteInputs<'_>,
+    (pod_context, writing, users): WriteInputs<'_>,
 ) -> Result<(), VolumeError> {
     let wrong = |source| VolumeError::Projection { volume: volume.name.clone(), source };
-    let mut files = projection::files(pod, volume, facts).map_err(wrong)?;
+    let mut files = projection::files(pod, volume, pod_context).map_err(wrong)?;
     let group = fs_group(pod);
     if group.is_some() {
         // The group can always read the files, even if the manifest's mode forbids it. Kubernetes does the same.
@@ -339,8 +339,12 @@ pub(crate) fn is_read_only(volume: &Volume) -> bool {
 }
 
 /// Checks a hostPath, and returns its real path on the machine.
-fn prepare_host_path(volume: &str, source: &HostPathVolumeSource, facts: &PodContext) -> Result<PathBuf, VolumeError> {
-    let path = facts.kubelet_dirs.prepare_host_path(&Path::new("/").join(&source.path))?;
+fn prepare_host_path(
+    volume: &str,
+    source: &HostPathVolumeSource,
+    pod_context: &PodContext,
+) -> Result<PathBuf, VolumeError> {
+    let path = pod_context.kubelet_dirs.prepare_host_path(&Path::new("/").join(&source.path))?;
     check_host_path(volume, &HostPathVolumeSource { path: path.to_string_lossy().into_owned(), ..source.clone() })?;
     Ok(path)
 }
@@ -375,9 +379,9 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
 
 /// The default size of a volume in memory, in bytes: the pod's memory limit or the node's allocatable memory, whichever
 /// is less (KEP-1967).
-fn default_tmpfs_size(pod: &Pod, facts: &PodContext) -> Option<u64> {
+fn default_tmpfs_size(pod: &Pod, pod_context: &PodContext) -> Option<u64> {
     let of_pod = Resources::of_pod(pod.spec()).memory_limit_bytes;
-    let of_node = facts.allocatable.get("memory").and_then(|memory| u64::try_from(memory.value_ceil()).ok());
+    let of_node = pod_context.allocatable.get("memory").and_then(|memory| u64::try_from(memory.value_ceil()).ok());
     of_pod.into_iter().chain(of_node).filter(|bytes| *bytes > 0).min()
 }
 
@@ -385,7 +389,7 @@ fn prepare_empty_dir(
     volume: &Volume,
     dir: &Path,
     (group, users): (Option<u32>, Option<IdRange>),
-    room: impl Fn() -> Option<u64>,
+    default_size: impl Fn() -> Option<u64>,
 ) -> Result<(), VolumeError> {
     let Some(source) = &volume.empty_dir else { return Err(VolumeError::Unsupported(volume.name.clone())) };
     if !matches!(source.medium.as_str(), "" | "Memory") {
@@ -395,9 +399,9 @@ fn prepare_empty_dir(
     // Owner and mode are set only once, when the volume is created. Later changes by the pod must stay, even after a
     // reboot.
     if source.medium == "Memory" {
-        let stated = source.size_limit.parse::<Quantity>().ok().filter(|limit| limit.sign() > 0);
-        let stated = stated.and_then(|limit| u64::try_from(limit.value_ceil()).ok());
-        let size = stated.into_iter().chain(room()).min().map(|bytes| format!("size={bytes}"));
+        let specified = source.size_limit.parse::<Quantity>().ok().filter(|limit| limit.sign() > 0);
+        let specified = specified.and_then(|limit| u64::try_from(limit.value_ceil()).ok());
+        let size = specified.into_iter().chain(default_size()).min().map(|bytes| format!("size={bytes}"));
 
         // As in Kubernetes, only a volume in memory has the sticky bit. A new `subPath` gets the volume's mode.
         let owner = memory_owner(users, group);
@@ -417,13 +421,13 @@ fn prepare_empty_dir(
     Ok(make_on_disk(dir, &dir.with_extension("new"), group)?)
 }
 
-/// Creates a directory on disk that all users of a pod may write to. The directory is created as `draft` and renamed to
+/// Creates a directory on disk that all users of a pod may write to. The directory is created as `temp_path` and renamed to
 /// `dir` at the end, because the agent may be killed before the owner and the mode are set.
-fn make_on_disk(dir: &Path, draft: &Path, group: Option<u32>) -> Result<(), FileError> {
-    std::fs::create_dir_all(draft).map_err(file_error("create", draft))?;
+fn make_on_disk(dir: &Path, temp_path: &Path, group: Option<u32>) -> Result<(), FileError> {
+    std::fs::create_dir_all(temp_path).map_err(file_error("create", temp_path))?;
     // The mode is set separately, because the umask restricts the mode at creation.
-    own(draft, memory_owner(None, group), open_mode(group))?;
-    std::fs::rename(draft, dir).map_err(file_error("create", dir))
+    own(temp_path, memory_owner(None, group), open_mode(group))?;
+    std::fs::rename(temp_path, dir).map_err(file_error("create", dir))
 }
 
 /// The mode of a directory that all users may write to. With a group, the set-group-id bit makes new files in the
@@ -471,14 +475,14 @@ mod tests {
     }
 
     fn prepare_for(pod: &Pod, paths: &PodPaths, users: Option<IdRange>) -> Result<(), VolumeError> {
-        let facts = PodContext::default();
+        let pod_context = PodContext::default();
         let writing = Mutex::default();
         let images = BTreeMap::new();
         prepare(
             pod,
             paths,
             &VolumeInputs {
-                facts: &facts,
+                pod_context: &pod_context,
                 writing: &writing,
                 claims: Path::new("/"),
                 images: &images,
@@ -580,13 +584,13 @@ mod tests {
 
         for round in 1..=2 {
             prepare_for(&pod, &paths, None).expect("prepare (needs root)");
-            let told = |path: &Path| {
+            let observed = |path: &Path| {
                 let meta = path.metadata().unwrap_or_else(|error| panic!("round {round}, {}: {error}", path.display()));
                 (meta.gid(), meta.mode() & 0o7777)
             };
-            assert_eq!(told(&paths.volume("v")), (4321, 0o2777));
-            assert_eq!(told(&paths.volume("d").join("name")), (4321, 0o440));
-            assert_eq!(told(&paths.volume("d").join("..data")), (4321, 0o2755));
+            assert_eq!(observed(&paths.volume("v")), (4321, 0o2777));
+            assert_eq!(observed(&paths.volume("d").join("name")), (4321, 0o440));
+            assert_eq!(observed(&paths.volume("d").join("..data")), (4321, 0o2755));
 
             let made = paths.volume("v").join("dir");
             std::fs::create_dir_all(&made).expect("make a directory");
@@ -653,7 +657,7 @@ mod tests {
                 pod.spec_mut().security_context =
                     Some(PodSecurityContext { fs_group: group, ..PodSecurityContext::default() });
                 let volume = paths.volume("v");
-                let told = || {
+                let observed = || {
                     let meta = volume.metadata().expect("there");
                     (meta.uid(), meta.gid(), format!("{:o}", meta.mode() & 0o7777))
                 };
@@ -665,12 +669,15 @@ mod tests {
                     (_, Some(_)) => "2777",
                     (_, None) => "777",
                 };
-                assert_eq!(told(), (0, group.map_or(0, |group| u32::try_from(group).expect("an id")), mode.to_owned()));
+                assert_eq!(
+                    observed(),
+                    (0, group.map_or(0, |group| u32::try_from(group).expect("an id")), mode.to_owned())
+                );
 
                 chown(&volume, Some(70), Some(71)).expect("chown");
                 std::fs::set_permissions(&volume, Permissions::from_mode(0o700)).expect("chmod");
                 prepare_for(&pod, &paths, None).expect("prepare again");
-                assert_eq!(told(), (70, 71, "700".to_owned()), "{medium:?} {group:?}");
+                assert_eq!(observed(), (70, 71, "700".to_owned()), "{medium:?} {group:?}");
                 remove_pod_data(&paths).expect("remove");
             }
         }
@@ -689,7 +696,7 @@ mod tests {
             })
             .into();
 
-        let facts = |names: &[&str], value: &str| {
+        let pod_context = |names: &[&str], value: &str| {
             let data = BTreeMap::from([("key".to_owned(), value.as_bytes().to_vec())]);
             let content = std::sync::Arc::new(crate::api::sources::Content { data, ..Default::default() });
             let sources =
@@ -699,12 +706,12 @@ mod tests {
 
         let writing = Mutex::default();
         let images = BTreeMap::new();
-        let before = facts(&["goes", "stays"], "old");
+        let before = pod_context(&["goes", "stays"], "old");
         prepare(
             &pod,
             &paths,
             &VolumeInputs {
-                facts: &before,
+                pod_context: &before,
                 writing: &writing,
                 claims: Path::new("/"),
                 images: &images,
@@ -714,9 +721,9 @@ mod tests {
         )
         .expect("prepare (needs root)");
 
-        let errors = refresh(&pod, &paths, &facts(&["stays"], "new"), (&writing, None));
-        let told: Vec<String> = errors.iter().map(|error| crate::report::chain(error)).collect();
-        assert_eq!(told, ["volume \"goes\": configmap \"goes\" not found"]);
+        let errors = refresh(&pod, &paths, &pod_context(&["stays"], "new"), (&writing, None));
+        let observed: Vec<String> = errors.iter().map(|error| crate::report::chain(error)).collect();
+        assert_eq!(observed, ["volume \"goes\": configmap \"goes\" not found"]);
 
         let read = |name: &str| std::fs::read_to_string(paths.volume(name).join("key")).expect("read");
         assert_eq!((read("goes").as_str(), read("stays").as_str()), ("old", "new"));

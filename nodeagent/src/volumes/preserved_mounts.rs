@@ -92,10 +92,10 @@ pub fn mirror(dir: &Path, source: &Path, destination: &Path) -> io::Result<()> {
     }
 
     // A symbolic link would lead out of a directory that a container mounts with `subPath`.
-    let draft = dir.join(TEMP_NAME);
-    remove(&draft)?;
-    std::fs::hard_link(source, &draft)?;
-    std::fs::rename(&draft, destination)
+    let temp_path = dir.join(TEMP_NAME);
+    remove(&temp_path)?;
+    std::fs::hard_link(source, &temp_path)?;
+    std::fs::rename(&temp_path, destination)
 }
 
 fn mirror_entries(dir: &Path, source: &Path, destination: &Path) -> io::Result<()> {

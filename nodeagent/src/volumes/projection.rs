@@ -62,8 +62,8 @@ pub fn is_projection(volume: &Volume) -> bool {
 ///
 /// # Errors
 /// When a value is missing and not optional, or when a path leads out of the volume.
-pub fn files(pod: &Pod, volume: &Volume, facts: &PodContext) -> Result<Files, ProjectionError> {
-    let known = &facts.sources;
+pub fn files(pod: &Pod, volume: &Volume, pod_context: &PodContext) -> Result<Files, ProjectionError> {
+    let known = &pod_context.sources;
     let mut out = Files::new();
     if let Some(map) = &volume.config_map {
         let keys = SourceKeys::config_map(&map.name, &map.items, map.optional);
@@ -74,7 +74,7 @@ pub fn files(pod: &Pod, volume: &Volume, facts: &PodContext) -> Result<Files, Pr
         keys.add(known, secret.default_mode.unwrap_or(DEFAULT_MODE), &mut out)?;
     }
     if let Some(downward) = &volume.downward_api {
-        downward_files(pod, &downward.items, downward.default_mode.unwrap_or(DEFAULT_MODE), facts, &mut out)?;
+        downward_files(pod, &downward.items, downward.default_mode.unwrap_or(DEFAULT_MODE), pod_context, &mut out)?;
     }
 
     if let Some(projected) = &volume.projected {
@@ -88,13 +88,13 @@ pub fn files(pod: &Pod, volume: &Volume, facts: &PodContext) -> Result<Files, Pr
             }
 
             if let Some(wanted) = &source.service_account_token {
-                let token = facts.tokens.get(&TokenSpec::of(wanted));
+                let token = pod_context.tokens.get(&TokenSpec::of(wanted));
                 let token = token.ok_or_else(|| ProjectionError::NoToken(wanted.path.clone()))?;
                 out.insert(wanted.path.clone(), File { bytes: token.text.clone().into(), mode: self::mode(mode) });
             }
 
             if let Some(downward) = &source.downward_api {
-                downward_files(pod, &downward.items, mode, facts, &mut out)?;
+                downward_files(pod, &downward.items, mode, pod_context, &mut out)?;
             }
         }
     }
@@ -167,17 +167,17 @@ fn downward_files(
     pod: &Pod,
     items: &[DownwardApiVolumeFile],
     default_mode: i32,
-    facts: &PodContext,
+    pod_context: &PodContext,
     out: &mut Files,
 ) -> Result<(), ProjectionError> {
     for item in items {
         let (field, value) = if let Some(field) = &item.field_ref {
-            (&field.field_path, pod_field(pod, &field.field_path, facts))
+            (&field.field_path, pod_field(pod, &field.field_path, pod_context))
         } else if let Some(resource) = &item.resource_field_ref {
             let container = pod.spec().container(&resource.container_name);
             let value = container.and_then(|container| {
                 let whose = (pod.spec(), container);
-                resource_field_ref(whose, &resource.resource, &resource.divisor, &facts.allocatable)
+                resource_field_ref(whose, &resource.resource, &resource.divisor, &pod_context.allocatable)
             });
             (&resource.resource, value)
         } else {
@@ -194,12 +194,12 @@ fn downward_files(
 
 /// The value of a pod's field. Labels and annotations have a line `key="value"` for each entry. All other fields have
 /// the same values as in environment variables.
-fn pod_field(pod: &Pod, path: &str, facts: &PodContext) -> Option<String> {
+fn pod_field(pod: &Pod, path: &str, pod_context: &PodContext) -> Option<String> {
     let meta = pod.metadata.as_ref()?;
     let map = match path {
         "metadata.labels" => &meta.labels,
         "metadata.annotations" => &meta.annotations,
-        _ => return field_ref(pod, path, facts),
+        _ => return field_ref(pod, path, pod_context),
     };
     let mut lines: Vec<String> = map.iter().map(|(key, value)| format!("{key}={}", quoted(value))).collect();
     lines.sort();
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
     use crate::api::sources::Content;
 
-    fn facts() -> PodContext {
+    fn pod_context() -> PodContext {
         let map = Content {
             data: [("a".to_owned(), b"1".to_vec()), ("b".to_owned(), b"2".to_vec())].into(),
             binary: [("bin".to_owned(), vec![0xff])].into(),
@@ -276,7 +276,7 @@ mod tests {
 
     fn shown(volume: &str) -> Result<Vec<String>, String> {
         let pod = pod(volume);
-        let files = files(&pod, &pod.spec().volumes[0], &facts()).map_err(|error| error.to_string())?;
+        let files = files(&pod, &pod.spec().volumes[0], &pod_context()).map_err(|error| error.to_string())?;
         let text = |file: &File| String::from_utf8_lossy(&file.bytes).into_owned();
         Ok(files.iter().map(|(path, file)| format!("{path} {:o} {}", file.mode, text(file))).collect())
     }

@@ -61,10 +61,10 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
     let fresh = fresh_dir(dir)?;
     let fresh_name = fresh.file_name().map(std::ffi::OsStr::to_owned).unwrap_or_default();
     let written = write_all(&fresh, files, owner).and_then(|()| {
-        let draft = dir.join(DATA_TEMP);
-        ignore_absence(std::fs::remove_file(&draft))?;
-        symlink(&fresh_name, &draft)?;
-        std::fs::rename(&draft, &data)
+        let temp_path = dir.join(DATA_TEMP);
+        ignore_absence(std::fs::remove_file(&temp_path))?;
+        symlink(&fresh_name, &temp_path)?;
+        std::fs::rename(&temp_path, &data)
     });
     if let Err(error) = written {
         let _ = std::fs::remove_dir_all(&fresh);
@@ -174,13 +174,13 @@ fn update_visible_links(dir: &Path, files: &Files) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in wanted.iter().filter(|name| !preserved_mounts::is_preserved(&dir.join(name))) {
         let target = Path::new(DATA).join(name);
-        let place = dir.join(name);
-        match symlink(&target, &place) {
+        let location = dir.join(name);
+        match symlink(&target, &location) {
             // A container was started with a subPath of this name before the file existed. So an empty directory was
             // created in its place.
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && !place.is_symlink() => {
-                std::fs::remove_dir_all(&place)?;
-                symlink(&target, &place)?;
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && !location.is_symlink() => {
+                std::fs::remove_dir_all(&location)?;
+                symlink(&target, &location)?;
             }
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}

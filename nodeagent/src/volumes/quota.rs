@@ -62,13 +62,13 @@ impl Quota {
     fn read(dir: &Path, is_fresh: bool) -> Result<Option<Quota>, FileError> {
         let Some(disk) = BtrfsDisk::of_directory(dir) else { return Ok(None) };
         let Some((subvolume, limit_bytes)) = saved_size(&disk) else { return Ok(None) };
-        let noted = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
+        let recorded = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
         let charged = is_fresh.then(|| QuotaGroup::of(&disk, &subvolume).and_then(|group| group.charged_bytes()));
 
         // Without a saved measurement, btrfs may still be counting.
-        let charged = charged.and_then(Result::ok).filter(|_| noted.is_some());
+        let charged = charged.and_then(Result::ok).filter(|_| recorded.is_some());
         let fresh = charged.map(|bytes| balance(limit_bytes, bytes, measure(&subvolume).bytes).used_bytes);
-        let used_bytes = fresh.or(noted).unwrap_or_else(|| measure(&subvolume).bytes);
+        let used_bytes = fresh.or(recorded).unwrap_or_else(|| measure(&subvolume).bytes);
 
         // An old snapshot can leave less free space in the disk than in the quota.
         let free_bytes = disk.free_bytes().map_err(file_error("measure", dir))?;
@@ -87,12 +87,12 @@ struct Balance {
 
 /// `charged_bytes` is the count of the quota group, and `file_bytes` the sum of the files' blocks.
 fn balance(size_bytes: u64, charged_bytes: u64, file_bytes: u64) -> Balance {
-    let excused_bytes = charged_bytes.saturating_sub(file_bytes).min(ceiling(size_bytes) - size_bytes);
-    let used_bytes = charged_bytes - excused_bytes;
+    let exempt_bytes = charged_bytes.saturating_sub(file_bytes).min(ceiling(size_bytes) - size_bytes);
+    let used_bytes = charged_bytes - exempt_bytes;
     // The kernel cannot tell an overwrite from new data. A burst of overwrites must not crash a database, and a burst
     // of new data only takes space that is reserved anyway.
     let margin_bytes = size_bytes.saturating_sub(used_bytes).min(size_bytes / 4);
-    Balance { used_bytes, group_bytes: (size_bytes + excused_bytes + margin_bytes).min(ceiling(size_bytes)) }
+    Balance { used_bytes, group_bytes: (size_bytes + exempt_bytes + margin_bytes).min(ceiling(size_bytes)) }
 }
 
 /// The claim's subvolume and its size. A promotion of an earlier release may have saved more than the disk holds.
@@ -104,8 +104,8 @@ fn saved_size(disk: &BtrfsDisk) -> Option<(PathBuf, u64)> {
 }
 
 fn write_state_file(disk: &BtrfsDisk, name: &str, text: &str) -> io::Result<File> {
-    let draft = disk.top.join(format!("{name}.new"));
-    replace_and_keep_open(&disk.top.join(name), &draft, text.as_bytes(), ReadableBy::Umask, Fsync::Nothing)
+    let temp_path = disk.top.join(format!("{name}.new"));
+    replace_and_keep_open(&disk.top.join(name), &temp_path, text.as_bytes(), ReadableBy::Umask, Fsync::Nothing)
 }
 
 fn limit_group(subvolume: &Path, bytes: u64) -> io::Result<()> {
@@ -123,7 +123,7 @@ pub fn enforce(disk: &BtrfsDisk, subvolume: &Path, size_bytes: u64) -> Result<()
     let size_bytes = size_bytes.min(disk.claim_bytes());
     let set = || {
         let name = subvolume.canonicalize()?.file_name().unwrap_or_default().to_owned();
-        let present = saved_size(disk).filter(|(noted, _)| noted.ends_with(&name));
+        let present = saved_size(disk).filter(|(recorded, _)| recorded.ends_with(&name));
         if present.as_ref().is_some_and(|(_, bytes)| *bytes >= size_bytes) {
             return Ok(());
         }
@@ -160,7 +160,7 @@ struct QuotaWatcher {
 impl QuotaWatcher {
     fn run(&self) {
         while self.subvolume.exists() {
-            if let Err(error) = self.follow()
+            if let Err(error) = self.track_usage()
                 && self.subvolume.exists()
             {
                 tracing::warn!(path = %self.subvolume.display(), %error, "the quota of a claim is not adjusted");
@@ -169,7 +169,7 @@ impl QuotaWatcher {
         }
     }
 
-    fn follow(&self) -> io::Result<()> {
+    fn track_usage(&self) -> io::Result<()> {
         let group = QuotaGroup::of(&self.disk, &self.subvolume)?;
         // After a promotion, btrfs counts the existing extents in the background.
         while btrfs("quota rescan -s", &[&self.disk.top])?.contains("running") {
@@ -182,7 +182,7 @@ impl QuotaWatcher {
         let mut last_size_bytes = 0;
         let mut walked_at = Instant::now();
 
-        while let Some((_, size_bytes)) = saved_size(&self.disk).filter(|(noted, _)| *noted == self.subvolume) {
+        while let Some((_, size_bytes)) = saved_size(&self.disk).filter(|(recorded, _)| *recorded == self.subvolume) {
             self.disk.grow_if_nearly_full(size_bytes);
             let charged_bytes = group.charged_bytes()?;
             let change_bytes = charged_bytes.abs_diff(last_charged_bytes);
@@ -194,8 +194,8 @@ impl QuotaWatcher {
                 self.adjust(&group, balance(size_bytes, charged_bytes, files.bytes))?;
             }
 
-            let rested = walked_at.elapsed();
-            if (is_urgent && rested >= rest) || (change_bytes > 0 && rested >= MIN_SCAN_DELAY.max(rest * 10)) {
+            let since_scan = walked_at.elapsed();
+            if (is_urgent && since_scan >= rest) || (change_bytes > 0 && since_scan >= MIN_SCAN_DELAY.max(rest * 10)) {
                 files = measure(&self.subvolume);
                 let next = balance(size_bytes, charged_bytes, files.bytes);
                 self.adjust(&group, next)?;
@@ -298,7 +298,8 @@ mod tests {
         disk.link("live", &dir).expect("linked");
         watch_all(claims.path());
         let group = QuotaGroup::of(disk, &live).expect("a quota group");
-        let room = || group.read("max_referenced").expect("read").saturating_sub(group.charged_bytes().expect("read"));
+        let headroom =
+            || group.read("max_referenced").expect("read").saturating_sub(group.charged_bytes().expect("read"));
         let quota = || Quota::of_directory(&dir).expect("read").expect("a quota");
 
         // The first page is never written, and so keeps the whole preallocated extent.
@@ -308,7 +309,7 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..14 {
             disk.delete_subvolume("snapshot").and_then(|()| disk.snapshot(&live, "snapshot", true)).expect("made");
-            until("room for a checkpoint", || room() > DATA / 8 * 7);
+            until("room for a checkpoint", || headroom() > DATA / 8 * 7);
             random.shuffle(&mut offsets);
             for offset in &offsets[..offsets.len() / 4 * 3] {
                 table.write_all_at(&PAGE, *offset).expect("overwritten");
@@ -321,7 +322,7 @@ mod tests {
         let mut log = File::create(dir.join("log")).expect("created");
         let refusal = (0..2 * DATA).step_by(PAGE.len()).find_map(|_| log.write_all(&PAGE).err());
         assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::QuotaExceeded));
-        until("a full claim", || quota().used_bytes > 2 * DATA / 10 * 9 && room() < 2 * MIB);
+        until("a full claim", || quota().used_bytes > 2 * DATA / 10 * 9 && headroom() < 2 * MIB);
 
         assert!(disk.provide(1 << 50).is_err());
         for size_bytes in [1 << 50, MIB] {

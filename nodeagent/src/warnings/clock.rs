@@ -15,7 +15,7 @@ pub(super) struct ClockComparison {
 
 impl ClockComparison {
     /// Updates the warning after a response from `server`. The node's clock is `ahead_seconds` ahead of its timestamp.
-    pub fn follow(&mut self, warning: &mut Option<ClockOffset>, server: &str, time: Time, ahead_seconds: i64) {
+    pub fn record_sample(&mut self, warning: &mut Option<ClockOffset>, server: &str, time: Time, ahead_seconds: i64) {
         let limit = if warning.is_some() { SKEW_THRESHOLD_SECONDS / 2 } else { SKEW_THRESHOLD_SECONDS };
         let is_off = ahead_seconds.saturating_abs() >= limit;
         let is_known = match warning {
@@ -58,7 +58,7 @@ mod tests {
             let mut comparison = ClockComparison::default();
             let mut warning = None;
             for ahead_seconds in answers {
-                comparison.follow(&mut warning, "https://a:6443", Time::default(), *ahead_seconds);
+                comparison.record_sample(&mut warning, "https://a:6443", Time::default(), *ahead_seconds);
             }
             assert_eq!(warning.map(|offset| offset.ahead_seconds), want, "{why}");
         }

@@ -43,7 +43,7 @@ impl WarningMonitor {
     pub fn load(host: Arc<PodHost>, kubeconfig_path: PathBuf, evictions: Vec<Threshold>) -> Self {
         let saved = std::fs::read(host.paths.warnings()).unwrap_or_default();
         let saved = NodeWarnings::decode(&saved[..]).unwrap_or_default();
-        let finder = Self {
+        let monitor = Self {
             host,
             kubeconfig_path,
             evictions,
@@ -51,17 +51,17 @@ impl WarningMonitor {
             clock: Mutex::default(),
             reported: Mutex::default(),
         };
-        finder.change(|warnings| *warnings = saved);
-        finder
+        monitor.change(|warnings| *warnings = saved);
+        monitor
     }
 
     /// Compares the node's clock with the time in a heartbeat response.
-    pub fn note_server_time(&self, server: &str, server_time_ms: i64) {
+    pub fn record_server_time(&self, server: &str, server_time_ms: i64) {
         let now_ms = Time::from(minipod_clock::now()).unix_ms();
         // An API server of an earlier release sends no time.
         let ahead_seconds = if server_time_ms == 0 { 0 } else { now_ms.saturating_sub(server_time_ms) / 1_000 };
         let time = Time::from_unix_ms(server_time_ms);
-        self.change(|warnings| lock(&self.clock).follow(&mut warnings.clock, server, time, ahead_seconds));
+        self.change(|warnings| lock(&self.clock).record_sample(&mut warnings.clock, server, time, ahead_seconds));
         self.recheck_certificate();
     }
 
@@ -79,19 +79,19 @@ impl WarningMonitor {
     pub async fn run(self: &Arc<Self>) {
         loop {
             tokio::time::sleep(MEASURE_EVERY).await;
-            let finder = Arc::clone(self);
+            let monitor = Arc::clone(self);
             // An error means that the runtime has shut down.
-            let _ = tokio::task::spawn_blocking(move || finder.measure()).await;
+            let _ = tokio::task::spawn_blocking(move || monitor.measure()).await;
         }
     }
 
     fn measure(&self) {
         let watched = self.file_systems();
         let now = minipod_clock::now();
-        let login_end = overdue_certificate_expiry(&self.kubeconfig_path, now);
+        let certificate_expiry = overdue_certificate_expiry(&self.kubeconfig_path, now);
         self.change(|warnings| {
             warnings.file_systems = space::full_file_systems(&watched, &warnings.file_systems, now.into());
-            warnings.login_end = login_end;
+            warnings.login_end = certificate_expiry;
         });
     }
 

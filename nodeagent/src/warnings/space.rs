@@ -121,8 +121,8 @@ mod tests {
                 full_file_systems(&watched(found, FreeSpaceLimits::OfVolume), &reported, Time::from_unix(second, 0));
             let got = reported.first().map(|full| (full.below_percent, full.since.unwrap_or_default().seconds));
             assert_eq!(got, want, "{available_bytes} bytes free");
-            let silent = watched(None::<FileSystem>, FreeSpaceLimits::OfVolume);
-            assert_eq!(full_file_systems(&silent, &reported, Time::default()), reported);
+            let unresponsive = watched(None::<FileSystem>, FreeSpaceLimits::OfVolume);
+            assert_eq!(full_file_systems(&unresponsive, &reported, Time::default()), reported);
         }
     }
 

@@ -149,9 +149,9 @@ pub fn manifest(name: &str, spec: &str, container: &str) -> String {
 
 /// A client of the gRPC service that issues and checks tokens. It authenticates with the kubeconfig `file`.
 pub fn identities(file: &Path) -> IdentitiesClient<Channel> {
-    let login = Kubeconfig::read(file).and_then(|read| read.login(None, file)).expect("a login");
-    let credentials = Credentials::of(&login).expect("credentials");
-    IdentitiesClient::new(credentials.channel(&login.server, |endpoint| endpoint).expect("a channel"))
+    let auth = Kubeconfig::read(file).and_then(|read| read.login(None, file)).expect("a login");
+    let credentials = Credentials::of(&auth).expect("credentials");
+    IdentitiesClient::new(credentials.channel(&auth.server, |endpoint| endpoint).expect("a channel"))
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -21,8 +21,8 @@ const VAULT_MOUNT: &str = "volumeMounts: [{name: v, mountPath: /vault}]";
 async fn review(cluster: &Cluster, token: &str, audiences: &[&str]) -> String {
     let audiences = audiences.iter().map(ToString::to_string).collect();
     let request = ReviewTokenRequest { token: token.to_owned(), audiences };
-    let answer = identities(&cluster.admin()).review_token(request).await.expect("a review").into_inner();
-    if answer.authenticated { answer.user } else { answer.error }
+    let response = identities(&cluster.admin()).review_token(request).await.expect("a review").into_inner();
+    if response.authenticated { response.user } else { response.error }
 }
 
 fn create_account(cluster: &Cluster, name: &str, fields: &str) {
@@ -83,8 +83,8 @@ fn a_token_is_for_one_audience_one_pod_and_one_node() {
             let [node, namespace, pod, uid, audience] =
                 [node, "default", pod.name(), pod.uid(), audience].map(String::from);
             let request = PodTokenRequest { node, namespace, pod, uid, audience, expiration_seconds: 0 };
-            let answer = as_node.pod_token(request.clone()).await;
-            assert_eq!(answer.map_or_else(|status| status.code(), |_| Code::Ok), code, "{request:?}");
+            let response = as_node.pod_token(request.clone()).await;
+            assert_eq!(response.map_or_else(|status| status.code(), |_| Code::Ok), code, "{request:?}");
         }
         let unbound = CreateTokenRequest { namespace: "default".into(), name: "default".into(), ..Default::default() };
         assert_eq!(as_node.create_token(unbound.clone()).await.expect_err("a node").code(), Code::PermissionDenied);
@@ -200,8 +200,8 @@ fn pods_forwards_probes_and_ordinary_users_get_nothing_at_the_plain_port() {
         let as_user = "cd $(dirname $(which minictl)); setpriv --reuid=1234 env PATH=.:/usr/bin";
         cluster.refused(&format!("{as_user} {}", list(PLAINTEXT_URL)), "runs as user 1234");
 
-        let login = format!("--kubeconfig={}", cluster.admin().display());
-        let _forward = Process::start("minictl", &[&login, "port-forward", "on-host", "7000:7650"]);
+        let kubeconfig_flag = format!("--kubeconfig={}", cluster.admin().display());
+        let _forward = Process::start("minictl", &[&kubeconfig_flag, "port-forward", "on-host", "7000:7650"]);
         cluster.until(&format!("{} 2>&1 | grep 'runs as user 65534'", list("http://127.0.0.1:7000")));
         for (name, probe, refusal) in [
             ("http", "httpGet: {port: 7650, path: /api}", "statuscode: 401"),

@@ -283,7 +283,7 @@ impl FakeApi {
 
     fn handle_message(&self, message: FromAgent) -> Option<ToAgent> {
         let mut state = self.state.lock().expect("lock");
-        let answer = match message {
+        let response = match message {
             FromAgent::Heartbeat(Heartbeat { sequence, .. }) => {
                 Some(ToAgent::Heartbeat(Heartbeat { sequence, server_time_ms: 0 }))
             }
@@ -325,7 +325,7 @@ impl FakeApi {
 
         drop(state);
         self.changed.notify_waiters();
-        answer
+        response
     }
 }
 
@@ -368,8 +368,8 @@ impl Nodes for FakeApi {
         let api = self.clone();
         tokio::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
-                if let Some(answer) = message.message.and_then(|message| api.handle_message(message)) {
-                    let _ = sender.send(Ok(ServerMessage { message: Some(answer) })).await;
+                if let Some(response) = message.message.and_then(|message| api.handle_message(message)) {
+                    let _ = sender.send(Ok(ServerMessage { message: Some(response) })).await;
                 }
             }
         });

@@ -62,10 +62,10 @@ impl PasswordVerifier {
         }
 
         // The thread holds the locks, because it continues when the client disconnects.
-        let turn = self.namespaces.of_namespace(source).lock_owned().await;
+        let guard = self.namespaces.of_namespace(source).lock_owned().await;
         let hashing = Arc::clone(&self.hashing).lock_owned().await;
         let verify = move || {
-            let _locks = (hashing, turn);
+            let _locks = (hashing, guard);
             hashes::verify(&password, &hash)
         };
         if !spawn_blocking(verify).await.unwrap_or(false) || own_hash.is_none() {

@@ -45,7 +45,7 @@ impl AuthRequest<'_> {
         let normal = TemplateValues { uri: self.values.target.path_and_query(), ..self.values };
         let failed = || LocalReply::new(StatusCode::INTERNAL_SERVER_ERROR, "the external authentication has failed");
         let mut headers = headers(auth, &normal, head)?;
-        headers.extend(self.proxy_authorization.map(|login| (header::PROXY_AUTHORIZATION, login)));
+        headers.extend(self.proxy_authorization.map(|credentials| (header::PROXY_AUTHORIZATION, credentials)));
 
         let mut exchange = Exchange {
             pools,

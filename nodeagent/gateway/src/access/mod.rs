@@ -18,8 +18,8 @@ use crate::message::{forwarded::is_in, local_reply::LocalReply};
 pub fn check_ranges(guards: &AccessRules, client: IpAddr) -> Result<bool, LocalReply> {
     let is_listed = is_in(&guards.allowed, client);
     let has_auth = guards.basic.is_some() || guards.external.is_some();
-    let may_go_on = is_listed || guards.allowed.is_empty() || (guards.is_any_enough && has_auth);
-    if is_in(&guards.denied, client) || !may_go_on {
+    let may_proceed = is_listed || guards.allowed.is_empty() || (guards.is_any_enough && has_auth);
+    if is_in(&guards.denied, client) || !may_proceed {
         return Err(LocalReply::new(StatusCode::FORBIDDEN, "the route does not allow the client's address"));
     }
     Ok(has_auth && !(guards.is_any_enough && is_listed))

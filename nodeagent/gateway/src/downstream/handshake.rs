@@ -117,7 +117,7 @@ impl Connection {
     }
 
     /// Checks the access rules of a route, and connects to an endpoint of its backend, whose workload may sleep.
-    async fn reach(&self, table: &Table, route: &Route) -> Result<(TcpStream, SocketAddr), LocalReply> {
+    async fn connect_backend(&self, table: &Table, route: &Route) -> Result<(TcpStream, SocketAddr), LocalReply> {
         let shared = &self.worker.shared;
         if access::check_ranges(&route.guards, self.client.peer)? {
             return Err(LocalReply::new(StatusCode::FORBIDDEN, "the gateway cannot check a login inside of TLS"));
@@ -149,7 +149,7 @@ impl Connection {
         let began = Instant::now();
         let shared = &self.worker.shared;
         let (stats, result) = match found {
-            Ok(found) => (&found.stats, Box::pin(self.reach(table, &found.route)).await),
+            Ok(found) => (&found.stats, Box::pin(self.connect_backend(table, &found.route)).await),
             Err(local_reply) => (&shared.unrouted, Err(local_reply)),
         };
         let outcome = match &result {

@@ -118,9 +118,9 @@ impl AsyncRead for MonitoredSocket {
         } else if self.unread.len() <= buffer.remaining() {
             buffer.put_slice(&std::mem::take(&mut self.unread));
         } else {
-            let room = buffer.remaining();
-            buffer.put_slice(&self.unread[..room]);
-            self.unread.advance(room);
+            let capacity = buffer.remaining();
+            buffer.put_slice(&self.unread[..capacity]);
+            self.unread.advance(capacity);
         }
 
         let MonitoredSocket { client, protocol, .. } = &mut *self;

@@ -104,7 +104,7 @@ pub fn hashed(
 /// returns one that recently failed to connect only if no other is left.
 pub fn endpoint(
     endpoints: &[Endpoint],
-    turn: usize,
+    round_robin: usize,
     token: Option<u64>,
     failed: &[SocketAddr],
     is_avoided: impl Fn(SocketAddr) -> bool,
@@ -112,7 +112,7 @@ pub fn endpoint(
     let is_left = |endpoint: &&Endpoint| !failed.contains(&endpoint.address);
     let is_good = |endpoint: &&Endpoint| is_left(endpoint) && !is_avoided(endpoint.address);
     let stuck = token.and_then(|token| endpoints.iter().find(|endpoint| endpoint.token == token));
-    let next = endpoints.get(turn.checked_rem(endpoints.len())?);
+    let next = endpoints.get(round_robin.checked_rem(endpoints.len())?);
     if let Some(endpoint) = stuck.filter(is_good).or(next.filter(is_good)) {
         return Some(*endpoint);
     }
@@ -123,7 +123,7 @@ pub fn endpoint(
     }
 
     // Spread a bad endpoint's requests over all others. Otherwise the next endpoint would get twice its load.
-    Some(*others[(turn / endpoints.len()).checked_rem(others.len())?])
+    Some(*others[(round_robin / endpoints.len()).checked_rem(others.len())?])
 }
 
 #[cfg(test)]
@@ -136,8 +136,10 @@ mod tests {
         let counts = |token, failed: &[usize], avoided: &[u16]| {
             let failed: Vec<_> = failed.iter().map(|index| endpoints[*index].address).collect();
             let mut counts = [0; 3];
-            for turn in 0..12 {
-                if let Some(chosen) = endpoint(&endpoints, turn, token, &failed, |it| avoided.contains(&it.port())) {
+            for round_robin in 0..12 {
+                if let Some(chosen) =
+                    endpoint(&endpoints, round_robin, token, &failed, |it| avoided.contains(&it.port()))
+                {
                     counts[usize::from(chosen.address.port())] += 1;
                 }
             }

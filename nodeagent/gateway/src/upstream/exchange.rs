@@ -121,7 +121,7 @@ impl Exchange<'_> {
         let mut local_reply = LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready endpoint");
         let Some(backend) = self.backend else { return Err(local_reply) };
         let may_upgrade = self.frame();
-        let turn = backend.turn.fetch_add(1, Ordering::Relaxed);
+        let round_robin = backend.round_robin.fetch_add(1, Ordering::Relaxed);
         let mut failed = Vec::new();
         let mut needs_new_connection = false;
 
@@ -129,7 +129,8 @@ impl Exchange<'_> {
         let mut may_lose_new_connection = true;
         for attempt in 0..MAX_ATTEMPTS {
             let is_avoided = |address| self.pools.is_avoided(address);
-            let Some(endpoint) = balancing::endpoint(&backend.endpoints, turn, self.token, &failed, is_avoided) else {
+            let Some(endpoint) = balancing::endpoint(&backend.endpoints, round_robin, self.token, &failed, is_avoided)
+            else {
                 break;
             };
 
@@ -138,11 +139,11 @@ impl Exchange<'_> {
             }
 
             let key = (endpoint.address, self.protocol);
-            let kept = if needs_new_connection { None } else { self.pools.take(key) };
-            let is_new = kept.is_none();
+            let pooled = if needs_new_connection { None } else { self.pools.take(key) };
+            let is_new = pooled.is_none();
             let is_last = failed.len() + 1 == backend.endpoints.len() || attempt + 1 == MAX_ATTEMPTS;
             let limit = if is_last { self.timeouts.last_connect } else { self.timeouts.connect };
-            let conn = match kept {
+            let conn = match pooled {
                 Some(conn) => Ok(conn),
                 None => Box::pin(self.pools.connect(key, limit)).await,
             };

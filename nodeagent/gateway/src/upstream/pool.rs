@@ -76,18 +76,19 @@ impl Pools {
     /// A pooled connection that can take a request.
     pub fn take(&self, key: PoolKey) -> Option<UpstreamConnection> {
         if matches!(key.1, Protocol::H2c | Protocol::H2) {
-            let has_room = |conn: &&Rc<Http2>| self.is_usable(conn) && Rc::strong_count(conn) <= conn.max_streams.get();
-            return self.http2.borrow().get(&key)?.iter().find(has_room).cloned().map(UpstreamConnection::Http2);
+            let has_capacity =
+                |conn: &&Rc<Http2>| self.is_usable(conn) && Rc::strong_count(conn) <= conn.max_streams.get();
+            return self.http2.borrow().get(&key)?.iter().find(has_capacity).cloned().map(UpstreamConnection::Http2);
         }
-        let is_young = |idle: &mut Idle| idle.since.elapsed() < self.limits.backend_idle;
-        let idle = self.http1.borrow_mut().get_mut(&ordered(key))?.pop_if(is_young)?;
+        let is_fresh = |idle: &mut Idle| idle.since.elapsed() < self.limits.backend_idle;
+        let idle = self.http1.borrow_mut().get_mut(&ordered(key))?.pop_if(is_fresh)?;
         self.idle_count.set(self.idle_count.get() - 1);
         Some(UpstreamConnection::Http1(idle.conn))
     }
 
     fn is_usable(&self, conn: &Rc<Http2>) -> bool {
-        let is_young = Rc::strong_count(conn) > 1 || conn.used_at.get().elapsed() < self.limits.backend_idle;
-        is_young && conn.max_streams.get() > 0 && !conn.sender.is_closed()
+        let is_fresh = Rc::strong_count(conn) > 1 || conn.used_at.get().elapsed() < self.limits.backend_idle;
+        is_fresh && conn.max_streams.get() > 0 && !conn.sender.is_closed()
     }
 
     /// Returns a connection to the pool after its response is complete, if it is reusable.

@@ -16,12 +16,13 @@ use crate::{message::local_reply::LocalReply, table::Backend};
 pub async fn connect(pools: &Pools, backend: Option<&Backend>) -> Result<(TcpStream, SocketAddr), LocalReply> {
     let mut local_reply = LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready endpoint");
     let Some(backend) = backend else { return Err(local_reply) };
-    let turn = backend.turn.fetch_add(1, Ordering::Relaxed);
+    let round_robin = backend.round_robin.fetch_add(1, Ordering::Relaxed);
     let attempts = MAX_ATTEMPTS.min(backend.endpoints.len());
     let mut failed = Vec::new();
 
     while failed.len() < attempts
-        && let Some(endpoint) = balancing::endpoint(&backend.endpoints, turn, None, &failed, |it| pools.is_avoided(it))
+        && let Some(endpoint) =
+            balancing::endpoint(&backend.endpoints, round_robin, None, &failed, |it| pools.is_avoided(it))
     {
         let limit = if failed.len() + 1 == attempts { pools.limits().last_connect } else { pools.limits().connect };
         let connected = timeout(limit, TcpStream::connect(endpoint.address)).await;

@@ -188,13 +188,13 @@ impl Gateway {
         Connection::http1(self.http).await.fetch(request).await
     }
 
-    pub async fn control(&self, question: &GatewayQuery) -> String {
+    pub async fn control(&self, query: &GatewayQuery) -> String {
         let mut stream = UnixStream::connect(self.directory.path().join("control")).await.expect("the socket");
-        let line = serde_json::to_string(question).expect("JSON") + "\n";
+        let line = serde_json::to_string(query).expect("JSON") + "\n";
         stream.write_all(line.as_bytes()).await.expect("a question");
-        let mut answer = String::new();
-        with_timeout(stream.read_to_string(&mut answer)).await.expect("an answer");
-        answer
+        let mut response = String::new();
+        with_timeout(stream.read_to_string(&mut response)).await.expect("an answer");
+        response
     }
 
     /// The value of a series, without the start `minipod_gateway_` of its name.
@@ -204,8 +204,8 @@ impl Gateway {
     }
 
     pub async fn log(&self, source: &str, cursor: &str) -> AccessLog {
-        let question = GatewayQuery::AccessLog { source: source.into(), cursor: cursor.into() };
-        serde_json::from_str(&self.control(&question).await).expect("a log")
+        let query = GatewayQuery::AccessLog { source: source.into(), cursor: cursor.into() };
+        serde_json::from_str(&self.control(&query).await).expect("a log")
     }
 
     pub fn begin_drain(&mut self) {

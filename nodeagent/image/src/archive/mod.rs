@@ -524,11 +524,11 @@ mod tests {
                 Err(error) => Err(error.to_string()),
             };
 
-            let lack = format!("it has no image for linux/{}", architecture());
+            let message = format!("it has no image for linux/{}", architecture());
             let none = if platforms.is_empty() {
-                format!("image archive: {lack}")
+                format!("image archive: {message}")
             } else {
-                format!(r#"{lack}, only for ["linux/s390x"]: choose nodes by kubernetes.io/arch"#)
+                format!(r#"{message}, only for ["linux/s390x"]: choose nodes by kubernetes.io/arch"#)
             };
             assert_eq!(found, want.map(digest).ok_or(none), "{index}");
         }

@@ -203,8 +203,8 @@ async fn download(
     let path = file.to_owned();
     let writing = tokio::task::spawn_blocking(move || write_file(Reader::new(receiver), &path));
     let passed = async {
-        let silent = |_| format!("nothing has arrived for {} s", IDLE_TIMEOUT.as_secs());
-        while let Some(chunk) = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(silent)? {
+        let timeout_error = |_| format!("nothing has arrived for {} s", IDLE_TIMEOUT.as_secs());
+        while let Some(chunk) = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(timeout_error)? {
             let chunk = chunk?;
             let bytes = chunk.len() as u64;
             if received.fetch_add(bytes, Ordering::Relaxed) + bytes > blob.bytes {

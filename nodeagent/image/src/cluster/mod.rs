@@ -152,11 +152,11 @@ impl ClusterImageStore {
         let is_same = |version: &ImageVersion| version.id == image.id.as_str();
         let table = self.table();
         let mut versions = table.rows.values().flat_map(|row| &row.versions);
-        let comes_back = |name: &String| {
+        let is_refetchable = |name: &String| {
             image.pulled_as(name).is_some()
                 || table.find(name, architecture()).is_some_and(|(_, current)| is_same(current))
         };
-        versions.any(|version| is_same(version) && !version.nodes.is_empty()) && image.names.iter().all(comes_back)
+        versions.any(|version| is_same(version) && !version.nodes.is_empty()) && image.names.iter().all(is_refetchable)
     }
 }
 

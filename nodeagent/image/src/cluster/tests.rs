@@ -169,9 +169,9 @@ async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
         let fetched = node.fetch(NAME, &holder).await.expect("fetch");
         let options = LoadOptions { name: Some(NAME.into()), entrypoint: vec!["/run".into()], ..Default::default() };
         let loaded = single.load_locally(archive, options).expect("load");
-        let essence =
+        let compared_fields =
             |image: &ImageRecord| (image.id.clone(), image.names.clone(), image.config.clone(), image.layers.clone());
-        assert_eq!(essence(&fetched), essence(&loaded));
+        assert_eq!(compared_fields(&fetched), compared_fields(&loaded));
         assert!(!node.dir.path().join("images/blobs").exists());
         assert!(names(&node.dir.path().join("layers")).iter().all(|name| !name.starts_with('.')), "the blobs are gone");
     }
@@ -380,16 +380,16 @@ async fn a_holder_detects_corruption_and_keeps_blobs_until_they_are_unassigned()
     let version = holder.keep_layers(&[layer("a")], 1).await;
     let blobs = version.blobs();
     let cluster = &holder.cluster;
-    let spoil = || fs::write(holder.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
+    let corrupt = || fs::write(holder.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
     holder.receive_table(&[&version], true);
-    spoil();
+    corrupt();
     cluster.scrub(boot_ms());
     assert!(!cluster.reconcile(boot_ms()).has_missing_blobs);
     blobs.iter().for_each(|_| cluster.scrub(boot_ms() + FIRST_SCRUB_MS));
     assert!(cluster.reconcile(boot_ms()).has_missing_blobs);
     assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobAbsent(_))));
     holder.keep_layers(&[layer("a")], 1).await;
-    spoil();
+    corrupt();
     assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobDamaged { .. })));
     assert_eq!(cluster.blobs.missing(&blobs), blobs[..1]);
 

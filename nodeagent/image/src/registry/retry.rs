@@ -72,19 +72,19 @@ mod tests {
             retry_after: seconds.map(Duration::from_secs),
         };
 
-        let pauses = |error: &RegistryError| -> Vec<u128> {
+        let delays = |error: &RegistryError| -> Vec<u128> {
             let mut retries = Retries::default();
             let next = || retries.next_backoff(error, true, Duration::from_millis(250)).map(|delay| delay.as_millis());
             std::iter::from_fn(next).collect()
         };
 
         let growing = [250, 500, 1000, 2000, 4000];
-        assert_eq!(pauses(&status(StatusCode::SERVICE_UNAVAILABLE, None)), growing);
-        assert_eq!(pauses(&status(StatusCode::BAD_GATEWAY, Some(0))), growing);
-        assert_eq!(pauses(&RegistryError::Truncated { bytes: 1, of_bytes: 2 }), growing);
-        assert_eq!(pauses(&status(StatusCode::TOO_MANY_REQUESTS, Some(3))), [3000, 3000, 3000, 3000, 4000]);
+        assert_eq!(delays(&status(StatusCode::SERVICE_UNAVAILABLE, None)), growing);
+        assert_eq!(delays(&status(StatusCode::BAD_GATEWAY, Some(0))), growing);
+        assert_eq!(delays(&RegistryError::Truncated { bytes: 1, of_bytes: 2 }), growing);
+        assert_eq!(delays(&status(StatusCode::TOO_MANY_REQUESTS, Some(3))), [3000, 3000, 3000, 3000, 4000]);
 
-        for in_vain in [
+        for permanent_error in [
             status(StatusCode::TOO_MANY_REQUESTS, Some(3600)),
             status(StatusCode::INTERNAL_SERVER_ERROR, None),
             status(StatusCode::BAD_REQUEST, Some(1)),
@@ -92,7 +92,7 @@ mod tests {
             RegistryError::NotFound,
             RegistryError::Unauthorized,
         ] {
-            assert_eq!(pauses(&in_vain), [0_u128; 0], "{in_vain}");
+            assert_eq!(delays(&permanent_error), [0_u128; 0], "{permanent_error}");
         }
     }
 }

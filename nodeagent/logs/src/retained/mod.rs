@@ -174,7 +174,7 @@ impl RetainedLogs {
     /// back.
     pub fn forget_logs(&self, uid: &str) {
         if files::is_path_component(uid) && self.dir.join(uid).exists() {
-            lock(&self.state).pods.retain(|kept| kept.head.uid != uid);
+            lock(&self.state).pods.retain(|retained| retained.head.uid != uid);
             self.remove_files(uid);
         }
     }
@@ -251,7 +251,7 @@ impl RetainedLogs {
         let pod_bytes = run_bytes.saturating_mul(MAX_FULL_RUNS_PER_POD).min(bytes / POD_SHARE_DIVISOR);
         match files::copy(&mut pod, pod_logs, &dir, (run_bytes, pod_bytes)) {
             Ok(true) => self.change(|state| {
-                state.pods.retain(|kept| kept.head.uid != pod.uid);
+                state.pods.retain(|retained| retained.head.uid != pod.uid);
                 state.pods.push(RetainedPod::new(pod));
                 state.take_beyond(&self.limits)
             }),

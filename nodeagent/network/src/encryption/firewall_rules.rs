@@ -104,7 +104,7 @@ impl EncryptionRules {
             let senders = [format!("ip saddr {pod_cidr}"), format!("ct status dnat meta mark & {SERVICE_MARK} != 0")];
             unknown = senders.map(|sender| format!("{new} {sender} fib daddr type != local drop")).join("; ");
         }
-        if let Some(api) = api.filter(|api| api.is_way_of_agent) {
+        if let Some(api) = api.filter(|api| api.is_used_by_agent) {
             let new = format!("ct status & confirmed == 0 ct original ip daddr {}", api.service.ip());
             (api_call, api_accept) = (format!("{new} {plain}"), format!("{new} accept"));
         }

@@ -103,8 +103,8 @@ impl IpRule {
         message
     }
 
-    fn parse(answer: RouteNetlinkMessage) -> Option<Self> {
-        let RouteNetlinkMessage::NewRule(RuleMessage { header, attributes, .. }) = answer else { return None };
+    fn parse(response: RouteNetlinkMessage) -> Option<Self> {
+        let RouteNetlinkMessage::NewRule(RuleMessage { header, attributes, .. }) = response else { return None };
         let is_inverted = header.flags.contains(RuleFlags::Invert);
         let mut rule = Self { is_inverted, action: header.action, ..Self::default() };
         for attribute in attributes {
@@ -141,12 +141,12 @@ pub(super) fn first_priority(all: &[IpRule]) -> u32 {
 
 /// The rules of all programs. Empty if the kernel lacks CONFIG_IP_MULTIPLE_TABLES, which a plain network does not need.
 pub(super) fn read_all(netlink: &mut Netlink) -> Result<Vec<IpRule>, NetError> {
-    let mut question = RuleMessage::default();
-    question.header.family = AddressFamily::Inet;
+    let mut request = RuleMessage::default();
+    request.header.family = AddressFamily::Inet;
 
-    let all = match netlink.dump(RouteNetlinkMessage::GetRule(question)) {
+    let all = match netlink.dump(RouteNetlinkMessage::GetRule(request)) {
         Err(error) if is_errno(&error, Errno::EOPNOTSUPP) => Vec::new(),
-        answer => answer.map_err(|e| netlink_error("list", "routing rules", e))?,
+        response => response.map_err(|e| netlink_error("list", "routing rules", e))?,
     };
     Ok(all.into_iter().filter_map(IpRule::parse).collect())
 }

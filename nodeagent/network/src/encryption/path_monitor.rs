@@ -211,10 +211,10 @@ impl Worker {
         }
 
         let (_, link_packets) = self.read_link()?;
-        let mut looked = Ok(());
-        self.paths.tick(now, link_packets, || self.device.peers().map_err(|error| looked = Err(error)).ok());
+        let mut poll_result = Ok(());
+        self.paths.tick(now, link_packets, || self.device.peers().map_err(|error| poll_result = Err(error)).ok());
         self.publish();
-        self.perform().and(looked)
+        self.perform().and(poll_result)
     }
 
     fn perform(&mut self) -> io::Result<()> {
@@ -248,10 +248,10 @@ impl Worker {
     fn read_link(&mut self) -> io::Result<(u32, u64)> {
         let mut request = LinkMessage::default();
         request.header.index = self.device.index();
-        let answer = self.netlink.get(RouteNetlinkMessage::GetLink(request));
-        let answer =
-            answer.map_err(|e| io::Error::new(e.kind(), format!("read the link {}: {e}", self.device.name())))?;
-        let RouteNetlinkMessage::NewLink(link) = answer else { return Err(io::ErrorKind::InvalidData.into()) };
+        let response = self.netlink.get(RouteNetlinkMessage::GetLink(request));
+        let response =
+            response.map_err(|e| io::Error::new(e.kind(), format!("read the link {}: {e}", self.device.name())))?;
+        let RouteNetlinkMessage::NewLink(link) = response else { return Err(io::ErrorKind::InvalidData.into()) };
         let mut mtu = 0;
         let mut packets = 0;
 

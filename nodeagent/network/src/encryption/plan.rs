@@ -90,8 +90,8 @@ impl PlanInputs<'_> {
 
     /// The owner of each virtual IP. Addresses of this machine count too, because they may move at any time.
     fn virtual_ips(&self) -> BTreeMap<Ipv4Addr, &str> {
-        let moving = self.view.moving.iter().map(|(ip, holder)| (*ip, holder.as_str()));
-        moving.filter(|(ip, _)| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
+        let vip_owners = self.view.vip_owners.iter().map(|(ip, holder)| (*ip, holder.as_str()));
+        vip_owners.filter(|(ip, _)| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
     /// The machine's address that gets the packets for the InternalIP, if the peers send these through their devices.
@@ -107,7 +107,7 @@ impl PlanInputs<'_> {
         let view = self.view;
         let mut networks = view.cluster_ip_sources.clone();
         networks.extend(self.addresses.values());
-        networks.extend(self.addresses.keys().chain(view.moving.keys()).map(|ip| Cidr::around(*ip, 32)));
+        networks.extend(self.addresses.keys().chain(view.vip_owners.keys()).map(|ip| Cidr::around(*ip, 32)));
 
         let of_nodes = view.nodes().iter().filter_map(|node| node.address);
         let endpoints = view.peers.iter().flat_map(|peer| &peer.endpoints).map(SocketAddr::ip);
@@ -343,7 +343,7 @@ pub(super) mod tests {
         view.set_nodes(Some(stage), &peers.iter().chain(without_key).map(node_of).collect::<Vec<_>>(), peers);
 
         let holders = [(101, "n1"), (102, "n3"), (103, "")];
-        view.moving = holders.map(|(last, node)| (Ipv4Addr::new(192, 0, 2, last), node.to_owned())).into();
+        view.vip_owners = holders.map(|(last, node)| (Ipv4Addr::new(192, 0, 2, last), node.to_owned())).into();
         let addresses = [[192, 0, 2, 0], [10, 42, 0, 1], [10, 42, 9, 1]].map(Ipv4Addr::from);
         decide(&PlanInputs {
             config: &NetConfig::of_test("mp0", "/nowhere".as_ref(), "10.42.0.0/24"),
@@ -410,8 +410,8 @@ pub(super) mod tests {
     #[test]
     fn a_node_whose_pods_are_on_this_machine_is_no_peer() {
         let sibling = Peer { address: peer(0).address, ..peer(9) };
-        let heir = Peer { pod_cidr: peer(0).pod_cidr, ..peer(2) };
-        let plan = plan(Stage::On, true, &[sibling, heir], &[]);
+        let successor = Peer { pod_cidr: peer(0).pod_cidr, ..peer(2) };
+        let plan = plan(Stage::On, true, &[sibling, successor], &[]);
         assert!(plan.peers.is_empty() && plan.pod_routes == Some(AgentRoutes::new()), "{plan:?}");
         let taken = "10.42.0.0/24 at 192.0.2.2: pods of this node have addresses in 10.42.0.0/24";
         assert_eq!(Vec::from_iter(plan.unreachable.values()), [taken]);

@@ -42,7 +42,7 @@ pub(crate) struct ClusterView {
     pub(crate) peers: Vec<Peer>,
     /// The owner of each virtual IP, or an empty string.
     #[serde(default, rename = "moving")]
-    pub(crate) moving: BTreeMap<Ipv4Addr, String>,
+    pub(crate) vip_owners: BTreeMap<Ipv4Addr, String>,
     /// The nodes whose unencrypted traffic needs the VXLAN tunnel. This is remembered for when encryption is turned
     /// off, because an encrypted node cannot probe it.
     pub(crate) tunnelled: BTreeSet<Ipv4Addr>,

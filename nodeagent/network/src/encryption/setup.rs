@@ -81,7 +81,7 @@ impl Encryption {
         view.has_sent |= view.stage >= Stage::Sending;
         if view.stage == Stage::Off && !(view.has_sent && self.keep_frozen(netlink, config)) {
             (self.device, view.has_sent, view.peers) = (None, false, Vec::new());
-            view.moving.clear();
+            view.vip_owners.clear();
             return false;
         }
 
@@ -358,8 +358,8 @@ fn diverted_range(netlink: &mut Netlink, config: &NetConfig, plan: &EncryptionPl
     for (key, route) in plan.pod_routes.as_ref()?.iter().chain(own_routes) {
         let NextHop::Device { link, .. } = route.next_hop else { continue };
 
-        let answer = netlink.get(links::look_up_route_from(config.pod_cidr.gateway(), key.destination.base));
-        let hop = answer.ok().as_ref().and_then(Hop::of);
+        let response = netlink.get(links::look_up_route_from(config.pod_cidr.gateway(), key.destination.base));
+        let hop = response.ok().as_ref().and_then(Hop::of);
         if hop.is_none_or(|hop| hop.link != link && !hop.is_local) {
             return Some(key.destination);
         }
@@ -381,8 +381,9 @@ fn set_routes(
 ) -> Result<(), NetError> {
     let existing = route_table::read(netlink, &is_selected)?;
     let is_secret = |hop| matches!(hop, NextHop::Device { .. } | NextHop::Unreachable);
-    let kept = existing.iter().filter(|(_, route)| !knows_nodes && is_secret(route.next_hop));
-    let wanted = kept.chain(wanted).filter(|(key, _)| is_selected(key)).map(|(key, route)| (*key, *route)).collect();
+    let retained = existing.iter().filter(|(_, route)| !knows_nodes && is_secret(route.next_hop));
+    let wanted =
+        retained.chain(wanted).filter(|(key, _)| is_selected(key)).map(|(key, route)| (*key, *route)).collect();
     let refused = route_table::change(netlink, &existing, &wanted)?.into_iter().next();
     refused.map_or(Ok(()), |(to, error)| Err(netlink_error("add the route to", &to.to_string(), error)))
 }
@@ -405,8 +406,8 @@ fn still_departed(
         return routed.collect();
     }
     let present: BTreeSet<IpAddr> = view.nodes().iter().filter_map(|node| node.address).collect();
-    let gone = routed.filter(|ip| !present.contains(&IpAddr::V4(*ip)) && !view.moving.contains_key(ip));
-    *departed = gone.map(|ip| (ip, departed.get(&ip).copied().unwrap_or(now))).collect();
+    let removed = routed.filter(|ip| !present.contains(&IpAddr::V4(*ip)) && !view.vip_owners.contains_key(ip));
+    *departed = removed.map(|ip| (ip, departed.get(&ip).copied().unwrap_or(now))).collect();
     departed.iter().filter(|(_, since)| now < **since + DEPARTED_TIME).map(|(ip, _)| *ip).collect()
 }
 
@@ -417,8 +418,9 @@ fn path_mtus<'a>(paths: &[PathReport], view: &'a ClusterView, existing: &AgentRo
     let found: BTreeMap<&str, Option<u32>> = working.map(|path| (path.node.as_str(), path.mtu)).collect();
     let mtus = view.peers.iter().filter_map(|peer| {
         let route = existing.get(&RouteKey::of_pods(peer.pod_cidr));
-        let kept = route.filter(|route| matches!(route.next_hop, NextHop::Device { .. })).and_then(|route| route.mtu);
-        Some((peer.name.as_str(), found.get(peer.name.as_str()).copied().unwrap_or(kept)?))
+        let retained =
+            route.filter(|route| matches!(route.next_hop, NextHop::Device { .. })).and_then(|route| route.mtu);
+        Some((peer.name.as_str(), found.get(peer.name.as_str()).copied().unwrap_or(retained)?))
     });
     mtus.collect()
 }

@@ -26,7 +26,7 @@ impl Network {
     /// Sets the owner of each virtual IP; an empty string means none. Pod traffic to these addresses is encrypted like
     /// traffic to the owner's node address. Takes effect at the next route update.
     pub fn set_virtual_ips(&self, holders: BTreeMap<Ipv4Addr, String>) {
-        self.shared.with_others(|others| others.view.moving = holders);
+        self.shared.with_others(|others| others.view.vip_owners = holders);
     }
 
     /// Sets the cluster's stage and all other nodes, and creates exactly the routes to their pods. If one route fails,
@@ -117,10 +117,10 @@ impl Network {
         let gateway = shared.config.pod_cidr.gateway();
         // The echoes run without the lock.
         let nodes = shared.with_others(OtherNodes::next_to_probe).unwrap_or_default();
-        let answers = echo::probe(gateway, &nodes).map_err(NetError::Probe)?;
-        let round = shared.with_others(|others| others.next_sizes(&shared.config.bridge, &answers)).unwrap_or_default();
+        let results = echo::probe(gateway, &nodes).map_err(NetError::Probe)?;
+        let round = shared.with_others(|others| others.next_sizes(&shared.config.bridge, &results)).unwrap_or_default();
         let answered = echo::answered_sizes(gateway, &round.0).map_err(NetError::Probe)?;
-        let outcome = shared.with_others(|others| others.record(&shared.config, &answers, &round, &answered));
+        let outcome = shared.with_others(|others| others.record(&shared.config, &results, &round, &answered));
         Ok(outcome.unwrap_or(ProbeOutcome { has_new_paths: false, is_undecided: false }))
     }
 

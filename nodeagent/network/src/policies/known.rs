@@ -36,9 +36,9 @@ struct LocalPod {
     ports: Vec<NamedPort>,
     address: Option<Ipv4Addr>,
     /// Whether the API server has removed the pod. Its processes may still run.
-    is_gone: bool,
+    is_deleted: bool,
     /// The isolation from policies that were deleted. Only a deleted pod retains it.
-    kept: Isolation,
+    retained_isolation: Isolation,
 }
 
 /// The policies of the cluster, and the pods of this node.
@@ -64,14 +64,14 @@ impl KnownPolicies {
         if changes.is_complete || !changes.removed_policies.is_empty() {
             self.awaits_pods = true;
             for pod in self.pods.values_mut().filter(|pod| pod.address.is_some()) {
-                pod.kept = isolation(&self.selecting, pod);
+                pod.retained_isolation = isolation(&self.selecting, pod);
             }
         }
 
         if changes.has_sent_pods {
             self.awaits_pods = false;
-            for pod in self.pods.values_mut().filter(|pod| !pod.is_gone) {
-                pod.kept = Isolation::default();
+            for pod in self.pods.values_mut().filter(|pod| !pod.is_deleted) {
+                pod.retained_isolation = Isolation::default();
             }
         }
 
@@ -109,23 +109,26 @@ impl KnownPolicies {
     }
 
     /// The isolation that pods have from deleted policies, by uid.
-    pub fn kept(&self) -> impl Iterator<Item = (&str, Isolation)> {
-        self.pods.iter().map(|(uid, pod)| (uid.as_str(), pod.kept)).filter(|(_, kept)| *kept != Isolation::default())
+    pub fn retained_isolation(&self) -> impl Iterator<Item = (&str, Isolation)> {
+        self.pods
+            .iter()
+            .map(|(uid, pod)| (uid.as_str(), pod.retained_isolation))
+            .filter(|(_, retained_isolation)| *retained_isolation != Isolation::default())
     }
 
-    /// Sets what [`KnownPolicies::kept`] has returned before the agent's restart.
-    pub fn restore(&mut self, kept: &BTreeMap<String, Isolation>) {
+    /// Sets what [`KnownPolicies::retained_isolation`] has returned before the agent's restart.
+    pub fn restore(&mut self, retained_isolation: &BTreeMap<String, Isolation>) {
         self.awaits_pods = false;
         for (uid, pod) in &mut self.pods {
-            pod.kept = kept.get(uid).copied().unwrap_or_default();
+            pod.retained_isolation = retained_isolation.get(uid).copied().unwrap_or_default();
         }
     }
 
     /// Records the latest state of a pod. Returns whether the rules may have to change.
-    pub fn note_pod(&mut self, pod: &Pod) -> bool {
+    pub fn update_pod(&mut self, pod: &Pod) -> bool {
         let Some(meta) = &pod.metadata else { return false };
         let known = self.pods.entry(meta.uid.clone()).or_default();
-        known.is_gone = false;
+        known.is_deleted = false;
 
         // The ports change with the pod's injected sidecars.
         let ports = NamedPort::all_of(pod.spec());
@@ -140,10 +143,10 @@ impl KnownPolicies {
     }
 
     /// Records that the API server has removed the pods with certain uids.
-    pub fn note_gone(&mut self, is_gone: impl Fn(&str) -> bool) {
+    pub fn mark_deleted(&mut self, is_deleted: impl Fn(&str) -> bool) {
         self.pods.retain(|uid, pod| {
-            pod.is_gone |= is_gone(uid);
-            !pod.is_gone || pod.address.is_some()
+            pod.is_deleted |= is_deleted(uid);
+            !pod.is_deleted || pod.address.is_some()
         });
     }
 
@@ -158,8 +161,8 @@ impl KnownPolicies {
         let Some(meta) = &pod.metadata else { return false };
         // The caller's copy of a known pod may be older.
         if !self.pods.contains_key(&meta.uid) {
-            self.note_pod(pod);
-            self.pods.entry(meta.uid.clone()).or_default().is_gone = true;
+            self.update_pod(pod);
+            self.pods.entry(meta.uid.clone()).or_default().is_deleted = true;
         }
         let known = self.pods.entry(meta.uid.clone()).or_default();
         known.address = Some(address);
@@ -170,8 +173,8 @@ impl KnownPolicies {
     pub fn release(&mut self, uid: &str) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         pod.address = None;
-        pod.kept = Isolation::default();
-        if pod.is_gone {
+        pod.retained_isolation = Isolation::default();
+        if pod.is_deleted {
             self.pods.remove(uid);
         }
     }
@@ -227,10 +230,10 @@ impl KnownPolicies {
 fn isolation(set: &PolicySet, pod: &LocalPod) -> Isolation {
     if pod.namespace.is_empty() {
         // Any policy may select this pod.
-        return pod.kept.or(Isolation { ingress: !set.is_empty(), egress: !set.is_empty() });
+        return pod.retained_isolation.or(Isolation { ingress: !set.is_empty(), egress: !set.is_empty() });
     }
     let selecting = set.in_namespace(&pod.namespace).filter(|policy| policy.selects(&pod.labels));
-    selecting.fold(pod.kept, |sum, policy| {
+    selecting.fold(pod.retained_isolation, |sum, policy| {
         sum.or(Isolation { ingress: policy.message.isolates_ingress, egress: policy.message.isolates_egress })
     })
 }

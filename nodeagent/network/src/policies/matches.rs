@@ -42,10 +42,10 @@ fn span(text: &str) -> Option<Span> {
 /// Sorts ranges, and joins those that touch. nft refuses ranges that overlap.
 fn merged(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort_unstable();
-    spans.dedup_by(|next, kept| {
-        let touches = next.0 <= kept.1.saturating_add(1);
+    spans.dedup_by(|next, previous| {
+        let touches = next.0 <= previous.1.saturating_add(1);
         if touches {
-            kept.1 = kept.1.max(next.1);
+            previous.1 = previous.1.max(next.1);
         }
         touches
     });

@@ -196,11 +196,11 @@ impl Table {
         }
 
         // The kernel deletes only a chain or a set that no rule names.
-        let gone: Vec<&String> = old.chains.keys().filter(|chain| !self.chains.contains_key(*chain)).collect();
-        for chain in &gone {
+        let removed: Vec<&String> = old.chains.keys().filter(|chain| !self.chains.contains_key(*chain)).collect();
+        for chain in &removed {
             fill(chain, &[]);
         }
-        for chain in gone {
+        for chain in removed {
             let _ = writeln!(out, "delete chain ip {name} {chain}");
         }
         for set in old.sets.keys().filter(|set| !self.sets.contains_key(*set)) {

@@ -14,7 +14,7 @@ use minipod_proto::v1::{
 };
 
 use super::*;
-use crate::tests::{ip_says, netns, on_a_node, open, wait_until};
+use crate::tests::{ip_output, netns, on_a_node, open, wait_until};
 use crate::{Cidr, Netns, Network, PortMapping, Protocol};
 
 const BRIDGE: &str = "mptest0";
@@ -91,7 +91,7 @@ impl Node {
             let inside = netns();
             let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 5353, port: 53 };
             let mappings = if name == "b" { vec![mapping] } else { Vec::new() };
-            known.note_pod(&pod(name));
+            known.update_pod(&pod(name));
             known.assign_address(&pod(name), network.attach(name, &inside, &mappings).expect("attached").ip);
             pods.push(inside);
         }
@@ -219,7 +219,7 @@ fn a_pod_that_is_gone_keeps_a_deleted_policy_until_it_has_ended() {
             removed_policies: vec!["n/b".into(), "n/c".into()],
             ..Default::default()
         }));
-        node.known.note_gone(|uid| uid == "b");
+        node.known.mark_deleted(|uid| uid == "b");
         node.apply_message(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
         node.expect(A, B, 80, false);
         node.expect(A, C, 80, true);
@@ -265,7 +265,7 @@ fn no_sort_of_packet_gets_past_a_policy() {
             // The file exists only with the module br_netfilter.
             let _ = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", bridge_calls_iptables);
             let mut node = Node::new(dir);
-            let run = |pod: usize, words: &str| ip_says(&node.pods[pod], &words.split(' ').collect::<Vec<_>>());
+            let run = |pod: usize, words: &str| ip_output(&node.pods[pod], &words.split(' ').collect::<Vec<_>>());
             run(A, "route add 10.99.0.3/32 dev eth0");
             run(A, "address add 10.99.7.7/32 dev eth0");
             run(A, "address add fd00::a/64 dev eth0 nodad");
@@ -345,7 +345,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
             changes.groups.push(Group { removed, ..group(rng.u64(1..3), member(&mut rng)) });
             changes.groups.push(group(3, Member { protocol: 17, port: 53, ..member(&mut rng) }));
             known.apply_message(message(changes));
-            known.note_pod(&pod(name));
+            known.update_pod(&pod(name));
             known.assign_address(&pod(name), ip(index));
             if rng.u8(..5) == 0 {
                 known.release(name);
@@ -365,7 +365,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
 #[test]
 fn the_commands_grow_with_the_policy_and_with_the_change() {
     let mut known = KnownPolicies::default();
-    known.note_pod(&pod("a"));
+    known.update_pod(&pod("a"));
     known.assign_address(&pod("a"), ip(A));
     let empty = known.plan(range());
     let address = |number: u32| Ipv4Addr::from_bits(0x0a00_0000 + 2 * number);

@@ -80,9 +80,9 @@ fn only_ipv6(protocol: Protocol) -> io::Result<BTreeSet<u32>> {
     socket.send(&bytes, 0)?;
     let mut inodes = BTreeSet::new();
     loop {
-        let mut answer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
-        socket.recv(&mut answer, 0)?;
-        let mut rest = &answer[..];
+        let mut response = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
+        socket.recv(&mut response, 0)?;
+        let mut rest = &response[..];
         while !rest.is_empty() {
             let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest).map_err(io::Error::other)?;
             rest = rest.get((message.header.length as usize).next_multiple_of(4)..).unwrap_or_default();

@@ -56,9 +56,9 @@ impl Machine {
     }
 
     pub fn read(network: &Network, reserved: &ServiceExclusions) -> Result<Machine, NetError> {
-        let answers = Netlink::open().and_then(|mut netlink| netlink.dump(links::all_addresses()));
-        let answers = answers.map_err(|error| netlink_error("list", "addresses", error))?;
-        let addresses = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);
+        let responses = Netlink::open().and_then(|mut netlink| netlink.dump(links::all_addresses()));
+        let responses = responses.map_err(|error| netlink_error("list", "addresses", error))?;
+        let addresses = responses.iter().filter_map(links::own_address).map(|(ip, _)| ip);
         let (pods, cluster) = network.ranges();
         let mut machine = Machine {
             reserved: reserved.clone(),

@@ -158,8 +158,8 @@ impl Edits {
     }
 
     fn change_set<T: Ord>(&mut self, set: &str, old: &BTreeSet<T>, new: &BTreeSet<T>, key: impl Fn(&T) -> String) {
-        for gone in old.difference(new) {
-            self.delete(set, key(gone));
+        for removed in old.difference(new) {
+            self.delete(set, key(removed));
         }
         for added in new.difference(old) {
             self.add(set, key(added));
@@ -169,8 +169,8 @@ impl Edits {
     fn change_target(&mut self, frontend: &Frontend, old: Option<&Target>, new: Option<&Target>) {
         let old = elements_of(frontend, old);
         let new = elements_of(frontend, new);
-        for gone in old.difference(&new) {
-            self.delete(&gone.map, gone.key.clone());
+        for removed in old.difference(&new) {
+            self.delete(&removed.map, removed.key.clone());
         }
         for added in new.difference(&old) {
             self.add(&added.map, format!("{} : {}", added.key, added.value));

@@ -123,7 +123,7 @@ pub(super) fn clients(service: &ServiceRoute, frontend: Frontend, machine: &Mach
 fn widest(texts: &[String]) -> Arc<[Cidr]> {
     let mut ranges: Vec<Cidr> = texts.iter().filter_map(|text| range_of(text)).collect();
     ranges.sort();
-    ranges.dedup_by(|next, kept| kept.contains(next.base));
+    ranges.dedup_by(|next, previous| previous.contains(next.base));
     ranges.into()
 }
 

@@ -25,7 +25,7 @@ const MAX_CLIENTS: usize = 10;
 ///
 /// # Errors
 /// An error from nft or netlink.
-pub fn use_of(bridge: &str, pod: Ipv4Addr, watched: Duration, ignored: &IgnoredTraffic) -> io::Result<PodUse> {
+pub fn activity_of(bridge: &str, pod: Ipv4Addr, watched: Duration, ignored: &IgnoredTraffic) -> io::Result<PodUse> {
     let table = firewall::table_name(bridge) + firewall::SLEEP;
     let mut open = Vec::new();
     for_connections_of_clients(|from, to| {

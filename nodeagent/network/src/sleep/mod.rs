@@ -18,7 +18,7 @@ mod queue;
 pub(crate) mod queue_rule;
 mod table;
 
-pub use clients::use_of;
+pub use clients::activity_of;
 pub use ignored::{IgnoreRules, IgnoredTraffic};
 pub use probes::PROBE_MARK;
 pub use queue::{Packet, PacketQueue, PacketStage, PacketVerdict};

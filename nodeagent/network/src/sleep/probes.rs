@@ -30,7 +30,7 @@ mod tests {
     use std::time::Duration;
 
     use crate::firewall;
-    use crate::sleep::{IgnoredTraffic, SleepRules, WatchedPods, use_of};
+    use crate::sleep::{IgnoredTraffic, SleepRules, WatchedPods, activity_of};
     use crate::tests::{BRIDGE, netns, on_a_node, open};
 
     #[test]
@@ -60,7 +60,8 @@ mod tests {
                 let _stream = if is_from_node { connect() } else { neighbour.run(connect).expect("entered") };
                 let mut is_open = false;
                 super::for_connections_of_clients(|_, to| is_open |= to.port() == port).expect("the connections");
-                let used = use_of(BRIDGE, ip, Duration::from_secs(600), &IgnoredTraffic::default()).expect("the use");
+                let used =
+                    activity_of(BRIDGE, ip, Duration::from_secs(600), &IgnoredTraffic::default()).expect("the use");
                 assert_eq!([used.unused_ms.is_some(), is_open], [is_use; 2], "port {port}");
             }
         });

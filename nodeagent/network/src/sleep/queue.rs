@@ -9,7 +9,7 @@ use netlink_sys::Socket;
 use nix::sys::socket::{setsockopt, sockopt};
 use sha2::{Digest as _, Sha256};
 
-use super::ip_header::ends_of;
+use super::ip_header::source_and_destination;
 use crate::nfnetlink::{self, attribute, attributes_of, encode, message_about, messages};
 
 /// The messages of `NFNL_SUBSYS_QUEUE`.
@@ -145,7 +145,7 @@ fn parse(attributes: &[u8]) -> Option<Packet> {
         _ => PacketStage::ToPod,
     };
     let ip = attribute(attributes, NFQA_PAYLOAD).map_or(&[][..], |(payload, _)| payload);
-    let [from, to] = ends_of(ip);
+    let [from, to] = source_and_destination(ip);
     Some(Packet { id: u32::from_be_bytes([a, b, c, d]), stage, from, to })
 }
 

@@ -88,14 +88,14 @@ impl Election {
     }
 
     /// Handles a heartbeat. Returns whether this node has lost an address.
-    pub fn on_heartbeat(&mut self, beat: &Heartbeat, freshness: Freshness, now_ms: u64) -> bool {
-        for &address in beat.held.iter().filter(|_| beat.node != self.node) {
+    pub fn on_heartbeat(&mut self, heartbeat: &Heartbeat, freshness: Freshness, now_ms: u64) -> bool {
+        for &address in heartbeat.held.iter().filter(|_| heartbeat.node != self.node) {
             let Some((state, penalty)) = self.states.get_mut(&address) else { continue };
             let own = (freshness != Freshness::Outdated, Reverse(*penalty), rank(self.node, address));
-            let wins = own > (!beat.is_outdated, Reverse(beat.penalty), rank(beat.node, address));
+            let wins = own > (!heartbeat.is_outdated, Reverse(heartbeat.penalty), rank(heartbeat.node, address));
             match state {
-                AddressState::Waiting { .. } if beat.is_outdated && freshness == Freshness::Current => {}
-                AddressState::Waiting { .. } if wins && *penalty < beat.penalty => {}
+                AddressState::Waiting { .. } if heartbeat.is_outdated && freshness == Freshness::Current => {}
+                AddressState::Waiting { .. } if wins && *penalty < heartbeat.penalty => {}
                 AddressState::Held { announcements, .. } if wins => {
                     // The neighbours may have heard the other node last.
                     *announcements = ANNOUNCEMENTS;
@@ -208,9 +208,9 @@ mod tests {
                     ));
                 }
 
-                for (side, beat) in beats {
+                for (side, heartbeat) in beats {
                     for node in self.nodes.iter_mut().filter(|node| node.side == side) {
-                        node.holds &= !node.election.on_heartbeat(&beat, node.freshness, self.now_ms);
+                        node.holds &= !node.election.on_heartbeat(&heartbeat, node.freshness, self.now_ms);
                     }
                 }
             }

@@ -59,11 +59,11 @@ impl Signer {
         Ok(Signer { key, process: u64::from_be_bytes(process), sent: 0, heard: BTreeMap::new() })
     }
 
-    pub fn sign(&mut self, beat: &Heartbeat) -> Vec<u8> {
+    pub fn sign(&mut self, heartbeat: &Heartbeat) -> Vec<u8> {
         self.sent += 1;
-        let mut body = [self.process, self.sent, beat.node].map(u64::to_be_bytes).concat();
-        body.push((beat.penalty.0 << 1) | if beat.is_outdated { OUTDATED } else { 0 });
-        body.extend(beat.held.iter().flat_map(Ipv4Addr::octets));
+        let mut body = [self.process, self.sent, heartbeat.node].map(u64::to_be_bytes).concat();
+        body.push((heartbeat.penalty.0 << 1) | if heartbeat.is_outdated { OUTDATED } else { 0 });
+        body.extend(heartbeat.held.iter().flat_map(Ipv4Addr::octets));
         [hmac::sign(&self.key, &body).as_ref(), &body].concat()
     }
 
@@ -99,22 +99,22 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for count in 0..=274 {
             let held = (0..count).map(|_| Ipv4Addr::from_bits(random.u32(..))).collect();
-            let beat = Heartbeat {
+            let heartbeat = Heartbeat {
                 node: random.u64(..),
                 is_outdated: random.bool(),
                 penalty: Penalty(random.u8(..128)),
                 held,
             };
-            let packet = sender.sign(&beat);
+            let packet = sender.sign(&heartbeat);
             assert!(packet.len() <= MAX_BYTES);
 
             let mut changed = packet.clone();
             changed[random.usize(..packet.len())] ^= random.u8(1..);
-            for bad in [&changed, &packet[..random.usize(..packet.len())], &stranger.sign(&beat)] {
+            for bad in [&changed, &packet[..random.usize(..packet.len())], &stranger.sign(&heartbeat)] {
                 assert_eq!(receiver.check(bad), None);
             }
 
-            assert_eq!(receiver.check(&packet), Some(beat));
+            assert_eq!(receiver.check(&packet), Some(heartbeat));
             assert_eq!(receiver.check(&packet), None);
         }
     }

@@ -43,9 +43,9 @@ impl Link {
     }
 
     pub fn has_carrier(self, netlink: &mut Netlink) -> bool {
-        let mut question = LinkMessage::default();
-        question.header.index = self.index;
-        match netlink.get(RouteNetlinkMessage::GetLink(question)) {
+        let mut request = LinkMessage::default();
+        request.header.index = self.index;
+        match netlink.get(RouteNetlinkMessage::GetLink(request)) {
             Ok(RouteNetlinkMessage::NewLink(link)) => link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
             _ => false,
         }
@@ -76,12 +76,12 @@ impl Links {
 
     pub(super) fn read_with(netlink: &mut Netlink) -> io::Result<Links> {
         let mut all = Links::default();
-        for answer in netlink.dump(links::all_addresses())? {
-            let RouteNetlinkMessage::NewAddress(message) = &answer else { continue };
+        for response in netlink.dump(links::all_addresses())? {
+            let RouteNetlinkMessage::NewAddress(message) = &response else { continue };
             let index = message.header.index;
             if let Some((address, seconds_left)) = links::virtual_ip_address(message) {
                 all.held.insert(address, Held { index, seconds_left });
-            } else if let Some((address, subnet)) = links::own_address(&answer) {
+            } else if let Some((address, subnet)) = links::own_address(&response) {
                 all.own.insert(address);
                 all.links.push(Link { index, subnet, broadcast: subnet.last(), preference: (false, false) });
             }

@@ -66,8 +66,8 @@ impl VipElector {
         let mut has_lost = false;
         for _ in 0..MAX_PACKETS_AT_ONCE {
             let Ok(length) = self.socket.recv(&mut packet) else { break };
-            if let Some(beat) = self.signer.check(&packet[..length]) {
-                has_lost |= self.election.on_heartbeat(&beat, freshness, now_ms);
+            if let Some(heartbeat) = self.signer.check(&packet[..length]) {
+                has_lost |= self.election.on_heartbeat(&heartbeat, freshness, now_ms);
             }
         }
         has_lost
@@ -111,9 +111,9 @@ impl VipElector {
 
         // A lost packet of either sort is followed by another one.
         for ((_, penalty), (link, held)) in beats {
-            let beat =
+            let heartbeat =
                 Heartbeat { node: self.election.node(), is_outdated: freshness == Freshness::Outdated, penalty, held };
-            let _ = link.send_to_all(&self.socket, PORT, &self.signer.sign(&beat));
+            let _ = link.send_to_all(&self.socket, PORT, &self.signer.sign(&heartbeat));
         }
 
         if !decision.announced.is_empty() {
@@ -128,12 +128,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::tests::{ip_says, netns};
+    use crate::tests::{ip_output, netns};
 
     #[test]
     fn an_address_and_its_heartbeats_take_the_link_of_the_route() {
         let node = netns();
-        let ip = |words: &str| ip_says(&node, &words.split(' ').collect::<Vec<_>>());
+        let ip = |words: &str| ip_output(&node, &words.split(' ').collect::<Vec<_>>());
         for (name, last, metric) in [("spare", 1, 700), ("cable", 2, 100), ("wifi", 3, 600)] {
             ip(&format!("link add {name} up type veth peer name {name}-end"));
             ip(&format!("address add 192.0.2.{last}/24 dev {name} noprefixroute"));

@@ -69,7 +69,7 @@ impl Cgroups {
             match mount.file_system {
                 b"cgroup2" if v2_error.is_none() => match check_controllers(point, &v2_controllers(point)) {
                     Ok(()) => return Ok(Self::V2(point.to_owned())),
-                    Err(lack) => v2_error = Some(lack),
+                    Err(message) => v2_error = Some(message),
                 },
                 b"cgroup" => {
                     for name in V1_CONTROLLERS {
@@ -188,15 +188,15 @@ mod tests {
     #[test]
     fn a_machine_is_told_which_cgroups_it_lacks() {
         let v2 = "31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
-        for (mounts, controllers, lack) in [
+        for (mounts, controllers, message) in [
             ("1 1 0:1 / / rw - ext4 /dev/sda rw\n", "", "no cgroup hierarchy is mounted"),
             ("nonsense\n\n", "", "no cgroup hierarchy is mounted"),
             (v2, "cpuset cpu io pids\n", "/sys/fs/cgroup lacks the cgroup controller memory: add cgroup_enable=memory"),
             (v2, "cpu memory\n", "lacks the cgroup controller pids"),
         ] {
             let problem =
-                Cgroups::from_mounts(mounts.as_bytes(), |_| controllers.to_owned()).expect_err(lack).to_string();
-            assert!(problem.contains(lack), "{problem}");
+                Cgroups::from_mounts(mounts.as_bytes(), |_| controllers.to_owned()).expect_err(message).to_string();
+            assert!(problem.contains(message), "{problem}");
         }
     }
 

@@ -148,18 +148,18 @@ mod tests {
     #[test]
     fn an_image_of_very_many_layers_becomes_a_root() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let place = |name: &str| {
-            let place = dir.path().join(name);
-            std::fs::create_dir_all(&place).expect("make");
-            place.to_string_lossy().into_owned()
+        let location = |name: &str| {
+            let location = dir.path().join(name);
+            std::fs::create_dir_all(&location).expect("make");
+            location.to_string_lossy().into_owned()
         };
-        let lowers: Vec<String> = (0..129).map(|number| place(&format!("a:b,c\\d/{number:064}/fs"))).collect();
+        let lowers: Vec<String> = (0..129).map(|number| location(&format!("a:b,c\\d/{number:064}/fs"))).collect();
         for (number, lower) in lowers.iter().enumerate() {
             std::fs::write(Path::new(lower).join(number.to_string()), "").expect("write");
         }
 
-        let target = place("root");
-        for (upper, work) in [(place("upper"), place("work")), (String::new(), String::new())] {
+        let target = location("root");
+        for (upper, work) in [(location("upper"), location("work")), (String::new(), String::new())] {
             let root = Rootfs { lowers: lowers.clone(), upper, work, target: target.clone(), ..Rootfs::default() };
             let mounted = mount_root(&root, None).map(drop);
             let files = std::fs::read_dir(&target).expect("list").count();

@@ -181,10 +181,10 @@ mod tests {
 
             let root = open_dir(&dir.path().to_string_lossy()).expect("open");
             let found = open_or_make(&root, Path::new(path), within, MissingParts { dir_mode: 0o755, ends_in_dir });
-            let found = found.map(|place| std::fs::read_link(format!("/proc/self/fd/{}", place.as_raw_fd())));
-            let found = found.map(|place| place.expect("a path"));
+            let found = found.map(|location| std::fs::read_link(format!("/proc/self/fd/{}", location.as_raw_fd())));
+            let found = found.map(|location| location.expect("a path"));
             assert_eq!(found, made.map(at), "{path}");
-            assert!(found.is_err() || found.is_ok_and(|place| place.is_dir() == ends_in_dir), "{path}");
+            assert!(found.is_err() || found.is_ok_and(|location| location.is_dir() == ends_in_dir), "{path}");
         }
     }
 }

@@ -283,16 +283,18 @@ pub(super) mod tests {
     #[test]
     fn lines_come_whole_however_they_arrive() {
         let text = format!("one\n\ntwo {}\nthree", "x".repeat(2 * MAX_LINE_BYTES));
-        for piece in [1, 7, 4096, READ_BYTES] {
+        for chunk_bytes in [1, 7, 4096, READ_BYTES] {
             let dir = tempfile::tempdir().expect("tempdir");
             let mut lines = lines();
             let mut carry = Vec::with_capacity(MAX_LINE_BYTES);
             let mut sink = sink(dir.path(), 0, 1);
-            text.as_bytes().chunks(piece).for_each(|chunk| lines.log_output(b"stdout", &mut carry, chunk, &mut sink));
+            text.as_bytes()
+                .chunks(chunk_bytes)
+                .for_each(|chunk| lines.log_output(b"stdout", &mut carry, chunk, &mut sink));
             lines.finish(b"stdout", &mut carry, &mut sink);
 
             let log = read(dir.path(), "log");
-            assert_eq!(log[..2], ["stdout F one", "stdout F "], "pieces of {piece}");
+            assert_eq!(log[..2], ["stdout F one", "stdout F "], "pieces of {chunk_bytes}");
             assert_eq!(log[2].len(), "stdout P ".len() + MAX_LINE_BYTES);
             assert_eq!(log[4..], ["stdout F xxxx".to_owned(), "stdout P three".to_owned()]);
             assert_eq!(

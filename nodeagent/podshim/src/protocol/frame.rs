@@ -92,17 +92,17 @@ mod tests {
             put_frame(&kill(), &mut stream).expect("short");
         }
 
-        for piece in 1..stream.len() {
+        for chunk_bytes in 1..stream.len() {
             let mut bytes = Vec::new();
             let mut seen = 0;
-            for chunk in stream.chunks(piece) {
+            for chunk in stream.chunks(chunk_bytes) {
                 bytes.extend_from_slice(chunk);
                 while let Some(request) = take_frame::<Request>(&mut bytes).expect("good") {
                     assert_eq!(request, kill());
                     seen += 1;
                 }
             }
-            assert_eq!((seen, bytes.len()), (3, 0), "pieces of {piece}");
+            assert_eq!((seen, bytes.len()), (3, 0), "pieces of {chunk_bytes}");
         }
     }
 

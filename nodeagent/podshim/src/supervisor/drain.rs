@@ -67,7 +67,7 @@ mod tests {
 
     /// Each entry of `checks` has the time, the number of bytes so far, and whether the pipe is held open. Returns the
     /// time of the first check at which the wait was over.
-    fn given_up(checks: &[(u64, u64, bool)]) -> Option<u64> {
+    fn drain_end_ms(checks: &[(u64, u64, bool)]) -> Option<u64> {
         let limits = DrainLimits { idle_ms: 100, held_ms: 1_000 };
         let mut drain = Drain::begin(limits, OutputState { bytes: 7, held_open: true }, 50);
         checks
@@ -99,7 +99,7 @@ mod tests {
             ),
             ("and lets go before", &[(600, 9, true), (1_050, 11, false), (1_060, 12, false)], None),
         ] {
-            assert_eq!(given_up(checks), expected, "{what}");
+            assert_eq!(drain_end_ms(checks), expected, "{what}");
         }
     }
 

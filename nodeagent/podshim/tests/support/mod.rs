@@ -219,10 +219,10 @@ impl Spare {
         let listener = UnixListener::bind(dir.join(files::SOCKET)).expect("bind");
         let lock = File::create(dir.join(files::LOCK)).expect("lock");
         lock.try_lock().expect("nobody else has the lock");
-        let complaints = File::create(dir.join("shim.log")).expect("log");
+        let error_log = File::create(dir.join("shim.log")).expect("log");
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         let bytes = encode(&words).expect("a short command line");
-        fd_passing::send(&self.socket, &bytes, &[listener.as_fd(), lock.as_fd(), complaints.as_fd()]).expect("send");
+        fd_passing::send(&self.socket, &bytes, &[listener.as_fd(), lock.as_fd(), error_log.as_fd()]).expect("send");
     }
 }
 
@@ -542,7 +542,7 @@ pub fn spawn_shim(dir: &Path, uid: &str, root: &str) -> Child {
     let lock = File::create(dir.join(files::LOCK)).expect("lock");
     lock.try_lock().expect("nobody else has the lock");
 
-    let complaints = File::options().create(true).append(true).open(dir.join("shim.log")).expect("log");
+    let error_log = File::options().create(true).append(true).open(dir.join("shim.log")).expect("log");
     Command::new(env!("CARGO_BIN_EXE_minipod-podshim"))
         .arg("--dir")
         .arg(dir)
@@ -551,7 +551,7 @@ pub fn spawn_shim(dir: &Path, uid: &str, root: &str) -> Child {
         .env_clear()
         .stdin(Stdio::from(OwnedFd::from(listener)))
         .stdout(Stdio::from(lock))
-        .stderr(Stdio::from(complaints))
+        .stderr(Stdio::from(error_log))
         .spawn()
         .expect("start the supervisor")
 }

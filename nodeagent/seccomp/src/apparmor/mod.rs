@@ -256,9 +256,9 @@ mod tests {
                 // With an older supervisor a container starts without the default profile, but not without a requested
                 // one.
                 let old = profile(&pod, container, node, false);
-                let asked = requested_profile(&pod, container).is_some();
+                let requested = requested_profile(&pod, container).is_some();
                 let new = profile(&pod, container, node, true);
-                assert_eq!(old, if asked { new } else { Ok(String::new()) }, "{what}, an older supervisor");
+                assert_eq!(old, if requested { new } else { Ok(String::new()) }, "{what}, an older supervisor");
             }
         }
     }

@@ -137,8 +137,8 @@ impl NodeGateway {
 
     /// Adds the problem that the gateway reports, because its process has no log. This call blocks.
     fn with_own_problem(&self, mut status: v1::NodeGateway) -> v1::NodeGateway {
-        let answer = query_text(&self.paths, &GatewayQuery::Problem);
-        let cause: String = answer.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS).collect();
+        let response = query_text(&self.paths, &GatewayQuery::Problem);
+        let cause: String = response.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS).collect();
         if !cause.is_empty() {
             let separator = if status.problem.is_empty() { "" } else { "; " };
             status.problem += &format!("{separator}routes do not follow changes: read the new table: {cause}");
@@ -191,14 +191,14 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
 ///
 /// # Errors
 /// When no gateway runs, or it does not respond.
-pub fn send_query(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
+pub fn send_query(paths: &Paths, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = UnixStream::connect(paths.gateway().join(files::CONTROL))?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.write_all(&[question, b"\n"].concat())?;
-    let mut answer = Vec::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut answer)?;
-    Ok(answer)
+    stream.write_all(&[request, b"\n"].concat())?;
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+    Ok(response)
 }
 
 /// The gateway's metrics in the format of Prometheus; empty if no gateway answers. This call blocks.
@@ -208,7 +208,7 @@ pub fn metrics(paths: &Paths) -> String {
 }
 
 /// Empty if no gateway answers.
-fn query_text(paths: &Paths, question: &GatewayQuery) -> String {
-    let question = serde_json::to_vec(question).unwrap_or_default();
-    send_query(paths, &question).ok().and_then(|answer| String::from_utf8(answer).ok()).unwrap_or_default()
+fn query_text(paths: &Paths, request: &GatewayQuery) -> String {
+    let request = serde_json::to_vec(request).unwrap_or_default();
+    send_query(paths, &request).ok().and_then(|response| String::from_utf8(response).ok()).unwrap_or_default()
 }

@@ -107,12 +107,12 @@ fn listening_port(socket: &TcpListener) -> Option<u16> {
 /// Atomically replaces the previous gateway's control socket.
 fn open_control(dir: &Path) -> Outcome<UnixListener> {
     let path = dir.join(files::CONTROL);
-    let draft = path.with_extension("new");
+    let temp_path = path.with_extension("new");
     // The file exists only if a gateway was killed here.
-    let _ = fs::remove_file(&draft);
-    let listener = UnixListener::bind(&draft)?;
-    fs::set_permissions(&draft, fs::Permissions::from_mode(0o600))?;
-    fs::rename(draft, path)?;
+    let _ = fs::remove_file(&temp_path);
+    let listener = UnixListener::bind(&temp_path)?;
+    fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o600))?;
+    fs::rename(temp_path, path)?;
     Ok(listener)
 }
 

@@ -44,7 +44,7 @@ impl NodeNetwork {
         let done = tokio::task::spawn_blocking(move || (work(&network), network)).await;
         // An error means that the agent is shutting down.
         let Ok((outcome, network)) = done else { return };
-        self.note_routes(outcome);
+        self.record_routes_outcome(outcome);
         self.observe(network).await;
     }
 
@@ -54,11 +54,11 @@ impl NodeNetwork {
         let read = tokio::task::spawn_blocking(move || (network.reachability(), network.encryption())).await;
 
         // An error means that the agent is shutting down.
-        let Ok((reach, report)) = read else { return };
-        self.note_encryption(report);
-        let before = std::mem::replace(&mut *lock(&self.reach), reach.clone());
-        if before != reach {
-            if let Reachability::Broken(why) = &reach {
+        let Ok((reachability, report)) = read else { return };
+        self.record_encryption(report);
+        let before = std::mem::replace(&mut *lock(&self.reachability), reachability.clone());
+        if before != reachability {
+            if let Reachability::Broken(why) = &reachability {
                 tracing::warn!(why, "pods of other nodes cannot be reached");
             }
             // The paths explain the condition, so the status shows both together.
@@ -67,7 +67,7 @@ impl NodeNetwork {
         }
     }
 
-    pub(super) fn note_encryption(&self, report: EncryptionReport) {
+    pub(super) fn record_encryption(&self, report: EncryptionReport) {
         let is_needed = report.wanted >= Stage::Sending;
         self.is_encrypted.send_replace(is_needed);
 
@@ -234,7 +234,7 @@ impl NodeNetwork {
     }
 
     /// Records the result of a change of routes. Logs a problem once when it begins, and once when it is over.
-    fn note_routes(&self, outcome: Result<(), NetError>) {
+    fn record_routes_outcome(&self, outcome: Result<(), NetError>) {
         let now = outcome.err().map(|error| chain(&error)).unwrap_or_default();
         let before = std::mem::replace(&mut *lock(&self.route_problem), now.clone());
         if before != now {
@@ -250,7 +250,7 @@ impl NodeNetwork {
 }
 
 /// Runs a check that may block. Returns `false` if the agent is shutting down.
-async fn check_blocking(network: &Arc<Network>, question: fn(&Network) -> bool) -> bool {
+async fn check_blocking(network: &Arc<Network>, predicate: fn(&Network) -> bool) -> bool {
     let network = Arc::clone(network);
-    tokio::task::spawn_blocking(move || question(&network)).await.unwrap_or_default()
+    tokio::task::spawn_blocking(move || predicate(&network)).await.unwrap_or_default()
 }

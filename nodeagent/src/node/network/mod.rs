@@ -39,7 +39,7 @@ pub struct OtherNodes {
     /// The nodes that have a WireGuard key. Empty in the stage Off.
     pub peers: Vec<Peer>,
     /// The owner of each virtual IP, or an empty string. The map is empty in the stage Off.
-    pub moving: BTreeMap<Ipv4Addr, String>,
+    pub vip_owners: BTreeMap<Ipv4Addr, String>,
 }
 
 /// The address ranges that the cluster assigns to a node.
@@ -116,7 +116,7 @@ pub struct NodeNetwork {
     /// Why the network could not be opened. Empty if there was no error.
     open_problem: Mutex<String>,
     /// The result of the last probes of other nodes.
-    reach: Mutex<Reachability>,
+    reachability: Mutex<Reachability>,
     /// Notified when the state of the network has changed, so that the agent reports the node's status.
     changed: Notify,
     /// Notified when the list of other nodes has changed.
@@ -144,7 +144,7 @@ impl NodeNetwork {
             paths_waiting: Notify::new(),
             route_problem: Mutex::default(),
             open_problem: Mutex::default(),
-            reach: Mutex::new(Reachability::Unknown),
+            reachability: Mutex::new(Reachability::Unknown),
             changed: Notify::new(),
             nodes_changed: Notify::new(),
         }
@@ -286,8 +286,8 @@ impl NodeNetwork {
     }
 
     fn save(&self, ranges: PodCidrs) -> std::io::Result<()> {
-        let draft = self.file.with_extension("draft");
-        replace(&self.file, &draft, ranges.to_string().as_bytes(), ReadableBy::Umask, Fsync::Nothing)
+        let temp_path = self.file.with_extension("draft");
+        replace(&self.file, &temp_path, ranges.to_string().as_bytes(), ReadableBy::Umask, Fsync::Nothing)
     }
 
     /// Sets the address with which this node registers. It takes effect with the next [`NodeNetwork::use_routes`].
@@ -321,7 +321,7 @@ impl NodeNetwork {
     pub async fn use_stage(&self, stage: Stage) {
         let _no_other_network = self.next.lock().await;
         *lock(&self.stage) = Some(stage);
-        lock(&self.encryption).note_registration(stage);
+        lock(&self.encryption).record_registration(stage);
         let is_new = self.wanted_stage() != stage;
         if let Some(network) = self.now().filter(|_| is_new) {
             self.perform(network, move |network| network.set_stage(stage)).await;
@@ -360,7 +360,7 @@ impl NodeNetwork {
         let set = move |network: &Network| {
             network.set_node_ip(node_ip);
             if others.stage.is_some_and(|stage| stage != Stage::Off) {
-                network.set_virtual_ips(others.moving.clone());
+                network.set_virtual_ips(others.vip_owners.clone());
             }
             network.set_nodes(stage, &others.nodes, &others.peers)
         };
@@ -380,20 +380,20 @@ impl NodeNetwork {
 
     /// Whether pods of other nodes can be reached, or why there is no network.
     #[must_use]
-    pub fn reach(&self) -> Reachability {
-        let known = [&self.open_problem, &self.route_problem].map(|trouble| lock(trouble).clone());
-        let trouble = known.into_iter().find(|trouble| !trouble.is_empty());
-        if let Some(trouble) = trouble {
-            return Reachability::Broken(trouble);
+    pub fn reachability(&self) -> Reachability {
+        let known = [&self.open_problem, &self.route_problem].map(|problem| lock(problem).clone());
+        let problem = known.into_iter().find(|problem| !problem.is_empty());
+        if let Some(problem) = problem {
+            return Reachability::Broken(problem);
         }
 
         let is_plain = self.wanted_stage() < Stage::Sending;
         let addresses = lock(&self.node_ip).zip(*lock(&self.seen_address));
-        match (lock(&self.reach).clone(), addresses) {
+        match (lock(&self.reachability).clone(), addresses) {
             (Reachability::Broken(effect), Some((named, seen))) if is_plain && named != seen => {
                 Reachability::Broken(format!("{}; {effect}", translated_address(named, seen)))
             }
-            (reach, _) => reach,
+            (reachability, _) => reachability,
         }
     }
 }

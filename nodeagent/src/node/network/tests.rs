@@ -114,7 +114,8 @@ fn routes_come_back_with_their_link() {
             let flap = async {
                 ip(&["link", "set", "up0", "down"]);
                 assert!(!has_route());
-                until("that there is no way is known", || matches!(network.reach(), Reachability::Broken(_))).await;
+                until("that there is no way is known", || matches!(network.reachability(), Reachability::Broken(_)))
+                    .await;
                 network.changed().await;
                 ip(&["link", "set", "up0", "up"]);
                 until("the route is back", has_route).await;
@@ -167,7 +168,7 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
             let dir = tempfile::tempdir().expect("a directory");
             let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
             network.use_ranges(PodCidrs::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
-            network.note_encryption(EncryptionReport { wanted: Stage::On, ..EncryptionReport::default() });
+            network.record_encryption(EncryptionReport { wanted: Stage::On, ..EncryptionReport::default() });
             let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
             assert!(nft("flush ruleset").success());
 
@@ -184,12 +185,12 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
 fn a_broken_unencrypted_network_reports_the_observed_source_address() {
     let network = NodeNetwork::new(config_of_test(Path::new("/nowhere")), PathBuf::new());
     *lock(&network.seen_address) = Some([203, 0, 113, 9].into());
-    *lock(&network.reach) = Reachability::Broken("no answer".to_owned());
+    *lock(&network.reachability) = Reachability::Broken("no answer".to_owned());
     network.set_node_ip([10, 0, 0, 5].into());
-    let Reachability::Broken(why) = network.reach() else { panic!("it is broken") };
+    let Reachability::Broken(why) = network.reachability() else { panic!("it is broken") };
     assert!(why.contains("--node-ip=203.0.113.9") && why.ends_with("no answer"), "{why}");
     network.set_node_ip([203, 0, 113, 9].into());
-    assert_eq!(network.reach(), Reachability::Broken("no answer".to_owned()));
+    assert_eq!(network.reachability(), Reachability::Broken("no answer".to_owned()));
 }
 
 #[test]
@@ -199,7 +200,7 @@ fn a_missing_device_makes_a_node_unready_only_while_the_cluster_needs_it() {
         [(Stage::Prepared, None), (Stage::Sending, Some("EncryptionFailed")), (Stage::Prepared, None)]
     {
         let problem = Some("install wireguard-go".to_owned());
-        network.note_encryption(EncryptionReport { wanted, problem, ..EncryptionReport::default() });
+        network.record_encryption(EncryptionReport { wanted, problem, ..EncryptionReport::default() });
         assert_eq!(
             network.problems.not_ready_reason().map(|not_ready_reason| not_ready_reason.reason),
             reason,

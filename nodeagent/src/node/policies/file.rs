@@ -64,25 +64,33 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     }
 
     let Some(last) = last else { return SyncState::Lost };
-    let mut kept: BTreeMap<String, Isolation> = BTreeMap::new();
+    let mut retained_isolation: BTreeMap<String, Isolation> = BTreeMap::new();
     for uid in last.kept_ingress {
-        kept.entry(uid).or_default().ingress = true;
+        retained_isolation.entry(uid).or_default().ingress = true;
     }
     for uid in last.kept_egress {
-        kept.entry(uid).or_default().egress = true;
+        retained_isolation.entry(uid).or_default().egress = true;
     }
 
-    known.restore(&kept);
+    known.restore(&retained_isolation);
     SyncState::Complete
 }
 
 /// The record of a message that has led to the state `known`.
 pub(super) fn record(rules: NetworkRules, known: &KnownPolicies) -> Vec<u8> {
-    let uids = |is_meant: fn(Isolation) -> bool| {
-        known.kept().filter(|(_, kept)| is_meant(*kept)).map(|(uid, _)| uid.to_owned()).collect()
+    let uids = |predicate: fn(Isolation) -> bool| {
+        known
+            .retained_isolation()
+            .filter(|(_, retained_isolation)| predicate(*retained_isolation))
+            .map(|(uid, _)| uid.to_owned())
+            .collect()
     };
-    Record { rules: Some(rules), kept_ingress: uids(|kept| kept.ingress), kept_egress: uids(|kept| kept.egress) }
-        .encode_length_delimited_to_vec()
+    Record {
+        rules: Some(rules),
+        kept_ingress: uids(|retained_isolation| retained_isolation.ingress),
+        kept_egress: uids(|retained_isolation| retained_isolation.egress),
+    }
+    .encode_length_delimited_to_vec()
 }
 
 /// The next write to the file.
@@ -115,7 +123,7 @@ impl Writer {
 
     /// After an error the file is empty, because old policies must not replace the kernel's newer rules.
     pub(super) fn write(&mut self, write: &Write) {
-        let draft = self.path.with_extension("draft");
+        let temp_path = self.path.with_extension("draft");
         let appendable_bytes = match write {
             Write::Changes(bytes) if bytes.is_empty() => return,
             Write::Changes(bytes) => OpenOptions::new()
@@ -123,7 +131,7 @@ impl Writer {
                 .open(&self.path)
                 .and_then(|mut file| file.write_all(bytes))
                 .map(|()| self.appendable_bytes.unwrap_or(0).saturating_sub(bytes.len())),
-            Write::Whole(bytes) => replace(&self.path, &draft, bytes, ReadableBy::Umask, Fsync::Nothing)
+            Write::Whole(bytes) => replace(&self.path, &temp_path, bytes, ReadableBy::Umask, Fsync::Nothing)
                 .map(|()| bytes.len().max(MIN_CHANGES_BYTES)),
         };
 
@@ -132,7 +140,7 @@ impl Writer {
                 tracing::warn!(%error, "the NetworkPolicies are not saved: after a restart, new pods need an API server");
             }
             // Neither needs free space. If the disk refuses them too, nothing more can be done.
-            let _ = fs::remove_file(&draft);
+            let _ = fs::remove_file(&temp_path);
             let _ = fs::write(&self.path, []);
         }
 
@@ -190,7 +198,7 @@ mod tests {
         let mut again = with_a_pod();
         assert_eq!(read(&paths, &mut again), SyncState::Complete);
         assert_eq!(again.complete(), known.complete());
-        assert_eq!(again.kept().collect::<Vec<_>>(), [("u", Isolation { ingress: false, egress: true })]);
+        assert_eq!(again.retained_isolation().collect::<Vec<_>>(), [("u", Isolation { ingress: false, egress: true })]);
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl NodePolicies {
         adopted.push(gateway_pod());
         let mut known = KnownPolicies::default();
         for pod in &adopted {
-            known.note_pod(pod);
+            known.update_pod(pod);
         }
 
         let sync_state = file::read(paths, &mut known);
@@ -128,29 +128,29 @@ impl NodePolicies {
     }
 
     /// Records the API server's list of all pods of this node.
-    pub fn note_snapshot(&self, pods: &[Pod]) {
+    pub fn apply_pod_snapshot(&self, pods: &[Pod]) {
         let uids: HashSet<&str> = pods.iter().map(Pod::uid).chain([GATEWAY_UID]).collect();
         let mut state = self.state();
-        state.known.note_gone(|uid| !uids.contains(uid));
+        state.known.mark_deleted(|uid| !uids.contains(uid));
         // An API server that has policies sends them before the pods.
         if state.sync_state == SyncState::Lost {
             state.sync_state = SyncState::Never;
         }
         drop(state);
-        pods.iter().for_each(|pod| self.note_pod(pod));
+        pods.iter().for_each(|pod| self.update_pod(pod));
     }
 
     /// Records a new or changed pod of this node.
-    pub fn note_pod(&self, pod: &Pod) {
+    pub fn update_pod(&self, pod: &Pod) {
         let mut state = self.state();
-        if state.known.note_pod(pod) && !state.known.awaits_pods() {
+        if state.known.update_pod(pod) && !state.known.awaits_pods() {
             self.changed.notify_one();
         }
     }
 
     /// Records that the API server has removed a pod.
-    pub fn note_gone(&self, uid: &str) {
-        self.state().known.note_gone(|known| known == uid);
+    pub fn mark_deleted(&self, uid: &str) {
+        self.state().known.mark_deleted(|known| known == uid);
     }
 
     /// The clients whose traffic does not wake idle workloads. They arrive with the policies, as named address groups.

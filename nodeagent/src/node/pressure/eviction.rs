@@ -180,7 +180,7 @@ fn value_below(threshold: &Threshold, values: &BTreeMap<Signal, SignalValue>) ->
 
 /// Whether a threshold of the disk is crossed, even a soft one whose grace period still runs.
 #[must_use]
-pub fn is_disk_short(rules: &Rules, values: &BTreeMap<Signal, SignalValue>) -> bool {
+pub fn is_disk_low(rules: &Rules, values: &BTreeMap<Signal, SignalValue>) -> bool {
     rules.thresholds.iter().any(|threshold| threshold.signal.is_disk() && value_below(threshold, values).is_some())
 }
 

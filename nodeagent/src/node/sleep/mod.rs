@@ -31,7 +31,7 @@ use self::waiting::{Caller, Effects, PendingWake, WAKE_RETRY_INTERVAL, WaitingCo
 use super::lock;
 use crate::freezer::{Freezer, FrozenPods};
 use crate::net::WaitingPorts;
-use crate::net::sleep::{Packet, PacketQueue, PacketStage, PacketVerdict, SleepRules, use_of};
+use crate::net::sleep::{Packet, PacketQueue, PacketStage, PacketVerdict, SleepRules, activity_of};
 use crate::report::chain;
 
 /// Minimum delay before the nftables sets are updated, so that nft does not slow the request that woke a pod.
@@ -122,14 +122,14 @@ impl NodeSleep {
     ///
     /// # Errors
     /// An error of nft or netlink.
-    pub fn use_of(&self, uid: &str) -> io::Result<PodUse> {
+    pub fn activity_of(&self, uid: &str) -> io::Result<PodUse> {
         let has_table = lock(&self.rules).is_intact();
         let tracker = lock(&self.tracker);
         let watch = tracker.activity_window(uid, Instant::now());
         let active_requests = tracker.request_kinds(uid);
         let ignored = tracker.watched().ignored;
         drop(tracker);
-        let found = watch.filter(|_| has_table).map(|(pod, time)| use_of(&self.bridge, pod, time, &ignored));
+        let found = watch.filter(|_| has_table).map(|(pod, time)| activity_of(&self.bridge, pod, time, &ignored));
         Ok(PodUse { visits: active_requests, ..found.transpose()?.unwrap_or_default() })
     }
 
@@ -207,7 +207,7 @@ impl NodeSleep {
         }
 
         loop {
-            let look_at = {
+            let next_poll_at = {
                 let tracker = lock(&self.tracker);
                 let check_at = (!tracker.is_empty()).then(|| Instant::now() + CHECK_EVERY);
                 check_at.into_iter().chain(tracker.next_check()).min()
@@ -216,7 +216,7 @@ impl NodeSleep {
             // Both arms are cancel safe: `Notify` keeps a wake-up.
             tokio::select! {
                 () = self.tracker_changed.notified() => {}
-                () = tokio::time::sleep_until(look_at.unwrap_or_else(Instant::now).into()), if look_at.is_some() => {}
+                () = tokio::time::sleep_until(next_poll_at.unwrap_or_else(Instant::now).into()), if next_poll_at.is_some() => {}
             }
             tokio::time::sleep(DEBOUNCE).await;
 

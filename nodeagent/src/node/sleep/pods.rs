@@ -140,8 +140,8 @@ impl IdleTracker {
 
     /// Wakes the pod with this address. `None` if it was awake.
     pub fn wake_address(&mut self, address: Ipv4Addr, from: Ipv4Addr, now: Instant) -> Option<Option<FrozenPods>> {
-        let is_meant = |pod: &&mut TrackedPod| pod.config.address == address && !matches!(pod.phase, Phase::Awake(_));
-        Some(self.pods.values_mut().find(is_meant)?.wake(&from.to_string(), now))
+        let is_target = |pod: &&mut TrackedPod| pod.config.address == address && !matches!(pod.phase, Phase::Awake(_));
+        Some(self.pods.values_mut().find(is_target)?.wake(&from.to_string(), now))
     }
 
     /// Wakes all pods. `problem` says why they cannot sleep.

@@ -91,7 +91,7 @@ impl WaitingConnections {
     /// Handles the first packet of a connection.
     pub fn arrive(&mut self, packet: Packet, now: Instant) -> Effects {
         let mut effects = Effects::default();
-        self.place(HeldPacket { packet, since: now }, now, &mut effects);
+        self.dispatch(HeldPacket { packet, since: now }, now, &mut effects);
         effects
     }
 
@@ -115,7 +115,7 @@ impl WaitingConnections {
         moved.sort_by_key(|held| held.since);
         let mut effects = Effects::default();
         for held in moved {
-            self.place(held, now, &mut effects);
+            self.dispatch(held, now, &mut effects);
         }
         effects
     }
@@ -152,7 +152,7 @@ impl WaitingConnections {
         effects
     }
 
-    fn place(&mut self, mut held: HeldPacket, now: Instant, effects: &mut Effects) {
+    fn dispatch(&mut self, mut held: HeldPacket, now: Instant, effects: &mut Effects) {
         let packet = held.packet;
         let flow = (packet.from, packet.to);
         let service = match self.ports.get(packet.to) {

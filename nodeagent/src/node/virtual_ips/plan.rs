@@ -39,13 +39,13 @@ pub(super) fn served(
     gateway_ports: usize,
     is_api_ready: bool,
 ) -> BTreeMap<Ipv4Addr, Penalty> {
-    let is_spared = plan.spared_nodes.iter().any(|name| name == node);
+    let is_avoided = plan.spared_nodes.iter().any(|name| name == node);
     let mut unserved: BTreeMap<&String, usize> = BTreeMap::new();
     plan.unserved.iter().for_each(|address| *unserved.entry(address).or_default() += 1);
     let evaluate = |address: &String| {
         let needed_ports: usize = if of_gateway(plan).any(|own| own == address) { 2 } else { 0 };
         let unserved = unserved.get(address).copied().unwrap_or(0);
-        Some((address.parse().ok()?, Penalty::new(needed_ports.saturating_sub(gateway_ports), unserved, is_spared)))
+        Some((address.parse().ok()?, Penalty::new(needed_ports.saturating_sub(gateway_ports), unserved, is_avoided)))
     };
     let of_programs = of_gateway(plan).filter(|_| gateway_ports > 0).chain(is_api_ready.then_some(&plan.of_api));
     plan.of_services.values().chain(of_programs).filter_map(evaluate).collect()

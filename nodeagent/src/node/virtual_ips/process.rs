@@ -40,8 +40,9 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
 
 async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     let first = plan::read(dir).ok_or_else(|| io::Error::other("it has no plan"))?;
-    let voter = VipElector::open(node, &first.key);
-    let mut voter = voter.map_err(|error| io::Error::new(error.kind(), format!("open UDP port {PORT}: {error}")))?;
+    let elector = VipElector::open(node, &first.key);
+    let mut elector =
+        elector.map_err(|error| io::Error::new(error.kind(), format!("open UDP port {PORT}: {error}")))?;
 
     // The first election round needs this. Otherwise it would release the API's VIP that the previous process held.
     let is_api_ready = watch::Sender::new(api_check::is_api_ready(&first).await);
@@ -56,22 +57,22 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     tokio::select! {
         // Never returns.
         () = api_check::monitor(&plan, &is_api_ready) => {}
-        ended = vote(&mut voter, dir, &plan, served) => ended?,
+        ended = run_election(&mut elector, dir, &plan, served) => ended?,
         () = replaced => {}
     }
 
     // If the plan still exists, a successor takes over the VIPs.
-    if plan::read(dir).is_some() { Ok(()) } else { voter.run_round(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
+    if plan::read(dir).is_some() { Ok(()) } else { elector.run_round(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
 }
 
 /// Returns when the plan is gone, or has the key of another cluster.
-async fn vote(
-    voter: &mut VipElector,
+async fn run_election(
+    elector: &mut VipElector,
     dir: &Path,
     plan: &watch::Sender<MovingAddresses>,
     served: impl Fn(&MovingAddresses) -> BTreeMap<std::net::Ipv4Addr, Penalty>,
 ) -> io::Result<()> {
-    let socket = UdpSocket::from_std(voter.socket().try_clone()?)?;
+    let socket = UdpSocket::from_std(elector.socket().try_clone()?)?;
     let mut beats = interval(Duration::from_millis(HEARTBEAT_INTERVAL_MS));
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut contact = ContactTracker::new(boot_ms());
@@ -80,14 +81,14 @@ async fn vote(
         let is_due = tokio::select! {
             biased;
             _ = beats.tick() => true,
-            _ = socket.async_io(Interest::READABLE, || voter.socket().peek(&mut [0])) => false,
+            _ = socket.async_io(Interest::READABLE, || elector.socket().peek(&mut [0])) => false,
         };
 
         let freshness = contact.freshness(plan::stamp(dir), boot_ms());
-        if voter.listen(freshness, boot_ms()) || is_due {
+        if elector.listen(freshness, boot_ms()) || is_due {
             let Some(newest) = plan::read(dir).filter(|newest| newest.key == plan.borrow().key) else { return Ok(()) };
             // After an error the node sends no heartbeat, so another one takes its addresses.
-            let _ = voter.run_round(&served(&newest), freshness, boot_ms());
+            let _ = elector.run_round(&served(&newest), freshness, boot_ms());
             plan.send_replace(newest);
         }
     }

@@ -33,7 +33,7 @@ pub fn environment(
     pod: &Pod,
     container: &Container,
     image_env: &[String],
-    facts: &PodContext,
+    pod_context: &PodContext,
 ) -> Result<Environment, ConfigError> {
     let mut out = Environment::default();
     // The position of each name in `out.all`. A search through the list would take too long, because an image or a
@@ -47,24 +47,24 @@ pub fn environment(
         }
     };
     set("PATH", DEFAULT_PATH.to_owned());
-    set("HOSTNAME", facts.hostname.clone());
+    set("HOSTNAME", pod_context.hostname.clone());
     for pair in image_env {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         set(name, value.to_owned());
     }
-    for (name, value) in &facts.device_variables {
+    for (name, value) in &pod_context.device_variables {
         set(name, value.clone());
     }
 
-    let addresses = service_links::variables(&facts.services, facts.api);
-    for (name, value) in addresses.into_iter().chain(from_sources(container, &facts.sources)?) {
+    let addresses = service_links::variables(&pod_context.services, pod_context.api);
+    for (name, value) in addresses.into_iter().chain(from_sources(container, &pod_context.sources)?) {
         set(&name, value.clone());
         out.own.insert(name, value);
     }
 
     for var in &container.env {
         let value = match &var.value_from {
-            Some(source) => match resolve_value_from(pod, container, &var.name, source, facts)? {
+            Some(source) => match resolve_value_from(pod, container, &var.name, source, pod_context)? {
                 Some(value) => value,
                 None => continue,
             },
@@ -83,10 +83,10 @@ fn resolve_value_from(
     container: &Container,
     name: &str,
     source: &EnvVarSource,
-    facts: &PodContext,
+    pod_context: &PodContext,
 ) -> Result<Option<String>, ConfigError> {
     if let Some(field) = &source.field_ref {
-        return field_ref(pod, &field.field_path, facts)
+        return field_ref(pod, &field.field_path, pod_context)
             .map(Some)
             .ok_or_else(|| ConfigError::UnknownField { variable: name.to_owned(), path: field.field_path.clone() });
     }
@@ -96,14 +96,14 @@ fn resolve_value_from(
             if field.container_name.is_empty() { Some(container) } else { pod.spec().container(&field.container_name) };
         return other
             .and_then(|other| {
-                resource_field_ref((pod.spec(), other), &field.resource, &field.divisor, &facts.allocatable)
+                resource_field_ref((pod.spec(), other), &field.resource, &field.divisor, &pod_context.allocatable)
             })
             .map(Some)
             .ok_or_else(|| ConfigError::UnknownField { variable: name.to_owned(), path: field.resource.clone() });
     }
 
     if let Some(file) = &source.file_key_ref {
-        return from_file(name, file, facts);
+        return from_file(name, file, pod_context);
     }
 
     let (kind, reference, object, key, optional) = match (&source.config_map_key_ref, &source.secret_key_ref) {
@@ -114,7 +114,7 @@ fn resolve_value_from(
         (None, None) => return Err(ConfigError::Unsupported(format!("env[{name}].valueFrom"))),
     };
 
-    let found = match facts.sources.get(&reference) {
+    let found = match pod_context.sources.get(&reference) {
         None => Err(ConfigError::SourceNotFound { kind, name: object.clone() }),
         Some(content) => {
             content.data.get(key).ok_or_else(|| ConfigError::NoKey { kind, name: object.clone(), key: key.clone() })
@@ -129,11 +129,11 @@ fn resolve_value_from(
 
 /// Reads a value from a file that a previously started container has written (`fileKeyRef`, KEP-3721). If the file
 /// exists it must be valid, even if the reference is optional.
-fn from_file(name: &str, file: &FileKeySelector, facts: &PodContext) -> Result<Option<String>, ConfigError> {
+fn from_file(name: &str, file: &FileKeySelector, pod_context: &PodContext) -> Result<Option<String>, ConfigError> {
     let volume = file.volume_name.clone();
     let path = file.path.clone();
     let wrong = |why: String| ConfigError::EnvFile { variable: name.to_owned(), volume, path, why };
-    let dir = facts.volumes.get(&file.volume_name);
+    let dir = pod_context.volumes.get(&file.volume_name);
     let Some(dir) = dir else { return Err(wrong("the pod has no such volume".to_owned())) };
     let value = match env_file::read(dir, &file.path) {
         Err(why) => return Err(wrong(why)),
@@ -231,7 +231,8 @@ mod tests {
         let yaml = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: p}}\nspec:\n  containers:\n  - {text}\n");
         let objects = minipod_proto::manifest::parse(&yaml).unwrap_or_else(|problems| panic!("{problems:?}"));
         let pod = objects.first().and_then(|object| object.as_pod()).cloned().expect("a pod");
-        let built = environment(&pod, &pod.spec().containers[0], &[], &facts()).map_err(|error| error.to_string())?;
+        let built =
+            environment(&pod, &pod.spec().containers[0], &[], &pod_context()).map_err(|error| error.to_string())?;
         Ok(built.all.into_iter().skip(2).map(|(name, value)| format!("{name}={value}")).collect())
     }
 
@@ -272,7 +273,7 @@ mod tests {
         }
     }
 
-    fn facts() -> PodContext {
+    fn pod_context() -> PodContext {
         PodContext {
             node_name: "node-a".into(),
             host_ip: "192.0.2.1".into(),
@@ -290,7 +291,7 @@ mod tests {
         let resources = Some(ResourceRequirements { limits, ..ResourceRequirements::default() });
         let container = Container { env, resources, ..Container::default() };
         let image: Vec<String> = image.iter().map(|pair| (*pair).to_owned()).collect();
-        let environment = environment(&pod(), &container, &image, &facts())?;
+        let environment = environment(&pod(), &container, &image, &pod_context())?;
         Ok(environment.all.into_iter().skip(2).map(|(name, value)| format!("{name}={value}")).collect())
     }
 
@@ -306,7 +307,7 @@ mod tests {
     fn the_path_has_a_default_that_image_and_manifest_replace() {
         let get = |env: Vec<EnvVar>, image: &[String]| {
             let container = Container { env, ..Container::default() };
-            environment(&pod(), &container, image, &facts()).expect("builds").all[0].clone()
+            environment(&pod(), &container, image, &pod_context()).expect("builds").all[0].clone()
         };
         assert_eq!(get(vec![], &[]), ("PATH".into(), DEFAULT_PATH.into()));
         assert_eq!(get(vec![], &["PATH=/a".into()]), ("PATH".into(), "/a".into()));
@@ -360,13 +361,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("env"), "A='a $(V)'\n").expect("written");
         std::fs::write(dir.path().join("bad"), "A=a\n").expect("written");
-        let facts = PodContext { volumes: [("v".to_owned(), dir.path().to_owned())].into(), ..facts() };
+        let pod_context = PodContext { volumes: [("v".to_owned(), dir.path().to_owned())].into(), ..pod_context() };
         let value = |path: &str, key: &str, optional| {
             let file = FileKeySelector { volume_name: "v".into(), path: path.into(), key: key.into(), optional };
             let value_from = Some(EnvVarSource { file_key_ref: Some(file), ..EnvVarSource::default() });
             let env = vec![literal("V", "x"), EnvVar { name: "F".into(), value_from, ..EnvVar::default() }];
             let container = Container { env, ..Container::default() };
-            let built = environment(&pod(), &container, &[], &facts);
+            let built = environment(&pod(), &container, &[], &pod_context);
             built.map(|all| all.own.get("F").cloned()).map_err(|error| error.to_string())
         };
 

@@ -104,14 +104,14 @@ pub(super) fn all(
     for mount in &container.volume_mounts {
         let volume = pod.spec().volumes.iter().find(|volume| volume.name == mount.name);
         let volume = volume.ok_or_else(|| ConfigError::UnknownVolume(mount.name.clone()))?;
-        let dir = match &input.facts.account_volume {
+        let dir = match &input.pod_context.account_volume {
             _ if !pod.spec().is_token_volume(&mount.name) => paths.volume(&mount.name),
             Some(dir) if mount.mount_path != TOKEN_PATH => dir.clone(),
             // The mount at the token's path follows below, if the container gets a token.
             _ => continue,
         };
 
-        let on_machine = |path: &str| input.facts.kubelet_dirs.on_machine(Path::new(path));
+        let on_machine = |path: &str| input.pod_context.kubelet_dirs.on_machine(Path::new(path));
         let dir = volume.host_path.as_ref().map_or(dir, |source| on_machine(&source.path));
         let made = volume_mount(volume, mount, &dir, environment)?;
         let made = Mount { devices: privileged, ..made };
@@ -130,7 +130,7 @@ pub(super) fn all(
         others.push(bind(&paths.sidecar_files(&container.name).join(index.to_string()), target, true));
     }
 
-    if let Some(dir) = &input.facts.account_volume
+    if let Some(dir) = &input.pod_context.account_volume
         && !others.iter().any(conflicts_with_token)
     {
         others.push(Mount { idmapped: false, ..bind(dir, TOKEN_PATH, true) });

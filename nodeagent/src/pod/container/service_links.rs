@@ -85,8 +85,8 @@ mod tests {
         let services = vec![service("a-b", "10.43.0.9"), service("headless", "None"), service("external", "")];
         let variable = |name: &str, value: &str| EnvVar { name: name.into(), value: value.into(), value_from: None };
         let env = vec![variable("URL", "$(A_B_PORT)/x"), variable("A_B_SERVICE_PORT", "own")];
-        let facts = PodContext { services, ..PodContext::default() };
-        let made = environment(&Pod::default(), &Container { env, ..Container::default() }, &[], &facts);
+        let pod_context = PodContext { services, ..PodContext::default() };
+        let made = environment(&Pod::default(), &Container { env, ..Container::default() }, &[], &pod_context);
         let found: Vec<String> =
             made.expect("made").own.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let expected = "A_B_PORT=tcp://10.43.0.9:80 A_B_PORT_53_UDP=udp://10.43.0.9:53 A_B_PORT_53_UDP_ADDR=10.43.0.9 \

@@ -62,7 +62,7 @@ pub struct Input<'a> {
     /// The directories of the image's layers, the topmost first.
     pub lowers: Vec<PathBuf>,
     /// Facts that environment variables can refer to.
-    pub facts: &'a PodContext,
+    pub pod_context: &'a PodContext,
     /// The pod's directories.
     pub paths: &'a PodPaths,
     /// The log file of this run.
@@ -175,7 +175,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     let context = container.security_context.as_deref();
     let spec = pod.spec();
     check_supported(spec, context)?;
-    let environment = environment(pod, container, &input.image.env, input.facts)?;
+    let environment = environment(pod, container, &input.image.env, input.pod_context)?;
     let user = user(context, spec.security_context.as_ref(), input.image_user)?;
     check_ids_in_namespace(input.users, &user)?;
 
@@ -331,7 +331,7 @@ pub(super) mod tests {
             image: &image,
             image_user: &ResolvedUser { uid: 0, gid: 0, groups: vec![], home: "/root".into() },
             lowers: vec!["/l/2".into(), "/l/1".into()],
-            facts: &PodContext::default(),
+            pod_context: &PodContext::default(),
             paths: &Paths::new(Path::new("/run/m"), Path::new("/var/m")).pod(&Uid("u".into())),
             log: LogSpec { path: "/var/m/logs/x/web/3.log".into(), ..LogSpec::default() },
             attempt: 3,

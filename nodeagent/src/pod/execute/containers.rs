@@ -13,7 +13,7 @@ use minipod_proto::Resource;
 use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
 
-use super::sandbox::{blame_limit, hostnames, shared_memory};
+use super::sandbox::{add_memory_limit_hint, hostnames, shared_memory};
 use super::{StepContext, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::devices::DeviceEdits;
 use crate::image::{ImageError, ImageRecord};
@@ -28,7 +28,7 @@ use crate::{apparmor, seccomp, volumes};
 use minipod_fs::{FileError, file_error};
 
 /// Number of runs whose logs are kept, for each container.
-const KEPT_LOGS: u32 = 2;
+const RETAINED_LOG_RUNS: u32 = 2;
 
 /// Creates the directories of a run, for its root file system and its log.
 pub(super) fn make_run_dirs(context: &StepContext, name: &str, attempt: u32) -> Result<(), FileError> {
@@ -82,7 +82,7 @@ pub(super) fn prepare_run(
 ) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(context, name)?;
     let image = context.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
-    let facts = container_facts(context, name, devices)?;
+    let pod_context = pod_context_for_container(context, name, devices)?;
 
     let images = &context.host.images.store;
     let user = images
@@ -109,7 +109,7 @@ pub(super) fn prepare_run(
         image: &image.config,
         image_user: &user,
         lowers: images.lower_dirs(image),
-        facts: &facts,
+        pod_context: &pod_context,
         paths: &pod_paths,
         log: LogSpec {
             path: log.to_string_lossy().into_owned(),
@@ -156,7 +156,11 @@ pub(super) fn prepare_run(
 }
 
 /// Collects the values that the container's environment variables and mounts can refer to.
-fn container_facts(context: &StepContext, name: &str, devices: &DeviceEdits) -> Result<PodContext, StepError> {
+fn pod_context_for_container(
+    context: &StepContext,
+    name: &str,
+    devices: &DeviceEdits,
+) -> Result<PodContext, StepError> {
     let pod_spec = context.pod.spec();
     let gets_token = match pod_spec.ephemeral_container(name) {
         // As in Kubernetes, a debug container gets the token only if it mounts the volume.
@@ -178,7 +182,7 @@ fn container_facts(context: &StepContext, name: &str, devices: &DeviceEdits) -> 
         hostname: hostnames(context)?.uts,
         services: if has_links { context.host.services.of_namespace(context.pod.namespace()) } else { Vec::new() },
         volumes: volumes::empty_dirs(&context.pod, &context.paths()),
-        ..context.host.facts(&context.pod)
+        ..context.host.pod_context(&context.pod)
     })
 }
 
@@ -216,7 +220,7 @@ pub(super) async fn start_container(
     let result = shim(&context)?.start(spec).await;
     let declared = container(&context, name)?;
     let started = result.map_err(|error| error.without_values(&declared, argument_count)).map_err(|error| {
-        match blame_limit(&context, error) {
+        match add_memory_limit_hint(&context, error) {
             error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),
             error if error.is_containers_fault() => StepError::NotStarted { container: name.to_owned(), source: error },
             error => StepError::Shim(error),
@@ -247,7 +251,7 @@ fn forget_old_attempts(context: &StepContext, name: &str, attempt: u32) {
 
     tokio::task::spawn_blocking(move || {
         let old_roots = older_than(&roots, attempt);
-        let old_logs = logs.iter().flat_map(|logs| older_than(logs, (attempt + 1).saturating_sub(KEPT_LOGS)));
+        let old_logs = logs.iter().flat_map(|logs| older_than(logs, (attempt + 1).saturating_sub(RETAINED_LOG_RUNS)));
         for path in old_roots.into_iter().chain(old_logs) {
             let removed = if path.is_dir() {
                 remove_tree(&path).map_err(|error| crate::report::chain(&error))

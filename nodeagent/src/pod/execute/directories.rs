@@ -15,7 +15,7 @@ pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
     // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
-    context.host.kept_logs.forget_logs(&context.uid.0);
+    context.host.retained_logs.forget_logs(&context.uid.0);
 
     // Somebody may have emptied /var/log. If the logs depend on this directory, the loop below reports a failure.
     let _ = std::fs::create_dir_all(context.host.kubelet_dirs.pod_logs());

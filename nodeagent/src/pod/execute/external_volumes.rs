@@ -72,7 +72,7 @@ async fn mount_one(context: &StepContext, volume: String) -> Result<(), StepErro
     let namespace = context.pod.namespace().to_owned();
     let pod = context.pod.name().to_owned();
     let name = PodVolumeName { namespace, pod, uid: context.uid.0.clone(), volume: volume.clone() };
-    let request = MountRequest { name, fs_group: fs_group(&context.pod), given_up: &context.cancelled };
+    let request = MountRequest { name, fs_group: fs_group(&context.pod), cancelled: &context.cancelled };
     let mounted = match context.host.mounter.mount(request).await {
         Ok(mounted) => mounted,
         Err(MountError::Cancelled) => return Err(StepError::Cancelled),
@@ -84,7 +84,7 @@ async fn mount_one(context: &StepContext, volume: String) -> Result<(), StepErro
     let work = tokio::task::spawn_blocking({
         let context = context.clone();
         let stop = Arc::clone(&stop);
-        move || make_ready(&context, &volume, mounted, &stop)
+        move || prepare_mounted_volume(&context, &volume, mounted, &stop)
     });
 
     let ready = unless_cancelled(context, async { work.await.map_err(|_| StepError::Interrupted) }).await;
@@ -96,14 +96,14 @@ async fn mount_one(context: &StepContext, volume: String) -> Result<(), StepErro
 
 /// Returns the volume's path. As in Kubernetes, the pod starts even if applying fsGroup fails, because many file
 /// servers do not let clients change ownership.
-fn make_ready(
+fn prepare_mounted_volume(
     context: &StepContext,
     volume: &str,
     mounted: MountedVolume,
     stop: &AtomicBool,
 ) -> Result<PathBuf, VolumeError> {
     let takes_group = matches!(mounted, MountedVolume::Directory { takes_group: true, .. });
-    let path = external::path_on_host(&context.pod, volume, mounted, &context.host.facts(&context.pod))?;
+    let path = external::path_on_host(&context.pod, volume, mounted, &context.host.pod_context(&context.pod))?;
     if takes_group && let Err(error) = external::change_group(&context.pod, &path, &context.host.paths, stop) {
         context.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }

@@ -288,7 +288,7 @@ async fn prepare_volumes(context: StepContext, owner: &str) -> Result<BTreeMap<S
     blocking(move || {
         let host = &context.host;
         let inputs = volumes::VolumeInputs {
-            facts: &host.facts(&context.pod),
+            pod_context: &host.pod_context(&context.pod),
             writing: &host.sources.writing,
             claims: &host.paths.claims(),
             images: &lowers,

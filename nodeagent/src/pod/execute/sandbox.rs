@@ -57,7 +57,8 @@ pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Resul
     };
 
     let (created, attached) = tokio::join!(shim.create_sandbox(spec), attach);
-    let SandboxStarted { pause_pid, timing } = created.map_err(|error| StepError::Shim(blame_limit(context, error)))?;
+    let SandboxStarted { pause_pid, timing } =
+        created.map_err(|error| StepError::Shim(add_memory_limit_hint(context, error)))?;
     let (Some(prepared_netns), Some(Ok(network))) = (prepared_netns, attached) else {
         // The pod has no network yet, perhaps because of an error here. If it needs one, the step `AttachNetwork`
         // follows and reports its own error.
@@ -73,7 +74,7 @@ pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Resul
 
 /// If the kernel has refused memory and the pod has a memory limit that is too small for any process, names this limit
 /// in the error as the probable cause.
-pub(super) fn blame_limit(context: &StepContext, error: ShimError) -> ShimError {
+pub(super) fn add_memory_limit_hint(context: &StepContext, error: ShimError) -> ShimError {
     match (error, tiny_memory_limit(context.pod.spec())) {
         (ShimError::Refused(refused), Some(detail)) if refused.errno == libc::ENOMEM => {
             ShimError::Refused(Refused { detail, ..refused })

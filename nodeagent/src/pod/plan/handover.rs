@@ -109,7 +109,7 @@ impl<'a> Version<'a> {
     /// Whether the version has reached its target state: ready if it is current, otherwise terminated.
     #[must_use]
     pub fn is_settled(self) -> bool {
-        if self.injected.role == Role::Current { self.is_ready() } else { self.is_gone() }
+        if self.injected.role == Role::Current { self.is_ready() } else { self.has_terminated() }
     }
 
     /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
@@ -188,7 +188,7 @@ impl<'a> Version<'a> {
 
     /// Whether the version has terminated and will not restart.
     #[must_use]
-    pub fn is_gone(self) -> bool {
+    pub fn has_terminated(self) -> bool {
         !self.is_live() && !self.is_wanted()
     }
 

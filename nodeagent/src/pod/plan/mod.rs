@@ -276,7 +276,7 @@ impl Planner<'_> {
         self.cancel_fetches(|step| {
             let Step::PrepareImage { name, image } = step else { return false };
             spec.container(name).is_none_or(|container| {
-                container.image != *image || Version::of(container, spec, observed).is_some_and(Version::is_gone)
+                container.image != *image || Version::of(container, spec, observed).is_some_and(Version::has_terminated)
             })
         });
 
@@ -420,7 +420,7 @@ impl Planner<'_> {
         }
 
         let init_list: Vec<&ContainerSpecView> =
-            self.spec.containers.iter().filter(|container| container.kind.is_of_init_list()).collect();
+            self.spec.containers.iter().filter(|container| container.kind.is_init_container()).collect();
         for (index, container) in init_list.iter().enumerate() {
             let later_ran = self.has_later_container_run(&init_list[index + 1..]);
             let next_may_start = match container.kind {

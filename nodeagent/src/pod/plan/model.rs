@@ -34,7 +34,7 @@ pub enum Kind {
 impl Kind {
     /// Whether containers of this kind belong to the init list.
     #[must_use]
-    pub fn is_of_init_list(self) -> bool {
+    pub fn is_init_container(self) -> bool {
         matches!(self, Self::Init | Self::Sidecar)
     }
 }
@@ -140,7 +140,7 @@ impl ContainerSpecView {
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         let is_awaited = |it: &InjectedSidecarView| it.role == Role::Current && it.is_required && !it.starts_with_app;
-        self.kind.is_of_init_list() && self.injected.as_ref().is_none_or(is_awaited)
+        self.kind.is_init_container() && self.injected.as_ref().is_none_or(is_awaited)
     }
 
     /// Whether the container starts again after a run that ended with `ended`, in the same sandbox.

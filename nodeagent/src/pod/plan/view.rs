@@ -187,7 +187,7 @@ fn sidecar_status(
     let awaits_turn = !observed.volumes || waits_for_init_list(spec, version.container, observed);
 
     let (reason, message) = match &view.state {
-        _ if version.is_ready() || version.is_gone() => ("", ""),
+        _ if version.is_ready() || version.has_terminated() => ("", ""),
         StateView::Running { .. } if state.pending_kill.is_some() => ("Terminating", "it is being ended"),
         StateView::Running { .. } if version.awaits_listener() => {
             ("NotReady", "none of its processes listens on its port")
@@ -212,7 +212,7 @@ fn sidecar_status(
     PodHelperStatus {
         run_name: view.name.clone(),
         ready: version.is_ready(),
-        gone: version.is_gone(),
+        gone: version.has_terminated(),
         attempt: state.run.as_ref().map(|run| number(run.attempt)),
         restarts: number(view.restarts.saturating_sub(saved.returns)),
         reason: reason.to_owned(),
@@ -318,7 +318,7 @@ fn state_before_first_run(
         (_, (reason, message)) if !reason.is_empty() => waiting(reason, message),
         _ if !joins
             && container.kind != Kind::Debug
-            && spec.containers.iter().any(|other| other.kind.is_of_init_list()) =>
+            && spec.containers.iter().any(|other| other.kind.is_init_container()) =>
         {
             waiting("PodInitializing", "")
         }

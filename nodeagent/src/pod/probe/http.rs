@@ -51,7 +51,7 @@ pub async fn get(url: &str, headers: &HeaderMap) -> Result<ProbeResponse, String
     for _ in 0..=MAX_REDIRECTS {
         match send(&url, headers).await? {
             ProbeResponse { next: Some(next), .. } => url = next,
-            answer => return Ok(answer),
+            response => return Ok(response),
         }
     }
     Err(format!("{url}: too many redirects"))
@@ -76,13 +76,13 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     *request.headers_mut() = headers;
     let host = host.trim_matches(['[', ']']);
     let stream = nobody::connect(host, port).await.map_err(|error| failed(&error))?;
-    let answer = if url.scheme() == "http" {
+    let response = if url.scheme() == "http" {
         exchange(stream, url, request).await
     } else {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
         exchange(tls()?.http1.connect(name, stream).await.map_err(|error| failed(&error))?, url, request).await
     };
-    answer.map_err(|error| failed(&error))
+    response.map_err(|error| failed(&error))
 }
 
 /// This does not use reqwest, which fails if the response arrives before the request was sent. Simple servers, such as
@@ -103,8 +103,8 @@ async fn exchange(
 
     // If the connection fails, `send_request` returns the error.
     match select(pin!(talk), pin!(connection)).await {
-        Either::Left((answer, _)) => answer,
-        Either::Right((_, answer)) => answer.await,
+        Either::Left((response, _)) => response,
+        Either::Right((_, response)) => response.await,
     }
 }
 
@@ -253,8 +253,8 @@ mod tests {
                 // An error means that the client has closed the connection.
                 let _ = stream.read_to_end(&mut Vec::new()).await;
             });
-            let answer = get(&url, &HeaderMap::new()).await.expect("an answer");
-            assert_eq!((answer.status, answer.body.as_str()), (StatusCode::FOUND, kept));
+            let response = get(&url, &HeaderMap::new()).await.expect("an answer");
+            assert_eq!((response.status, response.body.as_str()), (StatusCode::FOUND, kept));
         }
     }
 }

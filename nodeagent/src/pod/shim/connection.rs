@@ -90,14 +90,14 @@ impl Task {
 
     async fn send(&mut self, call: Call) -> Result<(), ShimError> {
         let id = self.next_id();
-        self.waiting.retain(|_, answer| !answer.is_closed());
+        self.waiting.retain(|_, reply| !reply.is_closed());
         self.waiting.insert(id, call.reply);
         match self.write(&Request { id, kind: Some(call.request) }).await {
             // Nothing was sent, so only this request fails.
             Err(ShimError::Frame(error)) => {
                 let refused =
                     Refused { step: "send the request".to_owned(), detail: error.to_string(), ..Default::default() };
-                self.waiting.remove(&id).map(|answer| answer.send(ResponseKind::Refused(refused)));
+                self.waiting.remove(&id).map(|reply| reply.send(ResponseKind::Refused(refused)));
                 Ok(())
             }
             result => result,

@@ -54,15 +54,15 @@ pub struct ExecProcess {
 impl ExecProcess {
     /// Opens a connection and sends `request`, which is an exec or an attach.
     pub(super) async fn begin(socket: &Path, request: RequestKind) -> Result<Self, ShimError> {
-        let gone = |error: std::io::Error| ShimError::Gone(error.to_string());
-        let (reader, mut writer) = UnixStream::connect(socket).await.map_err(gone)?.into_split();
+        let disconnected = |error: std::io::Error| ShimError::Gone(error.to_string());
+        let (reader, mut writer) = UnixStream::connect(socket).await.map_err(disconnected)?.into_split();
         let mut bytes = Vec::new();
         put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes)?;
-        writer.write_all(&bytes).await.map_err(gone)?;
+        writer.write_all(&bytes).await.map_err(disconnected)?;
 
         let mut frames = Frames::new(reader);
-        let answer = frames.next().await?.and_then(|response| response.kind);
-        match answer {
+        let reply = frames.next().await?.and_then(|response| response.kind);
+        match reply {
             Some(ResponseKind::ExecOutput(protocol::ExecOutput { output: Some(Output::Started(_)) })) => {
                 let (inputs, receiver) = mpsc::channel(INPUT_QUEUE);
                 let (reader, reader_gone) = oneshot::channel();
@@ -116,7 +116,7 @@ async fn write_inputs(
             let _ = put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes);
         };
         match input {
-            Input::Stdin(data) => data.chunks(MAX_DATA_BYTES).for_each(|piece| put(Input::Stdin(piece.to_vec()))),
+            Input::Stdin(data) => data.chunks(MAX_DATA_BYTES).for_each(|chunk| put(Input::Stdin(chunk.to_vec()))),
             other => put(other),
         }
 

@@ -206,9 +206,9 @@ impl Shim {
     ) -> Result<ResponseKind, ShimError> {
         let (reply, response_receiver) = oneshot::channel();
         let round_trip = async {
-            let gone = || ShimError::Gone(String::new());
-            self.0.calls.send(Box::new(Call { request, reply })).await.map_err(|_| gone())?;
-            response_receiver.await.map_err(|_| gone())
+            let disconnected = || ShimError::Gone(String::new());
+            self.0.calls.send(Box::new(Call { request, reply })).await.map_err(|_| disconnected())?;
+            response_receiver.await.map_err(|_| disconnected())
         };
         match timeout(time_limit, round_trip).await {
             Ok(Ok(ResponseKind::Refused(refused))) => Err(ShimError::Refused(refused)),

@@ -138,11 +138,11 @@ impl Observations {
         for container in spec.containers.iter().filter(|container| is_meant_to_run(container, observed)) {
             let name = &container.name;
             let is_app = container.injected.is_none();
-            let is_on_trial = self.versions.get(name).is_some_and(|other| !other.report.passed);
+            let is_under_observation = self.versions.get(name).is_some_and(|other| !other.report.passed);
             let starts = *name == injected.run_name || (is_new && is_app);
             let state = observed.container(name);
 
-            if starts || (state.is_ready(container.gates) && state.pending_kill.is_none() && !is_on_trial) {
+            if starts || (state.is_ready(container.gates) && state.pending_kill.is_none() && !is_under_observation) {
                 let mut subject = Subject::new(container.public_name(), pod.spec().container(name), !starts);
                 if !starts {
                     subject.prior_failures = self.prior_failures_of(name, snapshot);
@@ -183,7 +183,7 @@ impl Observations {
                 continue;
             };
             has_counted = true;
-            let Some(harm) = subject.count(probed) else { continue };
+            let Some(regression) = subject.count(probed) else { continue };
 
             match subject.prior_failures {
                 PriorFailures::Everything if !subject.fails_since_change() => {
@@ -191,7 +191,7 @@ impl Observations {
                 }
                 // If it hangs for unrelated reasons, the restart will fix that.
                 PriorFailures::Everything if subject.hangs() => {}
-                _ => observation.end_with(harm),
+                _ => observation.end_with(regression),
             }
         }
 
@@ -215,12 +215,12 @@ impl Observations {
                 continue;
             }
 
-            let harm = format!("container {} has ended: {crash}", subject.name);
+            let regression = format!("container {} has ended: {crash}", subject.name);
             observation.report.app_restarts = observation.report.app_restarts.saturating_add(1);
             let is_starting =
                 observation.report.was_new && observation.report.app_restarts <= TOLERATED_STARTUP_RESTARTS.into();
             if observation.stage != Stage::Over && !is_starting {
-                observation.end_with(harm);
+                observation.end_with(regression);
             }
             if !observation.report.passed {
                 self.blamed_runs.insert(container.to_owned(), attempt);
@@ -308,10 +308,10 @@ impl Observation {
         self.report.was_sick |= self.report.harm.is_empty();
     }
 
-    fn end_with(&mut self, harm: String) {
+    fn end_with(&mut self, regression: String) {
         self.stage = Stage::Over;
         self.report.failing.clear();
-        (self.report.passed, self.report.harm) = (harm.is_empty(), harm);
+        (self.report.passed, self.report.harm) = (regression.is_empty(), regression);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::pod::plan::model::Step;
 use crate::pod::plan::view::Phase;
 use crate::pod::plan::{Plan, sandbox_restart};
-use crate::pod::status::{StatusFacts, pod_status};
+use crate::pod::status::{PodStatusInputs, pod_status};
 
 /// How long the worker delays a report of changes that nobody waits for, so that one report covers several changes.
 const MINOR_REPORT_DELAY_MS: u64 = 50;
@@ -160,7 +160,7 @@ impl Worker {
             return self.pod.status.clone().unwrap_or_default();
         }
 
-        let facts = StatusFacts {
+        let inputs = PodStatusInputs {
             host_ip: self.host.node.ip().to_string(),
             pod_ip: self.address(),
             start_wall_ms: self.record.start_wall_ms,
@@ -169,7 +169,7 @@ impl Worker {
 
         let empty = PodStatus::default();
         let previous = self.reports.last.as_ref().or(self.pod.status.as_ref()).unwrap_or(&empty);
-        let mut status = pod_status(&self.pod, &plan.view, &facts, previous, wall_ms());
+        let mut status = pod_status(&self.pod, &plan.view, &inputs, previous, wall_ms());
         status.conditions.extend(self.sleep.condition());
         for injected in &mut status.helpers {
             injected.watch = self.record.observations.report(&injected.run_name);

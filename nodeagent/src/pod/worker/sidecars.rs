@@ -124,7 +124,7 @@ impl Worker {
             let known = known.iter().find(|drain| drain.run_name == run_name);
             let since_ms = known.map_or(now_ms, |drain| drain.since_ms);
             let length_ms = match known {
-                Some(drain) if !self.host.services.leads_to(&self.address(), &ports) => drain.length_ms,
+                Some(drain) if !self.host.services.routes_to(&self.address(), &ports) => drain.length_ms,
                 _ => drain_ms(now_ms - since_ms, u64::MAX),
             };
             self.drains.push(Drain { run_name, since_ms, length_ms });

@@ -333,8 +333,8 @@ async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
     let resize = Step::Resize { runs: vec![("app".to_owned(), 0)] };
     let limit_in_force = |worker: &mut Worker| {
         let plan = worker.plan(boot_ms());
-        let facts = crate::pod::status::StatusFacts::default();
-        let status = crate::pod::status::pod_status(&worker.pod, &plan.view, &facts, &PodStatus::default(), 1);
+        let inputs = crate::pod::status::PodStatusInputs::default();
+        let status = crate::pod::status::pod_status(&worker.pod, &plan.view, &inputs, &PodStatus::default(), 1);
         assert_eq!(status.container_statuses[0].resources, Some(ResourceRequirements::default()));
         status.resources.expect("the pod's resources").limits["memory"].clone()
     };
@@ -465,8 +465,8 @@ async fn an_unresponsive_supervisor_does_not_block_termination() {
         let lock = fixture.host.paths.pod(&fixture.worker.uid).run.join(minipod_podshim::protocol::files::LOCK);
         std::fs::write(lock, b"").expect("written");
         let kill = Step::KillContainer { name: "app".to_owned(), grace_ms: 2_000 };
-        let silent = ShimError::Timeout { operation: "kill the container", time_limit: Duration::ZERO };
-        fixture.worker.handle_outcome(kill, Err(StepError::Shim(silent))).await;
+        let timeout_error = ShimError::Timeout { operation: "kill the container", time_limit: Duration::ZERO };
+        fixture.worker.handle_outcome(kill, Err(StepError::Shim(timeout_error))).await;
         assert_eq!(fixture.worker.observed.shim, expected, "deleted: {is_deleted}");
     }
 }

@@ -89,9 +89,9 @@ fn copy_tree(
     let mut walker = Walker::new(from).map_err(io::Error::other)?;
     let mut builder = Builder::new(to).map_err(io::Error::other)?;
     let mut buffer = vec![0; 64 << 10];
-    let go_on = || if stop.load(Ordering::Relaxed) { Err(io::Error::other("given up")) } else { Ok(()) };
+    let check_cancelled = || if stop.load(Ordering::Relaxed) { Err(io::Error::other("given up")) } else { Ok(()) };
     while let Some(entry) = walker.next() {
-        go_on()?;
+        check_cancelled()?;
         let mut entry = entry.map_err(io::Error::other)?;
 
         // A device file would give the pod a device of the node.
@@ -105,7 +105,7 @@ fn copy_tree(
         let Some(mut copy) = builder.add(&entry).map_err(io::Error::other)? else { continue };
         let mut file = walker.open(&entry).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
         while let length @ 1.. = file.read(&mut buffer)? {
-            go_on()?;
+            check_cancelled()?;
             copy.write(&buffer[..length]).map_err(io::Error::other)?;
         }
         copy.finish().map_err(io::Error::other)?;

@@ -123,9 +123,9 @@ fn a_volume_is_filled_once_and_whole() {
     let second = EmptyVolume::open(dir, None, &AtomicBool::new(true));
     assert_eq!(second.expect_err("it is locked").kind(), io::ErrorKind::WouldBlock);
     std::thread::scope(|scope| {
-        let patient = scope.spawn(|| EmptyVolume::open(dir, None, &AtomicBool::new(false)));
+        let waiter = scope.spawn(|| EmptyVolume::open(dir, None, &AtomicBool::new(false)));
         assert!(first.fill(write_file).expect("filled"));
-        assert!(patient.join().expect("ended").expect("opened").is_none());
+        assert!(waiter.join().expect("ended").expect("opened").is_none());
     });
     assert_eq!(names(dir), "file");
 }

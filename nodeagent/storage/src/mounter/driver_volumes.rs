@@ -40,10 +40,10 @@ impl Mounter {
         record: MountRecord,
         volume: &VolumeDescription,
         csi: &DriverVolume,
-        given_up: &Notify,
+        cancelled: &Notify,
     ) -> Result<MountedVolume, MountError> {
-        let driver = unless_cancelled(given_up, self.registry.driver(&csi.driver)).await?;
-        let capabilities = unless_cancelled(given_up, driver.capabilities()).await?;
+        let driver = unless_cancelled(cancelled, self.registry.driver(&csi.driver)).await?;
+        let capabilities = unless_cancelled(cancelled, driver.capabilities()).await?;
         let takes_group = takes_group(csi, &capabilities);
         let path = (self.on_machine)(&record.target);
         let mounted =
@@ -60,10 +60,10 @@ impl Mounter {
             size_bytes: csi.size_bytes,
         };
         let record = MountRecord { csi: Some(of_driver.clone()), ..record };
-        let csi = &if csi.needs_attachment { self.await_attachment(&record, given_up).await? } else { csi.clone() };
+        let csi = &if csi.needs_attachment { self.await_attachment(&record, cancelled).await? } else { csi.clone() };
 
         let lock = self.volume_locks.of(&of_driver.unique_name());
-        let _volume = unless_cancelled(given_up, async { Ok(lock.lock().await) }).await?;
+        let _volume = unless_cancelled(cancelled, async { Ok(lock.lock().await) }).await?;
         let requests = Requests { volume, csi, record: &record, capabilities: &capabilities };
         self.stage_and_publish(&driver, &requests, of_driver.staging.as_deref()).await?;
         // The pod starts even if expansion fails. The error appears on the PersistentVolumeClaim (PVC) and in the pod's
@@ -144,12 +144,12 @@ impl Mounter {
 
     /// Reports the volume as in use, then waits for its attachment. The API server starts no detach after that report,
     /// so an attachment seen afterwards is stable.
-    async fn await_attachment(&self, record: &MountRecord, given_up: &Notify) -> Result<DriverVolume, MountError> {
+    async fn await_attachment(&self, record: &MountRecord, cancelled: &Notify) -> Result<DriverVolume, MountError> {
         if self.records.get(&record.target).is_none() {
             self.records.save(&MountRecord { progress: Progress::Reserved, ..record.clone() }).await?;
         }
         self.report().await?;
-        driver_part(&unless_cancelled(given_up, self.api.describe_attached(record.name())).await?).cloned()
+        driver_part(&unless_cancelled(cancelled, self.api.describe_attached(record.name())).await?).cloned()
     }
 
     /// Creates `dir`, and writes [`VOL_DATA_FILE`] beside the mount point of a file system.

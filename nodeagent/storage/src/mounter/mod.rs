@@ -59,7 +59,7 @@ pub struct MountRequest<'a> {
     pub fs_group: Option<u32>,
     /// The cancellation signal, notified when the pod terminates. It cancels waits, but never a call that changes a
     /// volume: the driver could finish that call after the unmount.
-    pub given_up: &'a Notify,
+    pub cancelled: &'a Notify,
 }
 
 /// A volume that is ready for containers.
@@ -150,9 +150,9 @@ impl Mounter {
     /// # Errors
     /// See [`MountError`].
     pub async fn mount(&self, request: MountRequest<'_>) -> Result<MountedVolume, MountError> {
-        let MountRequest { name, fs_group, given_up } = request;
+        let MountRequest { name, fs_group, cancelled } = request;
         let _pod = self.pod_locks.of(&name.uid).lock_owned().await;
-        let volume = unless_cancelled(given_up, self.api.describe(name.clone())).await?;
+        let volume = unless_cancelled(cancelled, self.api.describe(name.clone())).await?;
         let target = layout::target(&name.uid, &volume);
         let earlier = self.records.get(&target);
         let record = MountRecord {
@@ -178,10 +178,10 @@ impl Mounter {
 
         match (&volume.host_path, &volume.csi) {
             (Some(source), _) => Ok(MountedVolume::HostPath(source.clone())),
-            (_, Some(csi)) => self.mount_by_driver(record, &volume, csi, given_up).await,
+            (_, Some(csi)) => self.mount_by_driver(record, &volume, csi, cancelled).await,
             _ => {
                 let name = record.name();
-                let mounted = self.mount_file_system(record, &volume, given_up).await?;
+                let mounted = self.mount_file_system(record, &volume, cancelled).await?;
                 // The pod starts even if expansion fails. The error appears on the PersistentVolumeClaim and in the
                 // pod's events.
                 if volume.grow_to_bytes > 0 && Box::pin(self.grow_local(&name, &volume)).await.is_err() {
@@ -196,13 +196,13 @@ impl Mounter {
         &self,
         record: MountRecord,
         volume: &VolumeDescription,
-        given_up: &Notify,
+        cancelled: &Notify,
     ) -> Result<MountedVolume, MountError> {
         let is_share = !volume.nfs_share.is_empty();
         let takes_group = !(is_share || volume.read_only);
         let mut source = Source::Share;
         if !is_share {
-            let (path, kind) = unless_cancelled(given_up, find_local(volume)).await?;
+            let (path, kind) = unless_cancelled(cancelled, find_local(volume)).await?;
             if volume.block {
                 return Ok(MountedVolume::Device(path));
             }
@@ -218,7 +218,7 @@ impl Mounter {
 
         self.records.save(&record).await?;
         let path = (self.on_machine)(&record.target);
-        unless_cancelled(given_up, file_systems::mount(source, volume, &path)).await?;
+        unless_cancelled(cancelled, file_systems::mount(source, volume, &path)).await?;
         let users = self.records.select(|other| other.namespace == record.namespace && other.claim == record.claim);
         Ok(MountedVolume::Directory { path, takes_group: takes_group && users.len() == 1 })
     }
@@ -288,12 +288,12 @@ impl Mounter {
 }
 
 async fn unless_cancelled<T>(
-    given_up: &Notify,
+    cancelled: &Notify,
     wait: impl Future<Output = Result<T, MountError>>,
 ) -> Result<T, MountError> {
     tokio::select! {
         biased;
-        () = given_up.notified() => Err(MountError::Cancelled),
+        () = cancelled.notified() => Err(MountError::Cancelled),
         result = wait => result,
     }
 }
@@ -301,27 +301,27 @@ async fn unless_cancelled<T>(
 /// The real path of a `local` volume, and its kind. A missing directory is not created, because its disk may be
 /// missing.
 async fn find_local(volume: &VolumeDescription) -> Result<(PathBuf, Source), MountError> {
-    let stated = volume.local_path.clone();
+    let specified = volume.local_path.clone();
     let wants_device = volume.block;
     blocking(move || {
-        let unfit = |why: &str| MountError::Precondition(format!("spec.local.path: path {stated:?} {why}"));
+        let path_error = |why: &str| MountError::Precondition(format!("spec.local.path: path {specified:?} {why}"));
         let unreadable = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => {
-                unfit("does not exist on this node: mount its disk or restore it; create it only if the volume is new")
-            }
-            _ => unfit(&format!("cannot be read: {error}")),
+            std::io::ErrorKind::NotFound => path_error(
+                "does not exist on this node: mount its disk or restore it; create it only if the volume is new",
+            ),
+            _ => path_error(&format!("cannot be read: {error}")),
         };
 
-        if !stated.starts_with('/') {
-            return Err(unfit("is relative: want one that begins with /"));
+        if !specified.starts_with('/') {
+            return Err(path_error("is relative: want one that begins with /"));
         }
 
-        let path = Path::new(&stated).canonicalize().map_err(unreadable)?;
+        let path = Path::new(&specified).canonicalize().map_err(unreadable)?;
         match path.metadata().map_err(unreadable)?.file_type() {
             kind if kind.is_block_device() => Ok((path, Source::Disk)),
-            _ if wants_device => Err(unfit("is no block device, as volumeMode Block needs")),
+            _ if wants_device => Err(path_error("is no block device, as volumeMode Block needs")),
             kind if kind.is_dir() => Ok((path, Source::Directory)),
-            _ => Err(unfit("is neither a directory nor a block device")),
+            _ => Err(path_error("is neither a directory nor a block device")),
         }
     })
     .await

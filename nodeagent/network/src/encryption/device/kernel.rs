@@ -45,8 +45,8 @@ impl KernelControl {
         // With this option, the kernel's error messages have no copy of the request.
         socket.set_cap_ack(true)?;
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().to_owned());
-        let question = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
-        let mut attributes = exchange(&socket, question, NLM_F_ACK)?.into_iter().flat_map(|response| response.nlas);
+        let request = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
+        let mut attributes = exchange(&socket, request, NLM_F_ACK)?.into_iter().flat_map(|response| response.nlas);
         let family = attributes.find_map(|attribute| match attribute {
             GenlCtrlAttrs::FamilyId(family) => Some(family),
             _ => None,
@@ -77,8 +77,8 @@ impl KernelControl {
 
     pub(super) fn peers(&self) -> io::Result<Vec<PeerState>> {
         let mut peers: Vec<PeerState> = Vec::new();
-        let answers = self.call(WireguardCmd::GetDevice, Vec::new(), NLM_F_DUMP)?;
-        for attribute in answers.into_iter().flat_map(|response| response.attributes) {
+        let responses = self.call(WireguardCmd::GetDevice, Vec::new(), NLM_F_DUMP)?;
+        for attribute in responses.into_iter().flat_map(|response| response.attributes) {
             let WireguardAttribute::Peers(entries) = attribute else { continue };
             for entry in entries.into_iter().map(read_entry) {
                 match peers.last_mut() {
@@ -122,7 +122,7 @@ where
     request.serialize(&mut bytes);
     socket.send(&bytes, 0)?;
 
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut datagram = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {
         datagram.clear();
@@ -132,10 +132,10 @@ where
             let message = NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
             rest = rest.get((message.header.length as usize).next_multiple_of(4)..).unwrap_or_default();
             match message.payload {
-                NetlinkPayload::InnerMessage(response) => answers.push(response.payload),
+                NetlinkPayload::InnerMessage(response) => responses.push(response.payload),
                 NetlinkPayload::Error(end) if end.code.is_some() => return Err(end.to_io()),
                 NetlinkPayload::Done(end) if end.code < 0 => return Err(io::Error::from_raw_os_error(-end.code)),
-                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(answers),
+                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(responses),
                 _ => {}
             }
         }

@@ -65,7 +65,7 @@ impl DeviceNode {
     }
 
     /// A property of the device as `wg` shows it, independently of our code.
-    fn wg_says(&self, property: &str) -> String {
+    fn wg_show(&self, property: &str) -> String {
         let shown = self.machine.run(|| run("wg", &["show", self.device.name(), property], ""));
         shown.expect("wg; install wireguard-tools").trim().to_owned()
     }
@@ -125,7 +125,7 @@ fn a_restarted_agent_keeps_its_sessions() {
     assert_eq!(left.ensure(PORT).expect("the same device").index(), left.device.index());
     assert_eq!(left.find().expect("the device").peers().expect("the peers").len(), 1);
     left.talk_to(&right);
-    assert_eq!(left.wg_says("public-key"), left.key.public().to_string());
+    assert_eq!(left.wg_show("public-key"), left.key.public().to_string());
     assert_eq!(ip(&left.machine.netns, &format!("addr show dev {} scope link", left.device.name())).trim(), "");
 }
 
@@ -165,7 +165,7 @@ fn a_device_has_1000_peers_and_a_relay_with_3000_ranges() {
         PeerChange::Set { key: peer.key, endpoint: peer.endpoint, keepalive_s: Some(peer.keepalive_s), allow }
     });
     assert_changes(&node, &additions.collect::<Vec<_>>(), &wanted);
-    assert_eq!(node.wg_says("allowed-ips").matches("/24").count(), 3000);
+    assert_eq!(node.wg_show("allowed-ips").matches("/24").count(), 3000);
 
     wanted.iter_mut().for_each(|peer| peer.allowed.clear());
     wanted[7].allowed.extend(&ranges);
@@ -271,7 +271,7 @@ fn wireguard_go_starts_again_and_leaves_nothing() {
     let start = || node.machine.run(|| Device::ensure_wireguard_go(&node.key, PORT, BRIDGE)).expect("a new device");
     node.kill_wireguard_go();
     assert_ne!(start().index(), node.device.index());
-    assert_eq!(node.wg_says("listen-port"), PORT.to_string());
+    assert_eq!(node.wg_show("listen-port"), PORT.to_string());
 
     let stopped = node.signal_wireguard_go(Signal::SIGSTOP);
     wait_until("the process stops", || {
@@ -325,9 +325,9 @@ fn an_answer_is_read_whole_or_not_at_all() {
         let (response, mut text) = random_response(random);
         assert_eq!(parse_response(&text).expect(&text), response, "seed {seed}");
 
-        let place = random.usize(..text.len());
-        assert!(parse_response(&text[..place]).is_err(), "seed {seed}: a cut answer passes");
-        text.replace_range(place..=place, ["", "\n", "=", "/", "-", "ä", "99999"][random.usize(..7)]);
+        let offset = random.usize(..text.len());
+        assert!(parse_response(&text[..offset]).is_err(), "seed {seed}: a cut answer passes");
+        text.replace_range(offset..=offset, ["", "\n", "=", "/", "-", "ä", "99999"][random.usize(..7)]);
         match parse_response(&text) {
             Ok(damaged) => assert!(damaged.peers.iter().flat_map(|peer| &peer.allowed).all(|range| range.1 <= 32)),
             Err(error) => assert!(!error.to_string().contains("5e5e"), "seed {seed}: the error has the key"),

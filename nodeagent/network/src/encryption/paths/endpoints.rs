@@ -79,14 +79,14 @@ pub(super) struct EndpointSearch {
     pub(super) seen: BTreeMap<Ipv4Addr, SocketAddr>,
     /// The candidates that have had their turn in this pass.
     tried: Vec<SocketAddr>,
-    kept_until: Duration,
+    valid_until: Duration,
     searched_until: Duration,
 }
 
 impl EndpointSearch {
     /// Records that a packet has come directly.
     pub(super) fn record_received(&mut self, now: Duration, peer: &Peer) {
-        self.kept_until = now + if peer.is_behind_nat { ENDPOINT_TTL_BEHIND_NAT } else { ENDPOINT_TTL };
+        self.valid_until = now + if peer.is_behind_nat { ENDPOINT_TTL_BEHIND_NAT } else { ENDPOINT_TTL };
         self.searched_until = now;
         self.tried.clear();
     }
@@ -94,14 +94,14 @@ impl EndpointSearch {
     /// Begins a search, or makes it last longer.
     pub(super) fn search(&mut self, now: Duration) {
         if now >= self.searched_until {
-            self.kept_until = self.kept_until.max(now + FIRST_CANDIDATE_TIMEOUT);
+            self.valid_until = self.valid_until.max(now + FIRST_CANDIDATE_TIMEOUT);
         }
         self.searched_until = now + SEARCH_DURATION;
     }
 
     /// The time for the next candidate, during a search.
     pub(super) fn next_turn(&self, now: Duration) -> Option<Duration> {
-        (self.kept_until.max(now) < self.searched_until).then_some(self.kept_until)
+        (self.valid_until.max(now) < self.searched_until).then_some(self.valid_until)
     }
 
     /// Continues to the next candidate. Returns it, unless it is the current endpoint.
@@ -109,7 +109,7 @@ impl EndpointSearch {
         let neighbours = peer.endpoints.iter().filter(|endpoint| networks.has_neighbour(endpoint.ip()));
         let all = neighbours.chain(self.seen.values()).chain(&peer.endpoints).copied();
         let mut candidates: Vec<SocketAddr> = all.filter(|endpoint| networks.can_send_to(endpoint.ip())).collect();
-        self.kept_until = now + CANDIDATE_TIMEOUT;
+        self.valid_until = now + CANDIDATE_TIMEOUT;
         self.tried.retain(|endpoint| candidates.contains(endpoint));
         candidates.retain(|endpoint| Some(*endpoint) != self.present);
         if candidates.iter().all(|endpoint| self.tried.contains(endpoint)) {

@@ -219,13 +219,13 @@ fn plain_and_forged_packets_reach_no_pod() {
     assert_dropped(&socket, forge, || send(&c.pod, ANY, a.pod_ip, b"control"));
 
     // The machine of b is an ordinary client of the hostPort, and gets its reply on the route that the request took.
-    let asker = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
-    asker.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    let requester = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
+    requester.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let capture = Capture::start(&internet);
-    asker.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
+    requester.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
     let (_, sender) = uninterrupted(|| socket.recv_from(&mut [0; 64])).expect("the question");
     socket.send_to(MARKER, sender).expect("sent");
-    uninterrupted(|| asker.recv(&mut [0; 64])).expect("the answer");
+    uninterrupted(|| requester.recv(&mut [0; 64])).expect("the answer");
     assert!(!capture.leaks(&a).is_empty());
 }
 
@@ -323,8 +323,8 @@ fn pods_reach_the_api_by_the_same_route_as_their_agent() {
 
     let service = "10.43.0.1:443".parse().expect("a port");
     let server = SocketAddrV4::new(b.address(), BACKEND_PORT);
-    let call = |is_way_of_agent| {
-        a.machine.run(|| a.network.set_api(Some(ApiForward { service, server, is_way_of_agent }))).expect("rules");
+    let call = |is_used_by_agent| {
+        a.machine.run(|| a.network.set_api(Some(ApiForward { service, server, is_used_by_agent }))).expect("rules");
         [&a.pod, &a.machine.netns].map(|from| Connection::open_from(from, ANY, service, &b.machine.netns))
     };
 

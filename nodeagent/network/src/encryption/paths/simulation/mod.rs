@@ -80,12 +80,12 @@ impl Node {
             };
         }
 
-        let answer = |content| Inner { from: inner.to, to: inner.from, bytes: inner.bytes, content };
+        let response = |content| Inner { from: inner.to, to: inner.from, bytes: inner.bytes, content };
         match (&inner.content, &mut self.agent) {
             (Content::Hello(packet), Some(agent)) => agent.on_hello(now, inner.from, packet),
             (Content::EchoReply, Some(agent)) => agent.on_echo(now, inner.from, inner.bytes),
-            (Content::EchoRequest, _) if self.answers_echoes => self.device.send(now, answer(Content::EchoReply)),
-            (Content::Request(at), _) => self.device.send(now, answer(Content::Answer(*at))),
+            (Content::EchoRequest, _) if self.answers_echoes => self.device.send(now, response(Content::EchoReply)),
+            (Content::Request(at), _) => self.device.send(now, response(Content::Answer(*at))),
             (Content::Answer(at), _) => drop(self.answered.insert(inner.from, *at)),
             _ => {}
         }
@@ -196,13 +196,13 @@ impl Cluster {
     pub(super) fn expect_within(&mut self, seconds: u64, what: &str, is_met: impl Fn(&Self) -> bool) {
         let start = self.now;
         let had_traffic = std::mem::replace(&mut self.has_traffic, true);
-        let silent = |cluster: &Self| cluster.pairs().find(|(from, to)| !cluster.has_answered(*from, *to, start));
-        while silent(self).is_some() || !is_met(self) {
+        let unresponsive = |cluster: &Self| cluster.pairs().find(|(from, to)| !cluster.has_answered(*from, *to, start));
+        while unresponsive(self).is_some() || !is_met(self) {
             let reports = self.nodes.iter().map(|node| node.agent.as_ref().map(Paths::report));
             assert!(
                 self.now < start + Duration::from_secs(seconds),
                 "not within {seconds} s: {what}; without traffic: {:?}; {:?}",
-                silent(self),
+                unresponsive(self),
                 reports.collect::<Vec<_>>()
             );
             (0..5).for_each(|_| self.step());

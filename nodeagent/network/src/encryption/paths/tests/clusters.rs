@@ -68,8 +68,8 @@ fn an_idle_public_pair_sends_less_than_on_a_plain_network() {
 #[test]
 fn only_a_node_behind_nat_sends_keep_alives() {
     let cluster = settled(0, &RELAYED, &[0]);
-    let pauses = |node: usize| cluster.nodes[node].device.peers().iter().map(|peer| peer.keepalive_s).collect();
-    assert_eq!([0, 1, 2].map::<_, Vec<u16>>(pauses), [[0, 0, 0], [0, 0, 0], [10, 25, 0]]);
+    let keepalives = |node: usize| cluster.nodes[node].device.peers().iter().map(|peer| peer.keepalive_s).collect();
+    assert_eq!([0, 1, 2].map::<_, Vec<u16>>(keepalives), [[0, 0, 0], [0, 0, 0], [10, 25, 0]]);
 }
 
 #[test]
