@@ -35,28 +35,28 @@ pub fn open_in(pid: u32, owner: u32, window: Window) -> SetupResult<(OwnedFd, Ow
 pub fn open_below(root: &str, owner: u32, window: Window) -> SetupResult<(OwnedFd, OwnedFd)> {
     let path = "/dev/pts/ptmx";
     let root = open(root, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
-    let root = root.node("open", "the container's root")?;
+    let root = root.or_node_error("open", "the container's root")?;
     let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     let handle = openat2(&root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve));
-    check_multiplexer(&handle.container("find", path)?)?;
+    check_multiplexer(&handle.or_container_error("find", path)?)?;
 
     // Open `ptmx` again by its path. The descriptor with O_PATH could only be opened through /proc, and the kernel
     // would find no devpts there.
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-    let master = openat2(&root, path, OpenHow::new().flags(flags).resolve(resolve)).container("open", path)?;
+    let master = openat2(&root, path, OpenHow::new().flags(flags).resolve(resolve)).or_container_error("open", path)?;
     check_multiplexer(&master)?;
-    sys::unlock_terminal(master.as_fd()).node("unlock", "a terminal")?;
+    sys::unlock_terminal(master.as_fd()).or_node_error("unlock", "a terminal")?;
 
-    let terminal = sys::open_terminal_peer(master.as_fd()).node("open", "a terminal")?;
-    fchown(&terminal, Some(Uid::from_raw(owner)), None).node("give away", "a terminal")?;
-    resize(master.as_fd(), window).node("set the size of", "a terminal")?;
+    let terminal = sys::open_terminal_peer(master.as_fd()).or_node_error("open", "a terminal")?;
+    fchown(&terminal, Some(Uid::from_raw(owner)), None).or_node_error("give away", "a terminal")?;
+    resize(master.as_fd(), window).or_node_error("set the size of", "a terminal")?;
     Ok((master, terminal))
 }
 
 fn check_multiplexer(file: &OwnedFd) -> SetupResult<()> {
-    let stat = fstat(file).node("look at", "/dev/pts/ptmx")?;
+    let stat = fstat(file).or_node_error("look at", "/dev/pts/ptmx")?;
     let is_device = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) == SFlag::S_IFCHR;
-    let kind = fstatfs(file).node("look at", "/dev/pts/ptmx")?.filesystem_type().0;
+    let kind = fstatfs(file).or_node_error("look at", "/dev/pts/ptmx")?.filesystem_type().0;
     if is_device && major(stat.st_rdev) == PTMX_MAJOR && minor(stat.st_rdev) == PTMX_MINOR && kind == DEVPTS_MAGIC {
         return Ok(());
     }

@@ -164,7 +164,7 @@ pub struct VolumeInputs<'a> {
     pub users: Option<IdRange>,
 }
 
-/// The inputs for writing a volume's generated files: the fields `facts`, `writing` and `users` of [`VolumeInputs`].
+/// The inputs for writing a volume's generated files: `pod_context`, `writing` and `users` of [`VolumeInputs`].
 type WriteInputs<'a> = (&'a PodContext, &'a Mutex<()>, Option<IdRange>);
 
 /// Whether the volume is in memory. In a pod with its own user namespace, only volumes on disk need an idmapped mount:

@@ -36,8 +36,8 @@ pub const TERMINALS_GROUP: u32 = 5;
 /// process's mount namespace, and returns a detached copy.
 pub fn spare_dev(mount_point: OwnedFd) -> SetupResult<Tree> {
     let dev = make_dev(mount_point, TERMINALS_GROUP)?;
-    let tree = sys::open_tree(dev.as_fd(), c"", true).node("copy", "/dev")?;
-    sys::set_attributes(&tree, true, 0, libc::MS_PRIVATE).node("seal", "/dev")?;
+    let tree = sys::open_tree(dev.as_fd(), c"", true).or_node_error("copy", "/dev")?;
+    sys::set_attributes(&tree, true, 0, libc::MS_PRIVATE).or_node_error("seal", "/dev")?;
     Ok(tree)
 }
 
@@ -45,22 +45,24 @@ pub fn spare_dev(mount_point: OwnedFd) -> SetupResult<Tree> {
 pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> SetupResult<Tree> {
     let options = file_system_options("mode=755,size=64k")?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC | MOUNT_ATTR_NODEV;
-    let dev = sys::new_mount(c"tmpfs", &options, attributes).node("make tmpfs for", "/dev")?;
-    sys::attach(&dev, mount_point).node("mount", "/dev")?;
+    let dev = sys::new_mount(c"tmpfs", &options, attributes).or_node_error("make tmpfs for", "/dev")?;
+    sys::attach(&dev, mount_point).or_node_error("mount", "/dev")?;
     let node_dev = open_dir("/dev")?;
     for (name, major, minor) in DEVICES {
         let tree = open_device(node_dev.as_fd(), name, major, minor)?;
-        let mount_point = make_mount_point(&dev, name, SFlag::S_IFCHR).node("make in", "/dev")?;
-        sys::attach(tree, mount_point).node("mount device in", "/dev")?;
+        let mount_point = make_mount_point(&dev, name, SFlag::S_IFCHR).or_node_error("make in", "/dev")?;
+        sys::attach(tree, mount_point).or_node_error("mount device in", "/dev")?;
     }
 
-    mkdirat(&dev, "pts", Mode::from_bits_truncate(0o755)).node("make", "/dev/pts")?;
+    mkdirat(&dev, "pts", Mode::from_bits_truncate(0o755)).or_node_error("make", "/dev/pts")?;
     let options = file_system_options(&format!("newinstance,ptmxmode=0666,mode=0620,gid={tty_gid}"))?;
-    let pts = sys::new_mount(c"devpts", &options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC).node("make", "/dev/pts")?;
-    let mount_point = openat(&dev, "pts", OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).node("open", "/dev/pts")?;
-    sys::attach(pts, mount_point).node("mount on", "/dev/pts")?;
+    let pts =
+        sys::new_mount(c"devpts", &options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC).or_node_error("make", "/dev/pts")?;
+    let mount_point =
+        openat(&dev, "pts", OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).or_node_error("open", "/dev/pts")?;
+    sys::attach(pts, mount_point).or_node_error("mount on", "/dev/pts")?;
     for (to, name) in DEV_LINKS {
-        symlinkat(to, &dev, name).node("make link in", "/dev")?;
+        symlinkat(to, &dev, name).or_node_error("make link in", "/dev")?;
     }
 
     Ok(dev)
@@ -71,13 +73,13 @@ pub fn attach_node_devices(dev: &OwnedFd) -> SetupResult<()> {
     let mut dirs = vec![PathBuf::new()];
     while let Some(dir) = dirs.pop() {
         let path = Path::new("/dev").join(&dir);
-        for entry in std::fs::read_dir(&path).node("list", &path)? {
-            let entry = entry.node("list", &path)?;
+        for entry in std::fs::read_dir(&path).or_node_error("list", &path)? {
+            let entry = entry.or_node_error("list", &path)?;
             let name = dir.join(entry.file_name());
-            let kind = entry.file_type().node("look at", entry.path())?;
+            let kind = entry.file_type().or_node_error("look at", entry.path())?;
             use std::os::unix::fs::FileTypeExt;
             if kind.is_dir() && !["pts", "shm", "mqueue", "fd"].iter().any(|excluded| name == Path::new(excluded)) {
-                mkdirat(dev, &name, Mode::from_bits_truncate(0o755)).node("make", entry.path())?;
+                mkdirat(dev, &name, Mode::from_bits_truncate(0o755)).or_node_error("make", entry.path())?;
                 dirs.push(name);
             } else if (kind.is_char_device() || kind.is_block_device()) && name != Path::new("console") {
                 attach_node_device(dev, &name, if kind.is_block_device() { SFlag::S_IFBLK } else { SFlag::S_IFCHR })?;
@@ -93,14 +95,14 @@ fn attach_node_device(dev: &OwnedFd, name: &Path, kind: SFlag) -> SetupResult<()
     let mount_point = match make_mount_point(dev, name, kind) {
         // Every container already has this device.
         Err(Errno::EEXIST) => return Ok(()),
-        result => result.node("make", &object)?,
+        result => result.or_node_error("make", &object)?,
     };
 
     let path = c_string("device", &object.to_string_lossy())?;
     match sys::open_tree(AT_FDCWD, &path, false) {
         // The device was removed after the directory was listed.
         Err(Errno::ENOENT) => Ok(()),
-        tree => tree.and_then(|tree| sys::attach(tree, mount_point)).node("mount device", &object),
+        tree => tree.and_then(|tree| sys::attach(tree, mount_point)).or_node_error("mount device", &object),
     }
 }
 
@@ -121,8 +123,8 @@ pub fn is_common_device(file: &FileStat) -> bool {
 /// major and minor numbers.
 pub fn open_device(dev: BorrowedFd<'_>, name: &CStr, want_major: u64, want_minor: u64) -> SetupResult<Tree> {
     let object = Path::new("/dev").join(OsStr::from_bytes(name.to_bytes()));
-    let tree = sys::open_tree(dev, name, false).node("open device", &object)?;
-    let stat = fstat(&tree).node("look at", &object)?;
+    let tree = sys::open_tree(dev, name, false).or_node_error("open device", &object)?;
+    let stat = fstat(&tree).or_node_error("look at", &object)?;
     let numbers = (major(stat.st_rdev), minor(stat.st_rdev));
     if kind_of(&stat) != SFlag::S_IFCHR || numbers != (want_major, want_minor) {
         let text = format!("it is not the character device {want_major}:{want_minor}");

@@ -37,7 +37,9 @@ const NOBODY: u32 = 65_534;
 /// system is later mounted, which hides them.
 pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> SetupResult<Vec<Tree>> {
     let only_root = match devices.iter().find(|device| !device.is_writable()) {
-        Some(device) => Some(user_namespace().node("make a user namespace for the read-only", &device.host_path)?),
+        Some(device) => {
+            Some(user_namespace().or_node_error("make a user namespace for the read-only", &device.host_path)?)
+        }
         None => None,
     };
 
@@ -45,8 +47,8 @@ pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> S
     for (index, device) in devices.iter().enumerate() {
         let file = format!("{}/device-{index}", root.target);
         make_file(device, &file, range)?;
-        let tree = sys::open_tree(AT_FDCWD, &c_string("root", &file)?, false).node("open device", &file)?;
-        mounts::allow_devices(&tree).node("allow device", &device.host_path)?;
+        let tree = sys::open_tree(AT_FDCWD, &c_string("root", &file)?, false).or_node_error("open device", &file)?;
+        mounts::allow_devices(&tree).or_node_error("allow device", &device.host_path)?;
         if let Some(users) = only_root.as_ref().filter(|_| !device.is_writable()) {
             let hint = "the agent's data directory needs idmapped mounts, which ext4, xfs and btrfs have";
             sys::set_idmap(&tree, false, users.as_fd())
@@ -68,7 +70,7 @@ fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> SetupResul
             let kind = if number.is_block { SFlag::S_IFBLK } else { SFlag::S_IFCHR };
             (kind, makedev(number.major.into(), number.minor.into()))
         }
-        None => identity(found.container("look at device", source)?),
+        None => identity(found.or_container_error("look at device", source)?),
     };
 
     if kind != SFlag::S_IFCHR && kind != SFlag::S_IFBLK {
@@ -86,9 +88,9 @@ fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> SetupResul
 
     // A failed start of the same run may have left the file.
     let _ = fs::remove_file(file);
-    mknod(file, kind, Mode::empty(), number).node("make a device file for", source)?;
-    chown(file, Some(uid), Some(gid)).node("set the owner of", file)?;
-    fs::set_permissions(file, Permissions::from_mode(mode)).node("set the mode of", file)
+    mknod(file, kind, Mode::empty(), number).or_node_error("make a device file for", source)?;
+    chown(file, Some(uid), Some(gid)).or_node_error("set the owner of", file)?;
+    fs::set_permissions(file, Permissions::from_mode(mode)).or_node_error("set the mode of", file)
 }
 
 fn identity(file: FileStat) -> (SFlag, u64) {
@@ -100,7 +102,7 @@ pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) 
     let target = &device.container_path;
     // A privileged container may share its /dev with the node, where a mount would outlive it.
     let present = || open_in_root(root, Path::new(target)).and_then(fstat).map(identity);
-    let (kind, number) = identity(fstat(&tree).node("look at", &device.host_path)?);
+    let (kind, number) = identity(fstat(&tree).or_node_error("look at", &device.host_path)?);
     if is_privileged && present() == Ok((kind, number)) {
         return Ok(());
     }
@@ -109,7 +111,7 @@ pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) 
         let _ = make_mount_point(&open_mount_point(root, &format!("{dir}/"), true)?, name, kind);
     }
 
-    sys::attach(tree, open_mount_point(root, target, false)?).node("mount device on", target)
+    sys::attach(tree, open_mount_point(root, target, false)?).or_node_error("mount device on", target)
 }
 
 /// A user namespace that maps only id 0. A separate process creates it, because the creator can never leave it.

@@ -25,7 +25,7 @@ pub fn run_all(hooks: &[Hook]) -> SetupResult<()> {
     for hook in hooks {
         let own = hook.timeout_ms.map_or(TIMEOUT, Duration::from_millis);
         let timeout = own.min(TIMEOUT.saturating_sub(began.elapsed()));
-        if let Some(problem) = run(hook, timeout).container("run the hook", &hook.path)? {
+        if let Some(problem) = run(hook, timeout).or_container_error("run the hook", &hook.path)? {
             return Err(SetupError::container("run the hook", &hook.path, Errno::ECANCELED).because(&problem));
         }
     }

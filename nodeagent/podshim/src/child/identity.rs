@@ -39,7 +39,7 @@ pub fn set_oom_score(score: i32, reporter: &mut Reporter) -> SetupResult<()> {
             reporter.warn(format!("oom_score_adj {score} is not permitted on this node"));
             Ok(())
         }
-        result => result.node("set", path),
+        result => result.or_node_error("set", path),
     }
 }
 
@@ -56,7 +56,7 @@ pub fn set_apparmor_profile(profile: &str) -> SetupResult<()> {
     let files = paths.map(|path| (path, std::fs::OpenOptions::new().write(true).open(path)));
     let opened = files.into_iter().find(|(_, file)| file.is_ok()).unwrap_or((paths[0], Err(Errno::ENOENT.into())));
     let path = opened.0;
-    let file = opened.1.node("open", opened.0)?;
+    let file = opened.1.or_node_error("open", opened.0)?;
 
     match nix::unistd::write(&file, format!("exec {profile}").as_bytes()) {
         Ok(_) => Ok(()),
@@ -76,9 +76,9 @@ pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> SetupResult<()
         match sys::prlimit(limit.resource, Some((limit.soft, limit.hard))) {
             Ok(_) => {}
             Err(Errno::EPERM) => {
-                let (_, hard) = sys::prlimit(limit.resource, None).node("read resource limit", name)?;
+                let (_, hard) = sys::prlimit(limit.resource, None).or_node_error("read resource limit", name)?;
                 let soft = limit.soft.min(hard);
-                sys::prlimit(limit.resource, Some((soft, hard))).node("set resource limit", name)?;
+                sys::prlimit(limit.resource, Some((soft, hard))).or_node_error("set resource limit", name)?;
                 reporter.warn(format!("resource limit {name} above {hard} is not permitted on this node"));
             }
             Err(errno) => return Err(SetupError::container("set resource limit", name, errno)),
@@ -101,26 +101,26 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> SetupRe
 
     for capability in 0..=MAX_CAPABILITY {
         if capabilities.bounding >> capability & 1 == 0
-            && !sys::drop_bounding(capability).node("drop a capability from the bounding set", "")?
+            && !sys::drop_bounding(capability).or_node_error("drop a capability from the bounding set", "")?
         {
             break;
         }
     }
 
-    sys::keep_capabilities(true).node("keep capabilities", "")?;
+    sys::keep_capabilities(true).or_node_error("keep capabilities", "")?;
     let uid_and_gid = format!("{}:{}", user.uid, user.gid);
-    sys::set_user(user.uid, user.gid, &user.groups).node("become user", &uid_and_gid)?;
+    sys::set_user(user.uid, user.gid, &user.groups).or_node_error("become user", &uid_and_gid)?;
     sys::set_capabilities(capabilities.effective, capabilities.permitted, capabilities.inheritable)
-        .node("set capabilities", "")?;
-    sys::clear_ambient().node("clear ambient capabilities", "")?;
+        .or_node_error("set capabilities", "")?;
+    sys::clear_ambient().or_node_error("clear ambient capabilities", "")?;
     for capability in (0..=MAX_CAPABILITY).filter(|capability| capabilities.ambient >> capability & 1 == 1) {
-        sys::raise_ambient(capability).container("raise ambient capability", capability.to_string())?;
+        sys::raise_ambient(capability).or_container_error("raise ambient capability", capability.to_string())?;
     }
 
-    sys::keep_capabilities(false).node("keep no capabilities", "")?;
-    sys::die_with_parent().node("bind the process' life to its supervisor", "")?;
+    sys::keep_capabilities(false).or_node_error("keep no capabilities", "")?;
+    sys::die_with_parent().or_node_error("bind the process' life to its supervisor", "")?;
     if spec.no_new_privs {
-        sys::set_no_new_privs().node("set no_new_privs", "")?;
+        sys::set_no_new_privs().or_node_error("set no_new_privs", "")?;
         if !spec.seccomp_filter.is_empty() {
             load_filter(&spec.seccomp_filter)?;
         }
@@ -130,12 +130,12 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> SetupRe
 }
 
 fn load_filter(filter: &[u8]) -> SetupResult<()> {
-    sys::load_seccomp(filter).container("load the seccomp filter", "")
+    sys::load_seccomp(filter).or_container_error("load the seccomp filter", "")
 }
 
 /// Limits the requested capabilities to those that the supervisor itself has.
 fn permitted(requested: Capabilities, reporter: &mut Reporter) -> SetupResult<Capabilities> {
-    let (_, own, _) = sys::capabilities().node("read own capabilities", "")?;
+    let (_, own, _) = sys::capabilities().or_node_error("read own capabilities", "")?;
     let missing = requested.permitted & !own;
     if missing != 0 {
         reporter.warn(format!("this node cannot give the capabilities {missing:#x}"));

@@ -2,7 +2,7 @@
 //!
 //! The process starts as a copy of the *supervisor*, the parent of all processes of a pod, with one thread. If a step
 //! fails, the process reports the step and the error to the supervisor. The process ends with exec or `_exit` and never
-//! returns to the supervisor's loop. `.node(…)` and `.container(…)` name the step, and say whether the node or the
+//! returns to the supervisor's loop. `.or_node_error(…)` and `.or_container_error(…)` name the step, and say whether the node or the
 //! container's spec is to blame.
 //!
 //! There are three kinds of children. [`pause`] becomes the *infra container*, which holds the namespaces that the
@@ -158,7 +158,7 @@ pub fn pause(child: &PauseChild<'_>, common: &mut ChildContext) -> SetupResult<I
         users::wait_for_ids(&own.gate)?;
     }
     if !child.spec.host_network {
-        nix::unistd::sethostname(&child.spec.hostname).container("set hostname", &child.spec.hostname)?;
+        nix::unistd::sethostname(&child.spec.hostname).or_container_error("set hostname", &child.spec.hostname)?;
     }
     match &child.userns_setup {
         Some(own) => set_sysctls_and_become_root(&own.proc, &child.spec.sysctls)?,
@@ -175,17 +175,17 @@ pub fn pause(child: &PauseChild<'_>, common: &mut ChildContext) -> SetupResult<I
         SharedMemory::None => {}
         SharedMemory::Unmounted(memory) => shared_memory::mount_alone(memory)?,
         SharedMemory::Namespace(memory) => {
-            setns(memory, CloneFlags::CLONE_NEWNS).node("enter the mount namespace of", "shared memory")?;
+            setns(memory, CloneFlags::CLONE_NEWNS).or_node_error("enter the mount namespace of", "shared memory")?;
         }
     }
 
     common.reporter.send(&ChildReport { has_hostname: true, ..ChildReport::default() });
     // The supervisor can now start the containers, in parallel with the following steps.
     join_cgroups(&common.cgroup_files)?;
-    chdir("/").node("enter", "/")?;
+    chdir("/").or_node_error("enter", "/")?;
     begin_session(&common.stdio)?;
-    sys::die_with_parent().node("bind the infra container's life to its supervisor", "")?;
-    sys::close_from_on_exec(3).node("close descriptors", "")?;
+    sys::die_with_parent().or_node_error("bind the infra container's life to its supervisor", "")?;
+    sys::close_from_on_exec(3).or_node_error("close descriptors", "")?;
     let errno = sys::exec_fd(child.program, &[CString::from(c"pause")]);
     Err(SetupError::node("run the infra container's program", "", errno))
 }
@@ -199,7 +199,7 @@ fn set_sysctls(sysctls: &[Sysctl]) -> SetupResult<()> {
     if refused.peek().is_none() {
         return Ok(());
     }
-    let proc = sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
+    let proc = sys::new_mount(c"proc", &[], 0).or_node_error("make procfs for", "sysctls")?;
     refused.try_for_each(|sysctl| set_sysctl(&proc, sysctl))
 }
 
@@ -214,15 +214,15 @@ fn set_sysctls_and_become_root(proc: &OwnedFd, sysctls: &[Sysctl]) -> SetupResul
             result => result?,
         }
     }
-    sys::set_user(0, 0, &[]).node("become root of the pod's user namespace", "")?;
+    sys::set_user(0, 0, &[]).or_node_error("become root of the pod's user namespace", "")?;
     to_retry.into_iter().try_for_each(|sysctl| set_sysctl(proc, sysctl))
 }
 
 fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> SetupResult<()> {
     let path = Path::new("sys").join(sysctl.name.replace('.', "/"));
     let how = OpenHow::new().flags(OFlag::O_WRONLY | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH);
-    let file = openat2(proc, &path, how).container("open sysctl", &sysctl.name)?;
-    write(&file, sysctl.value.as_bytes()).container("set sysctl", &sysctl.name)?;
+    let file = openat2(proc, &path, how).or_container_error("open sysctl", &sysctl.name)?;
+    write(&file, sysctl.value.as_bytes()).or_container_error("set sysctl", &sysctl.name)?;
     Ok(())
 }
 
@@ -241,10 +241,10 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut ChildContext) -> Se
     let owner = node_id(range, spec.user.as_ref().map_or(0, |user| user.uid))?;
     users::chown_streams(&common.stdio, owner)?;
     if child.users.is_none() {
-        unshare(CloneFlags::CLONE_NEWCGROUP).node("make a cgroup namespace", "")?;
+        unshare(CloneFlags::CLONE_NEWCGROUP).or_node_error("make a cgroup namespace", "")?;
     }
     if !child.namespaces.is_empty() {
-        setns(child.pause, child.namespaces).node("enter the sandbox's namespaces", "")?;
+        setns(child.pause, child.namespaces).or_node_error("enter the sandbox's namespaces", "")?;
     }
 
     identity::set_oom_score(spec.oom_score_adj, &mut common.reporter)?;
@@ -280,8 +280,8 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut ChildContext) -> Se
 /// Creates a terminal in the container's own devpts and sends its master side to the supervisor.
 fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mut Stdio)) -> SetupResult<()> {
     let (master, stdin) = terminal::open_below("/", owner, window)?;
-    terminal::send(console, &master).node("hand over", "the terminal")?;
-    let copy = || stdin.try_clone().node("copy", "the terminal");
+    terminal::send(console, &master).or_node_error("hand over", "the terminal")?;
+    let copy = || stdin.try_clone().or_node_error("copy", "the terminal");
     let stdout = copy()?;
     let stderr = copy()?;
     *stdio = Stdio { stdin, stdout, stderr, terminal: true };
@@ -299,7 +299,7 @@ pub fn exec(child: &ExecChild<'_>, common: &mut ChildContext) -> SetupResult<Inf
         reaper::set_process_name();
     }
 
-    setns(child.init, child.namespaces).node("enter the container's namespaces", "")?;
+    setns(child.init, child.namespaces).or_node_error("enter the container's namespaces", "")?;
     umask(Mode::from_bits_truncate(0o022));
     if child.is_probe {
         reaper::fork_with_reaper(child.spec, common)?;
@@ -313,7 +313,7 @@ fn exec_program(
     common: &mut ChildContext,
 ) -> SetupResult<Infallible> {
     let cwd = rootfs::working_dir(spec);
-    chdir(cwd).container("enter the working directory", cwd)?;
+    chdir(cwd).or_container_error("enter the working directory", cwd)?;
     rootfs::check_cwd()?;
     identity::set_rlimits(&spec.rlimits, &mut common.reporter)?;
     begin_session(&common.stdio)?;
@@ -322,7 +322,7 @@ fn exec_program(
     let texts = argv.iter().map(|text| c_string("argv", text)).collect::<SetupResult<Vec<_>>>()?;
 
     // Do this before the seccomp filter is loaded, so that the filter need not allow this system call.
-    sys::close_from_on_exec(3).node("close descriptors", "")?;
+    sys::close_from_on_exec(3).or_node_error("close descriptors", "")?;
     identity::drop_privileges(spec, &mut common.reporter)?;
     run_program(&texts, &env)
 }
@@ -377,24 +377,24 @@ fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
 /// Joins the v1 cgroups. For cgroup v2, clone3 has done so already.
 fn join_cgroups(cgroup_files: &JoinFiles) -> SetupResult<()> {
     for tasks in &cgroup_files.tasks {
-        write(tasks, b"0").node("join cgroup", format!("/proc/self/fd/{}", tasks.as_raw_fd()))?;
+        write(tasks, b"0").or_node_error("join cgroup", format!("/proc/self/fd/{}", tasks.as_raw_fd()))?;
     }
     Ok(())
 }
 
 fn begin_session(stdio: &Stdio) -> SetupResult<()> {
-    setsid().node("begin a session", "")?;
+    setsid().or_node_error("begin a session", "")?;
     // dup2 clears close-on-exec only if the two descriptors differ. So first move the descriptors to numbers above 2.
     let dup_above_stdio = |fd: &OwnedFd| -> SetupResult<File> {
-        let fd =
-            nix::fcntl::fcntl(fd.as_fd(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(10)).node("copy a descriptor", "")?;
+        let fd = nix::fcntl::fcntl(fd.as_fd(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(10))
+            .or_node_error("copy a descriptor", "")?;
         Ok(sys::file_of(fd))
     };
     let stdin = dup_above_stdio(&stdio.stdin)?;
     let stdout = dup_above_stdio(&stdio.stdout)?;
     let stderr = dup_above_stdio(&stdio.stderr)?;
-    nix::unistd::dup2_stdin(&stdin).node("set up", "stdin")?;
-    nix::unistd::dup2_stdout(&stdout).node("set up", "stdout")?;
-    nix::unistd::dup2_stderr(&stderr).node("set up", "stderr")?;
-    if stdio.terminal { sys::set_controlling_terminal().node("take", "the terminal") } else { Ok(()) }
+    nix::unistd::dup2_stdin(&stdin).or_node_error("set up", "stdin")?;
+    nix::unistd::dup2_stdout(&stdout).or_node_error("set up", "stdout")?;
+    nix::unistd::dup2_stderr(&stderr).or_node_error("set up", "stderr")?;
+    if stdio.terminal { sys::set_controlling_terminal().or_node_error("take", "the terminal") } else { Ok(()) }
 }

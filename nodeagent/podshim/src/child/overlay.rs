@@ -47,9 +47,9 @@ pub fn idmap_layers(root: &Rootfs, users: &UserNamespace<'_>) -> SetupResult<()>
 
     for dir in dirs {
         let text = dir.to_string_lossy();
-        let tree = sys::open_tree(AT_FDCWD, &c_string("root", &text)?, false).node("open layer", dir)?;
+        let tree = sys::open_tree(AT_FDCWD, &c_string("root", &text)?, false).or_node_error("open layer", dir)?;
         users.idmap(&tree, false, dir)?;
-        sys::attach(tree, open_dir(&text)?).node("mount on", dir)?;
+        sys::attach(tree, open_dir(&text)?).or_node_error("mount on", dir)?;
     }
 
     Ok(())
@@ -64,12 +64,12 @@ pub fn mount_root(root: &Rootfs, users: Option<&UserNamespace<'_>>) -> SetupResu
     let tree = match single_directory(root) {
         Some(only) => {
             let path = c_string("root.lowers", only)?;
-            let tree = sys::open_tree(AT_FDCWD, &path, true).node("open root directory", only)?;
+            let tree = sys::open_tree(AT_FDCWD, &path, true).or_node_error("open root directory", only)?;
             if let Some(users) = users {
                 users.idmap(&tree, true, only)?;
             }
             let flags = if root.devices { 0 } else { MOUNT_ATTR_NODEV };
-            sys::set_attributes(&tree, true, flags, libc::MS_PRIVATE).node("seal", only)?;
+            sys::set_attributes(&tree, true, flags, libc::MS_PRIVATE).or_node_error("seal", only)?;
             Some(tree)
         }
         None => {
@@ -85,7 +85,7 @@ pub fn mount_root(root: &Rootfs, users: Option<&UserNamespace<'_>>) -> SetupResu
     };
     if let Some(tree) = tree {
         let target = open_dir(&root.target)?;
-        sys::attach(tree, target).node("mount root directory on", &root.target)?;
+        sys::attach(tree, target).or_node_error("mount root directory on", &root.target)?;
     }
 
     open_dir(&root.target)
@@ -117,7 +117,7 @@ fn mount_overlay(root: &Rootfs) -> SetupResult<()> {
     if result == Err(Errno::EINVAL) {
         result = mount_with(&options);
     }
-    result.node("mount overlay", &root.target)
+    result.or_node_error("mount overlay", &root.target)
 }
 
 /// Opens the writable layer and the work directory of overlayfs. Returns `None` if the root has no writable layer.
@@ -128,7 +128,7 @@ fn open_upper(root: &Rootfs) -> SetupResult<Option<(OwnedFd, OwnedFd)>> {
     // An earlier start that failed may have mounted this layer with the option `volatile`. overlayfs then leaves a
     // marker and refuses to mount the layer again, so remove the marker.
     let marker = Path::new(&root.work).join("work/incompat");
-    minipod_fs::ignore_absence(std::fs::remove_dir_all(&marker)).node("remove", &marker)?;
+    minipod_fs::ignore_absence(std::fs::remove_dir_all(&marker)).or_node_error("remove", &marker)?;
     Ok(Some((open_dir(&root.upper)?, open_dir(&root.work)?)))
 }
 

@@ -36,7 +36,7 @@ pub fn set_process_name() {
 pub fn fork_with_reaper(spec: &ContainerSpec, common: &mut ChildContext) -> SetupResult<()> {
     // SAFETY: this process has one thread, and the parent's side ends with `_exit`.
     match unsafe { sys::clone3(0, None) } {
-        Ok(CloneSide::Child) => sys::die_with_parent().node("bind the program's life to its parent", ""),
+        Ok(CloneSide::Child) => sys::die_with_parent().or_node_error("bind the program's life to its parent", ""),
         Ok(CloneSide::Parent(program, _)) => {
             // Close all descriptors: the probe's streams, and the pipe that must close at the probe's exec. Drop to the
             // container's privileges, but do not load its seccomp filter, which could forbid waiting. No process may

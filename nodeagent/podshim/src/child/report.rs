@@ -63,17 +63,17 @@ impl SetupError {
 /// Adds the failed step to a system call's error.
 pub trait Context<T> {
     /// Names the failed step and its object, and blames the node.
-    fn node(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
+    fn or_node_error(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
     /// Names the failed step and its object, and blames the container's spec or image.
-    fn container(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
+    fn or_container_error(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
 }
 
 impl<T, E: Into<std::io::Error>> Context<T> for Result<T, E> {
-    fn node(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T> {
+    fn or_node_error(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T> {
         self.map_err(|error| SetupError::node(step, &object.as_ref().to_string_lossy(), errno_of(&error.into())))
     }
 
-    fn container(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T> {
+    fn or_container_error(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T> {
         self.map_err(|error| SetupError::container(step, &object.as_ref().to_string_lossy(), errno_of(&error.into())))
     }
 }

@@ -6,7 +6,7 @@
 //! privileged containers, and containers with the capability SYS_ADMIN. With SYS_ADMIN, a container can make a new
 //! mount that allows device files. This capability is as powerful as all others together.
 //!
-//! A [`Tree`] is the descriptor of a mount. `.node(…)` and `.container(…)` add the failed step to an error, and say
+//! A [`Tree`] is the descriptor of a mount. `.or_node_error(…)` and `.or_container_error(…)` add the failed step to an error, and say
 //! whether the node or the container's spec is to blame.
 
 use std::cell::RefCell;
@@ -84,7 +84,7 @@ pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> SetupResult
     mask(&root, &spec.masked_paths)?;
     make_cwd(&root, working_dir(spec))?;
     if root_spec.readonly {
-        sys::set_attributes(&root, false, MOUNT_ATTR_RDONLY, 0).node("make read-only", &root_spec.target)?;
+        sys::set_attributes(&root, false, MOUNT_ATTR_RDONLY, 0).or_node_error("make read-only", &root_spec.target)?;
     }
     Ok(root)
 }
@@ -97,36 +97,37 @@ fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> SetupResult<()>
     if !is_readonly {
         return Ok(());
     }
-    let tree = sys::open_tree(target_fd.as_fd(), c"", false).node("open", path)?;
-    sys::attach(tree, target_fd).node("mount on", path)
+    let tree = sys::open_tree(target_fd.as_fd(), c"", false).or_node_error("open", path)?;
+    sys::attach(tree, target_fd).or_node_error("mount on", path)
 }
 
 /// Stops sharing new mounts between this namespace and the node.
 pub fn make_mounts_private() -> SetupResult<()> {
     let all = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-    mount(None::<&str>, "/", None::<&str>, all, None::<&str>).node("make mounts private", "/")
+    mount(None::<&str>, "/", None::<&str>, all, None::<&str>).or_node_error("make mounts private", "/")
 }
 
 /// Makes a mount the root directory and removes all other mounts. The process is then in the new root.
 pub fn change_root(root: &OwnedFd) -> SetupResult<()> {
-    fchdir(root).node("enter", "the new root")?;
+    fchdir(root).or_node_error("enter", "the new root")?;
     match pivot_root(".", ".") {
         // The old root is now mounted over the new one.
-        Ok(()) => umount2(".", MntFlags::MNT_DETACH).node("unmount", "the node's root")?,
+        Ok(()) => umount2(".", MntFlags::MNT_DETACH).or_node_error("unmount", "the node's root")?,
         // The current root is an initramfs, for which pivot_root fails. So move the new root over it.
         Err(Errno::EINVAL) => {
-            mount(Some("."), "/", None::<&str>, MsFlags::MS_MOVE, None::<&str>).node("move", "the new root")?;
-            chroot(".").node("change root to", "the new root")?;
+            mount(Some("."), "/", None::<&str>, MsFlags::MS_MOVE, None::<&str>)
+                .or_node_error("move", "the new root")?;
+            chroot(".").or_node_error("change root to", "the new root")?;
         }
         Err(errno) => return Err(SetupError::node("pivot to", "the new root", errno)),
     }
 
-    chdir("/").node("enter", "/")
+    chdir("/").or_node_error("enter", "/")
 }
 
 /// Opens a directory as a handle (O_PATH).
 pub fn open_dir(path: &str) -> SetupResult<OwnedFd> {
-    open(path, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty()).node("open", path)
+    open(path, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty()).or_node_error("open", path)
 }
 
 /// The container's working directory.
@@ -139,7 +140,7 @@ fn make_cwd(root: &OwnedFd, path: &str) -> SetupResult<()> {
     let missing = MissingParts { dir_mode: 0o755, ends_in_dir: true };
     let opened = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing);
     let result = opened.and_then(|target_fd| if is_dir(target_fd)? { Ok(()) } else { Err(Errno::EEXIST) });
-    result.container("make the working directory", path)
+    result.or_container_error("make the working directory", path)
 }
 
 // ----------------------------------------------------------------------------------------------------------- mounts
@@ -151,7 +152,7 @@ fn open_source(mount: &Mount, users: Option<&UserNamespace<'_>>) -> SetupResult<
 
     let tree = if mount.sub_path.is_empty() {
         let path = c_string("mounts.source", &mount.source)?;
-        sys::open_tree(AT_FDCWD, &path, mount.recursive).node("open mount source", &mount.source)?
+        sys::open_tree(AT_FDCWD, &path, mount.recursive).or_node_error("open mount source", &mount.source)?
     } else {
         open_sub_path(mount, users)?
     };
@@ -175,13 +176,13 @@ fn open_sub_path(mount: &Mount, users: Option<&UserNamespace<'_>>) -> SetupResul
     }
 
     let volume = open_dir(&mount.source)?;
-    let dir_mode = fstat(&volume).node("look at", &mount.source)?.st_mode & 0o7777;
+    let dir_mode = fstat(&volume).or_node_error("look at", &mount.source)?.st_mode & 0o7777;
     let missing = MissingParts { dir_mode, ends_in_dir: true };
 
     // New directories must belong to the pod's root. On disk that is id 0, unless the pod has a user namespace and the
     // volume is not idmapped.
     let owner = users.filter(|_| !mount.idmapped).map_or(0, |users| users.range.first);
-    let act_as = |id: u32| sys::set_fs_ids(id).node("make files as the user", id.to_string());
+    let act_as = |id: u32| sys::set_fs_ids(id).or_node_error("make files as the user", id.to_string());
     if owner != 0 {
         act_as(owner)?;
     }
@@ -218,7 +219,7 @@ fn attach_mount(
             };
 
             // For example, some pods mount the node's /dev/urandom at /dev/random.
-            let is_allowed = is_common_device(&fstat(&tree).node("look at", &mount.source)?);
+            let is_allowed = is_common_device(&fstat(&tree).or_node_error("look at", &mount.source)?);
             let lifted = if is_allowed { MOUNT_ATTR_NODEV } else { 0 };
             let (all, top) = match attributes(mount) & !lifted {
                 flags if mount.shallow_readonly => (flags & !MOUNT_ATTR_RDONLY, flags & MOUNT_ATTR_RDONLY),
@@ -226,27 +227,31 @@ fn attach_mount(
             };
             sys::set_attributes(&tree, mount.recursive, all, propagation)
                 .and_then(|()| sys::set_attributes(&tree, false, top, 0))
-                .node("set flags of", &mount.source)?;
-            let target_fd = open_mount_point(root, target, is_dir(&tree).node("look at", &mount.source)?)?;
-            return sys::attach(tree, target_fd).node("mount on", target);
+                .or_node_error("set flags of", &mount.source)?;
+            let target_fd = open_mount_point(root, target, is_dir(&tree).or_node_error("look at", &mount.source)?)?;
+            return sys::attach(tree, target_fd).or_node_error("mount on", target);
         }
         (MountKind::Bind, None) => return Err(SetupError::node("open mount source", &mount.source, Errno::EBADF)),
         (MountKind::Tmpfs, _) => {
             let options = file_system_options(&mount.options)?;
-            sys::new_mount(c"tmpfs", &options, attributes(mount)).container("make tmpfs for", target)?
+            sys::new_mount(c"tmpfs", &options, attributes(mount)).or_container_error("make tmpfs for", target)?
         }
-        (MountKind::Proc, _) => sys::new_mount(c"proc", &[], RESTRICTED | readonly).node("make procfs for", target)?,
-        (MountKind::Sysfs, _) => sys::new_mount(c"sysfs", &[], RESTRICTED | readonly).node("make sysfs for", target)?,
+        (MountKind::Proc, _) => {
+            sys::new_mount(c"proc", &[], RESTRICTED | readonly).or_node_error("make procfs for", target)?
+        }
+        (MountKind::Sysfs, _) => {
+            sys::new_mount(c"sysfs", &[], RESTRICTED | readonly).or_node_error("make sysfs for", target)?
+        }
         (MountKind::Mqueue, _) => {
-            sys::new_mount(c"mqueue", &[], RESTRICTED | readonly).node("make mqueue for", target)?
+            sys::new_mount(c"mqueue", &[], RESTRICTED | readonly).or_node_error("make mqueue for", target)?
         }
         (MountKind::SharedMemory, _) => {
             let missing =
                 || SetupError::container("mount", "shared memory", Errno::ENOENT).because("the sandbox has none");
             let memory = resources.memory.as_ref().ok_or_else(missing)?;
-            sys::set_attributes(memory, false, attributes(mount), 0).node("set flags of", "shared memory")?;
+            sys::set_attributes(memory, false, attributes(mount), 0).or_node_error("set flags of", "shared memory")?;
             let target_fd = open_mount_point(root, target, true)?;
-            return sys::attach(memory, target_fd).node("mount on", target);
+            return sys::attach(memory, target_fd).or_node_error("mount on", target);
         }
         (MountKind::Cgroup, _) => return attach_cgroups(root, target, readonly, resources.cgroups),
         (MountKind::Dev, _) => {
@@ -254,7 +259,7 @@ fn attach_mount(
             if !mount.devices
                 && let Some(dev) = resources.dev.take()
             {
-                return sys::attach(dev, target_fd).node("mount on", target);
+                return sys::attach(dev, target_fd).or_node_error("mount on", target);
             }
             let tty_gid = node_id(resources.users.map(|users| &users.range), TERMINALS_GROUP)?;
             let dev = make_dev(target_fd, tty_gid)?;
@@ -262,7 +267,7 @@ fn attach_mount(
         }
     };
     let target_fd = open_mount_point(root, target, true)?;
-    sys::attach(tree, target_fd).node("mount on", target)
+    sys::attach(tree, target_fd).or_node_error("mount on", target)
 }
 
 /// Splits options such as `a=b,c` into pairs.
@@ -281,8 +286,8 @@ pub fn file_system_options(text: &str) -> SetupResult<Vec<(CString, Option<CStri
 fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(String, PathBuf)]) -> SetupResult<()> {
     let bind_mount = |dir: &Path| {
         let path = c_string("cgroup", &dir.to_string_lossy())?;
-        let tree = sys::open_tree(AT_FDCWD, &path, false).node("open cgroup", dir)?;
-        sys::set_attributes(&tree, false, RESTRICTED | readonly, libc::MS_PRIVATE).node("seal", dir)?;
+        let tree = sys::open_tree(AT_FDCWD, &path, false).or_node_error("open cgroup", dir)?;
+        sys::set_attributes(&tree, false, RESTRICTED | readonly, libc::MS_PRIVATE).or_node_error("seal", dir)?;
         SetupResult::Ok(tree)
     };
 
@@ -290,25 +295,26 @@ fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(Strin
     if let [(name, dir)] = cgroups
         && name.is_empty()
     {
-        return sys::attach(bind_mount(dir)?, target_fd).node("mount on", target);
+        return sys::attach(bind_mount(dir)?, target_fd).or_node_error("mount on", target);
     }
 
     let options = file_system_options("mode=755,size=64k")?;
-    let top = sys::new_mount(c"tmpfs", &options, RESTRICTED).node("make tmpfs for", target)?;
-    sys::attach(&top, target_fd).node("mount on", target)?;
+    let top = sys::new_mount(c"tmpfs", &options, RESTRICTED).or_node_error("make tmpfs for", target)?;
+    sys::attach(&top, target_fd).or_node_error("mount on", target)?;
     for (names, dir) in hierarchies(cgroups) {
         let dir_name = names.join(",");
         // The tmpfs is new, so it has no links that the path could follow.
-        mkdirat(&top, dir_name.as_str(), Mode::from_bits_truncate(0o755)).node("make a directory in", target)?;
+        mkdirat(&top, dir_name.as_str(), Mode::from_bits_truncate(0o755))
+            .or_node_error("make a directory in", target)?;
         let target_fd = openat(&top, dir_name.as_str(), OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
-        let target_fd = target_fd.node("open a directory in", target)?;
-        sys::attach(bind_mount(dir)?, target_fd).node("mount on", target)?;
+        let target_fd = target_fd.or_node_error("open a directory in", target)?;
+        sys::attach(bind_mount(dir)?, target_fd).or_node_error("mount on", target)?;
         for name in names.iter().filter(|name| **name != dir_name) {
-            symlinkat(dir_name.as_str(), &top, *name).node("make a link in", target)?;
+            symlinkat(dir_name.as_str(), &top, *name).or_node_error("make a link in", target)?;
         }
     }
 
-    sys::set_attributes(&top, false, MOUNT_ATTR_RDONLY, 0).node("make read-only", target)
+    sys::set_attributes(&top, false, MOUNT_ATTR_RDONLY, 0).or_node_error("make read-only", target)
 }
 
 /// Groups the v1 controllers by the directory that they share.
@@ -329,15 +335,15 @@ fn hierarchies(cgroups: &[(String, PathBuf)]) -> Vec<(Vec<&str>, &Path)> {
 fn find_listed(root: &OwnedFd, path: &str) -> SetupResult<Option<OwnedFd>> {
     match open_in_root(root, Path::new(path)) {
         Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
-        result => result.map(Some).container("look for", path),
+        result => result.map(Some).or_container_error("look for", path),
     }
 }
 
 fn make_readonly(root: &OwnedFd, path: &str) -> SetupResult<()> {
     let Some(target_fd) = find_listed(root, path)? else { return Ok(()) };
-    let tree = sys::open_tree(target_fd.as_fd(), c"", true).node("open", path)?;
-    sys::set_attributes(&tree, true, MOUNT_ATTR_RDONLY, 0).node("make read-only", path)?;
-    sys::attach(tree, target_fd).node("mount on", path)
+    let tree = sys::open_tree(target_fd.as_fd(), c"", true).or_node_error("open", path)?;
+    sys::set_attributes(&tree, true, MOUNT_ATTR_RDONLY, 0).or_node_error("make read-only", path)?;
+    sys::attach(tree, target_fd).or_node_error("mount on", path)
 }
 
 /// Hides paths. The same empty directory covers all directories, and the null device covers all files. Each additional
@@ -347,17 +353,18 @@ fn mask(root: &OwnedFd, paths: &[String]) -> SetupResult<()> {
     let (mut empty, mut null): (Option<Tree>, Option<Tree>) = (None, None);
     for path in paths {
         let Some(target_fd) = find_listed(root, path)? else { continue };
-        let is_dir = is_dir(&target_fd).node("look at", path)?;
+        let is_dir = is_dir(&target_fd).or_node_error("look at", path)?;
         let first_mask = if is_dir { &mut empty } else { &mut null };
         let tree = match first_mask {
-            Some(mounted) => sys::open_tree(mounted.as_fd(), c"", false).node("copy mask for", path)?,
+            Some(mounted) => sys::open_tree(mounted.as_fd(), c"", false).or_node_error("copy mask for", path)?,
             None if is_dir => {
                 let options = file_system_options("mode=755,size=4k,nr_inodes=1")?;
-                sys::new_mount(c"tmpfs", &options, RESTRICTED | MOUNT_ATTR_RDONLY).node("make mask for", path)?
+                sys::new_mount(c"tmpfs", &options, RESTRICTED | MOUNT_ATTR_RDONLY)
+                    .or_node_error("make mask for", path)?
             }
             None => open_device(open_dir("/dev")?.as_fd(), c"null", 1, 3)?,
         };
-        sys::attach(&tree, target_fd).node("mask", path)?;
+        sys::attach(&tree, target_fd).or_node_error("mask", path)?;
         first_mask.get_or_insert(tree);
     }
 
@@ -367,7 +374,7 @@ fn mask(root: &OwnedFd, paths: &[String]) -> SetupResult<()> {
 /// Checks that the working directory is inside the root. It would be outside if a descriptor of the node had leaked
 /// into the container.
 pub fn check_cwd() -> SetupResult<()> {
-    let cwd = nix::unistd::getcwd().node("ask for", "the working directory")?;
+    let cwd = nix::unistd::getcwd().or_node_error("ask for", "the working directory")?;
     if cwd.as_os_str().as_bytes().starts_with(b"/") {
         return Ok(());
     }

@@ -21,7 +21,7 @@ use crate::sys::{self, Tree};
 pub fn make(options: &str) -> SetupResult<Tree> {
     let options = rootfs::file_system_options(options)?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
-    sys::new_mount(c"tmpfs", &options, attributes).container("make", "shared memory")
+    sys::new_mount(c"tmpfs", &options, attributes).or_container_error("make", "shared memory")
 }
 
 /// Makes the tmpfs the only mount in the infra container's mount namespace. So the infra container keeps none of the
@@ -29,7 +29,7 @@ pub fn make(options: &str) -> SetupResult<Tree> {
 pub fn mount_alone(memory: &Tree) -> SetupResult<()> {
     rootfs::make_mounts_private()?;
     // Any existing directory would do, because the old root disappears in the next step.
-    sys::attach(memory, rootfs::open_dir("/proc")?).node("mount", "shared memory")?;
+    sys::attach(memory, rootfs::open_dir("/proc")?).or_node_error("mount", "shared memory")?;
     rootfs::change_root(memory)
 }
 
@@ -37,12 +37,12 @@ pub fn mount_alone(memory: &Tree) -> SetupResult<()> {
 /// own mount namespace. Afterwards its working directory is the root of that namespace.
 pub fn copy_from(pause: BorrowedFd<'_>) -> SetupResult<Tree> {
     let path = "/proc/self/ns/mnt";
-    let own = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).node("open", path)?;
+    let own = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).or_node_error("open", path)?;
     let enter = |namespace: BorrowedFd<'_>| setns(namespace, CloneFlags::CLONE_NEWNS);
-    enter(pause).node("enter the mount namespace of", "the infra container")?;
+    enter(pause).or_node_error("enter the mount namespace of", "the infra container")?;
     let copy = sys::open_tree(AT_FDCWD, c"/", false);
-    enter(own.as_fd()).node("return to", "the own mount namespace")?;
-    let copy = copy.node("copy", "shared memory")?;
-    sys::set_attributes(&copy, false, 0, MS_PRIVATE).node("seal", "shared memory")?;
+    enter(own.as_fd()).or_node_error("return to", "the own mount namespace")?;
+    let copy = copy.or_node_error("copy", "shared memory")?;
+    sys::set_attributes(&copy, false, 0, MS_PRIVATE).or_node_error("seal", "shared memory")?;
     Ok(copy)
 }

@@ -29,7 +29,7 @@ pub struct UserNamespace<'a> {
 impl UserNamespace<'_> {
     /// From now on, this process creates files as the namespace's root.
     pub fn act_as_root(&self) -> SetupResult<()> {
-        sys::set_fs_ids(self.range.first).node("make files as the user", self.range.first.to_string())
+        sys::set_fs_ids(self.range.first).or_node_error("make files as the user", self.range.first.to_string())
     }
 
     /// Makes a mount show the owners of its files as ids of the namespace. The mount must not be attached yet.
@@ -43,11 +43,12 @@ impl UserNamespace<'_> {
 
     /// Enters the namespace. The process then has all capabilities inside it and none outside.
     pub fn enter(&self) -> SetupResult<()> {
-        setns(self.namespace, CloneFlags::CLONE_NEWUSER).node("enter the pod's user namespace", "")?;
+        setns(self.namespace, CloneFlags::CLONE_NEWUSER).or_node_error("enter the pod's user namespace", "")?;
         // These two namespaces must belong to the user namespace, so that the container's capabilities apply to them.
         // The kernel also locks the existing mounts: the container can neither uncover a masked path nor make a
         // read-only mount writable.
-        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP).node("make namespaces of the pod's users", "")
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP)
+            .or_node_error("make namespaces of the pod's users", "")
     }
 }
 
@@ -62,9 +63,9 @@ pub fn node_id(range: Option<&IdRange>, id: u32) -> SetupResult<u32> {
 /// them again through paths such as `/dev/stdout`. `owner` is an id of the node.
 pub fn chown_streams(stdio: &Stdio, owner: u32) -> SetupResult<()> {
     for stream in [&stdio.stdin, &stdio.stdout, &stdio.stderr] {
-        let mode = fstat(stream).node("look at", "a stream")?.st_mode;
+        let mode = fstat(stream).or_node_error("look at", "a stream")?.st_mode;
         if SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits()) == SFlag::S_IFIFO {
-            fchown(stream, Some(Uid::from_raw(owner)), None).node("give away", "a stream")?;
+            fchown(stream, Some(Uid::from_raw(owner)), None).or_node_error("give away", "a stream")?;
         }
     }
     Ok(())

@@ -169,7 +169,7 @@ impl Container {
     pub fn init_fd(&self) -> Result<OwnedFd, SetupError> {
         let init =
             self.init.as_ref().ok_or_else(|| SetupError::node("find", "the container's process", Errno::ESRCH))?;
-        init.as_fd().try_clone_to_owned().node("copy a descriptor", "")
+        init.as_fd().try_clone_to_owned().or_node_error("copy a descriptor", "")
     }
 
     /// The next time at which the supervisor must check this container, because one of its timeouts expires.
@@ -385,7 +385,7 @@ impl Supervisor {
         cgroup: &CgroupHandle,
         cgroup_files: JoinFiles,
     ) -> Result<NewContainer, SetupError> {
-        let (report, reporter) = crate::pipe().node("make a pipe", "")?;
+        let (report, reporter) = crate::pipe().or_node_error("make a pipe", "")?;
         let ContainerStreams { stdio, console, mut resources } = self.create_streams(spec)?;
         let pause = self.pause_fd()?;
 
@@ -404,8 +404,13 @@ impl Supervisor {
         resources.has_own_pids = namespaces.contains(CloneFlags::CLONE_NEWPID);
         let cgroups: Vec<(String, PathBuf)> = cgroup.directories();
         let shared = self.sandbox.shared_namespaces();
-        let user_namespace =
-            self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose().node("copy a descriptor", "")?;
+        let user_namespace = self
+            .sandbox
+            .user_namespace
+            .as_ref()
+            .map(OwnedFd::try_clone)
+            .transpose()
+            .or_node_error("copy a descriptor", "")?;
         let users = user_namespace
             .as_ref()
             .zip(self.sandbox.id_range())
@@ -438,8 +443,8 @@ impl Supervisor {
 
         let mut resources = NewContainer::default();
         let stdin = if spec.stdin {
-            let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
-            fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).node("make a pipe", "")?;
+            let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).or_node_error("make a pipe", "")?;
+            fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).or_node_error("make a pipe", "")?;
             resources.stdin = Some(write);
             read
         } else {
@@ -453,15 +458,15 @@ impl Supervisor {
 
         // The log thread's reads must not block, even after epoll has reported data: the container can open the pipes
         // itself (`cat /proc/1/fd/1`) and take the data first.
-        let (stdout_reader, stdout) = crate::pipe().node("make a pipe", "")?;
-        let (stderr_reader, stderr) = crate::pipe().node("make a pipe", "")?;
+        let (stdout_reader, stdout) = crate::pipe().or_node_error("make a pipe", "")?;
+        let (stderr_reader, stderr) = crate::pipe().or_node_error("make a pipe", "")?;
         crate::sys::set_pipe_size(stdout_reader.as_fd(), PIPE_BYTES);
 
         let mut task = open_log_task(log_id, log, Some([stdout_reader, stderr_reader]))?;
         resources.early_output = EarlyOutput::keep(&mut task, spec);
         resources.log = Some(log_id);
         resources.progress = Some(task.progress());
-        self.add_log(task).node("begin log", &log.path)?;
+        self.add_log(task).or_node_error("begin log", &log.path)?;
 
         let stdio = Stdio { stdin, stdout, stderr, terminal: false };
         Ok(ContainerStreams { stdio, console: None, resources })
@@ -501,7 +506,7 @@ impl Supervisor {
             return Err(SetupError::node("find", "the infra container", Errno::ESRCH));
         };
 
-        pause.pidfd.as_fd().try_clone_to_owned().node("copy a descriptor", "")
+        pause.pidfd.as_fd().try_clone_to_owned().or_node_error("copy a descriptor", "")
     }
 
     /// Hands a log to the log thread, which is started on first use.
@@ -734,7 +739,7 @@ fn create_terminal_streams(spec: &ContainerSpec, log_id: u64) -> Result<Containe
         resources.progress = Some(task.progress());
     }
 
-    let (supervisor_end, child_end) = UnixStream::pair().node("make a pipe", "")?;
+    let (supervisor_end, child_end) = UnixStream::pair().or_node_error("make a pipe", "")?;
     resources.console = Some(PendingConsole { socket: supervisor_end, task });
 
     // The child replaces these null devices with its terminal.
@@ -743,5 +748,5 @@ fn create_terminal_streams(spec: &ContainerSpec, log_id: u64) -> Result<Containe
 }
 
 fn open_log_task(id: u64, log: &LogSpec, pipes: Option<[OwnedFd; 2]>) -> Result<Box<LogTask>, SetupError> {
-    LogTask::open(id, log, pipes).node("open log", &log.path)
+    LogTask::open(id, log, pipes).or_node_error("open log", &log.path)
 }

@@ -177,10 +177,10 @@ impl Supervisor {
             minipod_podshim::cgroup::JoinFiles,
         ),
     ) -> Result<ExecSession, SetupError> {
-        let (report, reporter) = crate::pipe().node("make a pipe", "")?;
+        let (report, reporter) = crate::pipe().or_node_error("make a pipe", "")?;
         let (stdio, ends) = match &exec.terminal {
             Some(window) => self.terminal_streams(&exec.name, *window, exec.stdin)?,
-            None => pipe_streams(exec.stdin).node("make a pipe", "")?,
+            None => pipe_streams(exec.stdin).or_node_error("make a pipe", "")?,
         };
 
         let mut env = exec.env.clone();
@@ -188,8 +188,11 @@ impl Supervisor {
             env.push("TERM=xterm".to_owned());
         }
 
-        let pid_namespace =
-            if self.sandbox.uses_node_pids() { None } else { Some(init.try_clone().node("copy a descriptor", "")?) };
+        let pid_namespace = if self.sandbox.uses_node_pids() {
+            None
+        } else {
+            Some(init.try_clone().or_node_error("copy a descriptor", "")?)
+        };
         let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP | self.sandbox.shared_namespaces();
         let range = self.sandbox.id_range();
         if range.is_some() {
@@ -216,7 +219,7 @@ impl Supervisor {
         let owner = node_id(self.sandbox.id_range().as_ref(), owner)?;
         let pid = container.map_or(0, Container::pid);
         let (master, terminal) = terminal::open_in(pid, owner, window)?;
-        let copy = |fd: &OwnedFd| fd.try_clone().node("copy a descriptor", "");
+        let copy = |fd: &OwnedFd| fd.try_clone().or_node_error("copy a descriptor", "");
         let input = if stdin { Some(copy(&master)?) } else { None };
         let stdin = copy(&terminal)?;
         let stdout = copy(&terminal)?;

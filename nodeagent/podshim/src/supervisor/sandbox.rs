@@ -203,11 +203,11 @@ impl Supervisor {
         prebuilt: prepared::Namespaces,
         cgroup_files: JoinFiles,
     ) -> Result<(u32, Option<OwnedFd>), SetupError> {
-        let (report, reporter) = crate::pipe().node("make a pipe", "")?;
+        let (report, reporter) = crate::pipe().or_node_error("make a pipe", "")?;
         let stdio =
             Stdio { stdin: open_dev_null()?, stdout: open_dev_null()?, stderr: open_dev_null()?, terminal: false };
         let common = ChildContext { cgroup_files, stdio, reporter: Reporter(reporter.into()) };
-        let program = self.pause_binary.try_clone().node("make a pipe", "")?;
+        let program = self.pause_binary.try_clone().or_node_error("make a pipe", "")?;
 
         // The child inherits the prepared namespaces (`run_within` below) and does not enter them itself. So it is in
         // the right namespaces as soon as the agent learns its process id.
@@ -230,12 +230,12 @@ impl Supervisor {
             let fork_result = prepared::run_within(&prebuilt.shared, || {
                 self.fork(Role::Pause, namespaces, common, report, |common| child::pause(&child, common))
             });
-            let pid = fork_result.node("enter", "the sandbox's namespaces")??;
+            let pid = fork_result.or_node_error("enter", "the sandbox's namespaces")??;
             return Ok((pid, None));
         };
 
-        let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
-        let proc = crate::sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
+        let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).or_node_error("make a pipe", "")?;
+        let proc = crate::sys::new_mount(c"proc", &[], 0).or_node_error("make procfs for", "sysctls")?;
         let userns_setup = Some(UserNamespaceSetup { gate, proc });
         let child = PauseChild { spec, program: &program, shared_memory, userns_setup };
 
@@ -353,7 +353,7 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Se
     let map = format!("0 {} {}", range.first, range.count);
     for name in ["uid_map", "gid_map"] {
         let path = dir.join(name);
-        std::fs::write(&path, &map).node("write", &path)?;
+        std::fs::write(&path, &map).or_node_error("write", &path)?;
     }
 
     // The node may forbid a lower value. This is not an error.
@@ -362,12 +362,12 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Se
     }
 
     let path = dir.join("ns/user");
-    Ok(File::open(&path).node("open", &path)?.into())
+    Ok(File::open(&path).or_node_error("open", &path)?.into())
 }
 
 /// Opens the null device.
 pub(super) fn open_dev_null() -> Result<OwnedFd, SetupError> {
-    File::options().read(true).write(true).open("/dev/null").map(OwnedFd::from).node("open", "/dev/null")
+    File::options().read(true).write(true).open("/dev/null").map(OwnedFd::from).or_node_error("open", "/dev/null")
 }
 
 pub(super) fn cgroup_refused(error: &minipod_fs::FileError) -> Refused {
