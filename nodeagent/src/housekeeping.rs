@@ -158,8 +158,8 @@ impl Housekeeper {
     }
 
     /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure
-    /// (`has_disk_pressure`). Also removes images that were unused for longer than their maximum age. Returns whether that
-    /// freed anything, or `None` while the agent does not know which images are in use.
+    /// (`has_disk_pressure`). Also removes images that were unused for longer than their maximum age. Returns whether
+    /// that freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&mut self, has_disk_pressure: bool) -> Option<bool> {
         let dropped_blobs = has_disk_pressure && self.host.images.puller.drop_retained_blobs();
         if self.host.states.images_in_use().is_none() {

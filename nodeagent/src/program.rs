@@ -167,7 +167,9 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.host.network.run_path_updates() => {}
         // Never returns.
-        () = agent.host.services.run(|refused| agent.host.node.update_observations(|node| node.refused_ports = refused)) => {}
+        () = agent.host.services.run(|refused| {
+            agent.host.node.update_observations(|node| node.refused_ports = refused);
+        }) => {}
         // Never returns.
         () = agent.host.policies.run() => {}
         // Never returns.

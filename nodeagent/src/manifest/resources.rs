@@ -113,8 +113,8 @@ impl Resources {
         }
     }
 
-    /// Returns the manifest's resources `specified`, with CPU and memory replaced by the values of `self`. The agent uses
-    /// this to report the values that are in force, which can differ from the manifest during a resize.
+    /// Returns the manifest's resources `specified`, with CPU and memory replaced by the values of `self`. The agent
+    /// uses this to report the values that are in force, which can differ from the manifest during a resize.
     #[must_use]
     pub fn within(&self, specified: &ResourceRequirements) -> ResourceRequirements {
         let mut all = specified.clone();

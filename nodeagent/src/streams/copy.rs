@@ -216,7 +216,9 @@ pub(super) async fn receive(
             // Cancel safe: `message` keeps a partly read frame.
             message = tunnel.incoming.message() => {
                 let disconnected = || Status::cancelled("the copy was broken off");
-                let Some(Frame::Copy(copy)) = message.ok().flatten().ok_or_else(disconnected)?.frame else { return Err(disconnected()) };
+                let Some(Frame::Copy(copy)) = message.ok().flatten().ok_or_else(disconnected)?.frame else {
+                    return Err(disconnected());
+                };
                 let bytes = copy.encoded_len();
                 let Some(part) = copy.frame else { continue };
                 let complete = matches!(part, Part::Complete(_));

@@ -421,8 +421,8 @@ fn prepare_empty_dir(
     Ok(make_on_disk(dir, &dir.with_extension("new"), group)?)
 }
 
-/// Creates a directory on disk that all users of a pod may write to. The directory is created as `temp_path` and renamed to
-/// `dir` at the end, because the agent may be killed before the owner and the mode are set.
+/// Creates a directory on disk that all users of a pod may write to. The directory is created as `temp_path` and
+/// renamed to `dir` at the end, because the agent may be killed before the owner and the mode are set.
 fn make_on_disk(dir: &Path, temp_path: &Path, group: Option<u32>) -> Result<(), FileError> {
     std::fs::create_dir_all(temp_path).map_err(file_error("create", temp_path))?;
     // The mode is set separately, because the umask restricts the mode at creation.

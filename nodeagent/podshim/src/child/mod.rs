@@ -2,8 +2,8 @@
 //!
 //! The process starts as a copy of the *supervisor*, the parent of all processes of a pod, with one thread. If a step
 //! fails, the process reports the step and the error to the supervisor. The process ends with exec or `_exit` and never
-//! returns to the supervisor's loop. `.or_node_error(…)` and `.or_container_error(…)` name the step, and say whether the node or the
-//! container's spec is to blame.
+//! returns to the supervisor's loop. `.or_node_error(…)` and `.or_container_error(…)` name the step, and say whether
+//! the node or the container's spec is to blame.
 //!
 //! There are three kinds of children. [`pause`] becomes the *infra container*, which holds the namespaces that the
 //! pod's containers share (the *sandbox*). [`container`] becomes a container's main process. [`exec`] runs a command in

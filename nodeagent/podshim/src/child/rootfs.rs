@@ -6,8 +6,8 @@
 //! privileged containers, and containers with the capability SYS_ADMIN. With SYS_ADMIN, a container can make a new
 //! mount that allows device files. This capability is as powerful as all others together.
 //!
-//! A [`Tree`] is the descriptor of a mount. `.or_node_error(…)` and `.or_container_error(…)` add the failed step to an error, and say
-//! whether the node or the container's spec is to blame.
+//! A [`Tree`] is the descriptor of a mount. `.or_node_error(…)` and `.or_container_error(…)` add the failed step to an
+//! error, and say whether the node or the container's spec is to blame.
 
 use std::cell::RefCell;
 use std::ffi::CString;

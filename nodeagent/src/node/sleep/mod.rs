@@ -207,7 +207,7 @@ impl NodeSleep {
         }
 
         loop {
-            let next_poll_at = {
+            let poll_at = {
                 let tracker = lock(&self.tracker);
                 let check_at = (!tracker.is_empty()).then(|| Instant::now() + CHECK_EVERY);
                 check_at.into_iter().chain(tracker.next_check()).min()
@@ -216,7 +216,7 @@ impl NodeSleep {
             // Both arms are cancel safe: `Notify` keeps a wake-up.
             tokio::select! {
                 () = self.tracker_changed.notified() => {}
-                () = tokio::time::sleep_until(next_poll_at.unwrap_or_else(Instant::now).into()), if next_poll_at.is_some() => {}
+                () = tokio::time::sleep_until(poll_at.unwrap_or_else(Instant::now).into()), if poll_at.is_some() => {}
             }
             tokio::time::sleep(DEBOUNCE).await;
 

@@ -193,8 +193,8 @@ impl Probes {
         self.probes.iter().any(|probe| probe.kind == kind && probe.is_extra)
     }
 
-    /// Returns the probes to run now, and marks them as running. A probe is due again only after [`Self::record_outcome`] has
-    /// received its outcome.
+    /// Returns the probes to run now, and marks them as running. A probe is due again only after
+    /// [`Self::record_outcome`] has received its outcome.
     pub fn due(&mut self, gate: Gate, now_ms: u64) -> Vec<Kind> {
         let startup_passed = self.startup_passed;
         let mut due = Vec::new();

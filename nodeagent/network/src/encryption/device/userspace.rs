@@ -33,8 +33,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 /// Starts the process in this thread's namespace, and waits until it answers.
 pub(super) fn start(name: &str) -> io::Result<()> {
     let Some(program) = find_program(PROGRAM) else {
-        let message = "the kernel lacks the module wireguard: install it, or reboot if the kernel was upgraded, or install \
-                    the package wireguard-go";
+        let message = "the kernel lacks the module wireguard: install it, or reboot if the kernel was upgraded, or \
+                    install the package wireguard-go";
         return Err(io::Error::new(io::ErrorKind::Unsupported, message));
     };
 
