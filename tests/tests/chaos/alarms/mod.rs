@@ -40,7 +40,7 @@ const UNTIL_END: Duration = Duration::from_secs(15);
 #[test]
 fn a_crash_loop_and_a_lost_node_raise_alerts() {
     let setup = Setup { server_flags: &["--problem-haste=20", "--node-grace=6s"], ..ONE_SERVER };
-    case::passes("a_crash_loop_and_a_lost_node_are_told", &setup, async |run: &mut Run| {
+    case::passes("a_crash_loop_and_a_lost_node_raise_alerts", &setup, async |run: &mut Run| {
         let round = Round::begin(run, "crash-and-loss").await;
         run.apply(&[App { of_pod: "nodeName: node-a,", script: FAILS, ..App::new("web") }.manifest()]).await;
         run.inject(&Disruption::Cut("node-b".to_owned()));
@@ -63,48 +63,48 @@ mod long {
 
     #[test]
     fn a_lost_sender_raises_an_alert() {
-        passes("a_lost_sender_is_told", &THREE_SERVERS, servers::lose_sender);
+        passes("a_lost_sender_raises_an_alert", &THREE_SERVERS, servers::lose_sender);
     }
 
     #[test]
     fn a_server_that_exits_raises_an_alert() {
-        passes("a_server_that_ends_is_told", &THREE_SERVERS, servers::end_servers);
+        passes("a_server_that_exits_raises_an_alert", &THREE_SERVERS, servers::end_servers);
     }
 
     #[test]
     fn a_server_without_quorum_raises_an_alert() {
-        passes("a_server_without_a_majority_is_told", &THREE_SERVERS, servers::lose_majority);
+        passes("a_server_without_quorum_raises_an_alert", &THREE_SERVERS, servers::lose_majority);
     }
 
     #[test]
     fn dead_schedulers_and_a_full_store_raise_alerts() {
         let server_flags = &["--problem-haste=10", "--node-grace=6s", "--store-quota=16Mi", "--keep-history=1s"];
         let setup = Setup { schedulers: 2, server_flags, ..THREE_SERVERS };
-        passes("dead_schedulers_and_a_full_store_are_told", &setup, servers::kill_schedulers_and_fill_store);
+        passes("dead_schedulers_and_a_full_store_raise_alerts", &setup, servers::kill_schedulers_and_fill_store);
     }
 
     #[test]
     fn broken_nodes_raise_alerts() {
-        passes("broken_nodes_are_told", &Setup { nodes: 7, ..ONE_SERVER }, machines::break_each_node);
+        passes("broken_nodes_raise_alerts", &Setup { nodes: 7, ..ONE_SERVER }, machines::break_each_node);
     }
 
     #[test]
     fn a_broken_encrypted_path_raises_an_alert() {
-        passes("a_broken_encrypted_path_is_told", &Setup { nodes: 3, ..ONE_SERVER }, machines::break_paths);
+        passes("a_broken_encrypted_path_raises_an_alert", &Setup { nodes: 3, ..ONE_SERVER }, machines::break_paths);
     }
 
     #[test]
     fn broken_apps_raise_alerts() {
-        passes("broken_apps_are_told", &ONE_SERVER, work::break_apps);
+        passes("broken_apps_raise_alerts", &ONE_SERVER, work::break_apps);
     }
 
     #[test]
     fn unprotected_data_raises_an_alert() {
-        passes("unprotected_data_is_told", &ONE_SERVER, work::break_protection);
+        passes("unprotected_data_raises_an_alert", &ONE_SERVER, work::break_protection);
     }
 
     #[test]
     fn a_healthy_cluster_raises_no_alert() {
-        passes("a_healthy_cluster_tells_nothing", &Setup { nodes: 3, ..ONE_SERVER }, work::update_drain_and_sleep);
+        passes("a_healthy_cluster_raises_no_alert", &Setup { nodes: 3, ..ONE_SERVER }, work::update_drain_and_sleep);
     }
 }
