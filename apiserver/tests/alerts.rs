@@ -67,7 +67,7 @@ async fn status_when(server: &Server, name: &str, holds: fn(&AlarmTargetStatus) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
+async fn an_alert_is_sent_once_despite_failing_receivers_and_a_restart() {
     let mut cluster = Cluster::with(shorten_thresholds).await;
     let good = AlarmReceiver::start().await;
     let hanging = AlarmReceiver::start().await;
@@ -109,7 +109,7 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
+async fn a_heartbeat_needs_no_write_and_a_store_outage_triggers_an_alert() {
     let mut etcd = Etcd::start();
     let mut hasty = config(&etcd);
     let dir = tempfile::tempdir().expect("a directory");

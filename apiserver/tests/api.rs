@@ -74,7 +74,7 @@ async fn next(events: &mut Streaming<WatchEvent>) -> WatchEvent {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_many_in_one_call_each_is_made_or_refused_by_itself() {
+async fn each_object_of_a_batch_create_succeeds_or_fails_independently() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
     objects.create(create(pod("taken", "100m", "64Mi"))).await.expect("created");
@@ -220,7 +220,7 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_are_compared_and_swapped() {
+async fn updates_use_compare_and_swap() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let mut objects = server.objects().await;
@@ -355,7 +355,7 @@ async fn lists_hold_one_revision_over_their_pages() {
 
 /// An etcd of three members survives the loss of one. The API server must do the same.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_an_etcd_that_are_away_fail_no_request() {
+async fn unavailable_etcd_members_fail_no_request() {
     let etcd = Etcd::start();
     let away = || format!("127.0.0.1:{}", free_port());
     for addresses in
@@ -399,7 +399,7 @@ async fn a_store_watch_sees_a_deletion_at_the_compaction_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
+async fn a_well_known_namespace_is_created_on_first_use() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
 
@@ -427,7 +427,7 @@ async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn namespaces_empty_themselves_and_take_nothing_new() {
+async fn terminating_namespaces_delete_their_contents_and_reject_new_objects() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
     let mut namespace = Namespace::default();
@@ -463,7 +463,7 @@ async fn namespaces_empty_themselves_and_take_nothing_new() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_that_is_let_go_still_waits_for_its_pods() {
+async fn a_force_finalized_namespace_still_waits_for_its_pods() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let mut objects = server.objects().await;
@@ -562,7 +562,7 @@ async fn gangs_bind_whole_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn priorities_are_resolved_and_nodes_go() {
+async fn priorities_are_resolved_and_nodes_can_be_deleted() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let mut objects = server.objects().await;
@@ -603,7 +603,7 @@ async fn priorities_are_resolved_and_nodes_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_pods_of_one_node_end_at_once_and_give_everything_back() {
+async fn pods_that_terminate_concurrently_on_one_node_release_all_resources() {
     let cluster = Cluster::start().await;
     register(&cluster.server, node("n", "64", "1Gi", "110")).await;
     let names: Vec<String> = (0..64).map(|i| format!("p{i}")).collect();
@@ -740,7 +740,7 @@ async fn a_namespace_refuses_pods_that_its_standard_forbids() {
 
 /// Version 0.1.0 stored `ownerReferences` without effect, and had no list of the objects with owners.
 #[tokio::test]
-async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
+async fn an_upgrade_deletes_no_pod_whose_owner_is_missing() {
     let exported = |name: &str| {
         let mut pod = pod(name, "1", "1Gi");
         let [api_version, kind, name, uid] = ["apps/v1", "ReplicaSet", "elsewhere", "u"].map(str::to_owned);

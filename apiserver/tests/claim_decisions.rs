@@ -224,7 +224,7 @@ fn the_node_with_the_backups_stays_preferred_only_for_its_data() {
 }
 
 #[test]
-fn a_partial_copy_counts_as_room() {
+fn a_partial_copy_counts_as_available_space() {
     let fits = |disk_bytes, free_bytes, present_bytes| {
         let claims = vec![InspectedClaim { bytes: present_bytes, ..InspectedClaim::default() }];
         let copy = CopyName { disk_bytes, ..CopyName::default() };
@@ -235,7 +235,7 @@ fn a_partial_copy_counts_as_room() {
 }
 
 #[test]
-fn only_an_agent_a_lease_or_an_administrator_proves_the_end_of_pods() {
+fn only_an_agent_a_lease_or_an_administrator_confirms_pod_termination() {
     let group = |claim: Claim, is_leased: bool| {
         let mut world = World::default();
         let mut group = ClaimGroup::of(world.pod("p", "data", "nodeName: a"), vec![claim]);
@@ -319,7 +319,7 @@ fn a_former_copy_is_deleted_only_while_the_new_one_is_there() {
 }
 
 #[test]
-fn claims_of_earlier_releases_call_for_nothing() {
+fn legacy_claims_need_no_action() {
     let mut cordoned = node("a");
     cordoned.spec_mut().unschedulable = true;
     let mut world = World::default();
@@ -329,7 +329,7 @@ fn claims_of_earlier_releases_call_for_nothing() {
 }
 
 #[test]
-fn a_failed_move_of_the_cluster_makes_way_for_the_next_after_a_minute() {
+fn a_failed_automatic_move_is_retried_after_a_minute() {
     for (labels, phase, deleted_at) in [
         ("minipod.dev/cause: failover", "Failed", 60),
         ("minipod.dev/cause: drain", "Failed", 60),
@@ -545,7 +545,7 @@ fn a_spare_copy_stays_for_a_day_of_running_time() {
 }
 
 #[test]
-fn a_spare_copy_of_an_earlier_release_keeps_its_end() {
+fn a_legacy_spare_copy_keeps_its_expiry() {
     for (until_s, remaining) in
         [(None, None), (Some(900), Some(0)), (Some(1_500), Some(500)), (Some(99_000_000), Some(86_400))]
     {
@@ -568,7 +568,7 @@ fn an_undo_takes_all_claims_of_the_restore_or_none() {
 }
 
 #[test]
-fn a_restore_refuses_only_known_damage_and_a_known_lack_of_room() {
+fn a_restore_refuses_only_known_corruption_or_insufficient_space() {
     let backups = [
         ("old", None, None),
         ("overfull", Some(200), None),
@@ -589,7 +589,7 @@ fn a_restore_refuses_only_known_damage_and_a_known_lack_of_room() {
 }
 
 #[test]
-fn a_deleted_account_is_no_author_and_neither_is_its_successor() {
+fn a_deleted_or_recreated_service_account_is_not_a_valid_author() {
     let mut account = parse("{apiVersion: v1, kind: ServiceAccount, metadata: {namespace: shop, name: ci}}");
     account.meta_mut().expect("metadata").uid = "second".into();
     let mut world = World::default();

@@ -43,7 +43,7 @@ fn sizes(claim: &Claim) -> (&str, Option<u64>) {
 }
 
 #[test]
-fn a_size_that_no_disk_has_got_can_be_taken_back() {
+fn an_expansion_that_no_disk_has_applied_can_be_reverted() {
     let mut claim = stored("128Ti");
     assert!(resized(&claim, "1Gi").is_none(), "the copy is renewed, so the disk has that size");
     claim.change_data(|data| data.standby_problem = "no room".into());
@@ -68,7 +68,7 @@ fn a_size_that_no_disk_has_got_can_be_taken_back() {
 }
 
 #[test]
-fn a_standby_copy_is_old_whatever_the_clock_said() {
+fn a_stale_standby_copy_is_detected_despite_clock_changes() {
     for (has_copy, now_ms, round_ms, is_old) in [
         (true, 130_000, 0, false),
         (true, 131_000, 0, true),
@@ -84,7 +84,7 @@ fn a_standby_copy_is_old_whatever_the_clock_said() {
 }
 
 #[test]
-fn an_idle_copy_is_as_old_as_the_last_check_that_anybody_remembers() {
+fn the_age_of_an_idle_copy_counts_from_the_last_known_check() {
     let copy = stored("1Gi").data().standby.expect("a copy");
 
     for (case, confirmed_ms, time_ms) in [
@@ -99,7 +99,7 @@ fn an_idle_copy_is_as_old_as_the_last_check_that_anybody_remembers() {
 }
 
 #[test]
-fn a_promotion_takes_one_instant_although_rounds_have_skipped_claims() {
+fn a_promotion_uses_one_point_in_time_even_if_sync_rounds_skipped_claims() {
     for (case, recorded, available, chosen) in [
         ("as recorded", [5, 9], [vec![5], vec![8, 9]], [5, 9]),
         ("an incomplete round", [5, 9], [vec![5, 10], vec![9]], [5, 9]),

@@ -63,7 +63,7 @@ pub async fn read(server: &Server, name: &str) -> Result<PersistentVolumeClaim, 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_binds_a_claim_is_on_one_node() {
+async fn a_claim_stays_on_one_node_with_concurrent_binders() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     for number in 0..NODES {
@@ -136,7 +136,7 @@ fn claim_for_one_pod(name: &str) -> PersistentVolumeClaim {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
+async fn a_single_pod_claim_stays_exclusive_with_concurrent_binders() {
     let cluster = Cluster::start().await;
     let servers = [&cluster.server, &Server::start(config(&cluster.etcd)).await];
     for name in ["a", "b"] {
@@ -187,7 +187,7 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_that_names_its_node_is_there_at_once_and_never_overcommits_it() {
+async fn a_pod_with_a_node_name_is_bound_at_once_without_overcommit() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let mut cordoned = node("a", "4", "4Gi", "20");
@@ -263,7 +263,7 @@ async fn a_pod_that_names_its_node_is_there_at_once_and_never_overcommits_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claim_is_had_by_a_gang_as_a_whole_and_goes_with_its_last_pod() {
+async fn a_gang_acquires_a_claim_atomically_and_deletion_waits_for_its_last_pod() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     for name in ["a", "b"] {
@@ -358,7 +358,7 @@ async fn a_deleted_claim_without_its_protection_goes_when_its_pod_has_finished()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claim_that_is_let_go_still_waits_for_its_data() {
+async fn a_claim_without_finalizers_still_waits_for_its_data_cleanup() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("a", "4", "4Gi", "20")).await;

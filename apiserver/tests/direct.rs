@@ -52,7 +52,7 @@ async fn revisions(storage: &Storage) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
+async fn direct_and_client_transactions_have_the_same_result() {
     let dirs = [tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory")];
     let (_one, by_client) = open(dirs[0].path()).await;
     let (two, storage) = open(dirs[1].path()).await;
@@ -103,7 +103,7 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_who_ask_first_at_the_same_time_agree_on_the_clusters_id() {
+async fn concurrent_first_requests_agree_on_the_cluster_id() {
     for _ in 0..20 {
         let dir = tempfile::tempdir().expect("a directory");
         let (_store, storage) = open(dir.path()).await;

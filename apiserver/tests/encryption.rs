@@ -128,7 +128,7 @@ impl Agent {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_takes_a_step_when_its_nodes_have_followed_the_last() {
+async fn the_encryption_stage_advances_when_all_nodes_have_applied_the_last_one() {
     let cluster = Cluster::start().await;
     let first = &cluster.server;
     let second = Server::start(config(&cluster.etcd)).await;

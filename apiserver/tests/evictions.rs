@@ -173,7 +173,7 @@ async fn a_budget_counts_the_replicas_of_a_deployment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_budgets_say_of_pods_that_are_not_ready() {
+async fn disruption_budgets_handle_unready_pods() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n", "4", "4Gi", "100")).await;
@@ -214,7 +214,7 @@ async fn what_budgets_say_of_pods_that_are_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn preemption_marks_with_grace_and_says_why() {
+async fn preemption_deletes_gracefully_and_records_the_reason() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n", "4", "4Gi", "100")).await;

@@ -282,7 +282,7 @@ async fn a_team_cannot_take_the_host_the_certificate_or_the_pods_of_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guarded_route_serves_only_while_its_secret_exists() {
+async fn a_protected_route_serves_only_while_its_secret_exists() {
     let (cluster, agent) = start().await;
     let server = &cluster.server;
     let mut admin = ingress("a/admin", "h");

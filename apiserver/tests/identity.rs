@@ -148,7 +148,7 @@ async fn only_a_valid_certificate_authenticates() {
 }
 
 #[tokio::test]
-async fn a_connection_without_tls_learns_what_to_do() {
+async fn a_plaintext_connection_gets_an_error_with_advice() {
     let secure = SecureCluster::start().await;
     let plain = Channel::from_shared(format!("http://{}", secure.address)).expect("an address").connect().await;
     let refused = list_pods(plain.expect("a connection")).await.expect_err("no TLS");
@@ -161,7 +161,7 @@ async fn a_connection_without_tls_learns_what_to_do() {
 }
 
 #[tokio::test]
-async fn requests_that_are_not_grpc_need_a_login_too() {
+async fn non_grpc_requests_need_authentication_too() {
     let secure = SecureCluster::start().await;
     let config = minipod_identity::tls::client(&secure.trust(), None).expect("TLS");
     let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new({

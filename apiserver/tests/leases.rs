@@ -65,7 +65,7 @@ async fn keep_half_reachable(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_is_one_transaction_and_leaves_alone_what_the_first_release_made() {
+async fn a_move_is_one_transaction_and_skips_legacy_objects() {
     let cluster = Cluster::with(|config| config.node_grace = Duration::from_secs(5)).await;
     let server = &cluster.server;
     let mut old_node = register(server, node("first", "8", "1Gi", "10")).await.node.expect("a node");

@@ -284,7 +284,7 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_that_race_one_is_bound() {
+async fn only_one_of_two_racing_pods_is_bound() {
     let pair = Pair::start(Duration::ZERO, &NODES).await;
     let [mut one, mut two] = pair.schedulings().await;
     let mut won = [0, 0];

@@ -241,7 +241,7 @@ async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_lives_and_goes_through_a_session() {
+async fn a_session_carries_the_full_pod_lifecycle() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n1", "4", "4Gi", "10")).await;
@@ -385,7 +385,7 @@ async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_serv
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
+async fn a_session_sends_only_the_objects_that_its_pods_refer_to() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     for name in ["n1", "n2"] {
@@ -441,7 +441,7 @@ async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_session_ends_the_first_and_foreign_reports_are_refused() {
+async fn a_second_session_closes_the_first_and_reports_for_other_nodes_are_refused() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     for name in ["n1", "n2"] {
@@ -542,7 +542,7 @@ async fn an_agent_that_has_the_routes_gets_only_their_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_node_is_marked_and_comes_back() {
+async fn an_unreachable_node_is_marked_and_recovers() {
     let cluster = Cluster::with(|config| config.node_grace = Duration::from_secs(5)).await;
     let server = &cluster.server;
     register(server, node("n1", "4", "4Gi", "10")).await;
@@ -658,7 +658,7 @@ async fn a_node_with_heartbeats_is_ready_whoever_marks_it_unreachable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges_stay_and_differ_and_events_are_counted() {
+async fn pod_ranges_are_stable_and_distinct_and_events_are_counted() {
     let cluster = Cluster::with(|config| config.settings.values.pods = "10.1.0.0/22".parse().expect("good")).await;
     let server = &cluster.server;
     let joined =
@@ -727,7 +727,7 @@ async fn next_tunnel_request(agent: &mut Agent) -> (String, String, open_stream:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_exec_and_images_ride_on_tunnels() {
+async fn logs_exec_and_images_use_tunnels() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n1", "4", "4Gi", "10")).await;
@@ -856,7 +856,7 @@ async fn load_an_image(server: &Server, agent: &mut Agent) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_elsewhere_counts_and_is_reached() {
+async fn a_session_on_another_server_is_recognized_and_reachable() {
     let grace = Duration::from_secs(6);
     let cluster = Cluster::with(|config| config.node_grace = grace).await;
     let first = &cluster.server;
@@ -1004,7 +1004,7 @@ async fn relays_are_for_servers_alone(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_report_takes_back_nothing_that_others_have_said() {
+async fn a_status_report_does_not_revert_the_writes_of_others() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n1", "4", "4Gi", "10")).await;

@@ -79,7 +79,7 @@ fn codes(outcomes: &[Result<Object, Status>]) -> HashMap<Code, usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_that_is_taken_costs_the_others_nothing() {
+async fn a_name_conflict_does_not_fail_the_rest_of_a_batch() {
     let cluster = Cluster::start().await;
     for index in 0..20 {
         create_pod(&cluster.server, pod(&format!("taken-{index}"), "1m", "1Mi")).await;
@@ -138,7 +138,7 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_servers_that_make_the_same_names_at_once_one_makes_each() {
+async fn each_name_is_created_once_when_two_servers_race() {
     let cluster = Cluster::start().await;
     let other = Server::start(config(&cluster.etcd)).await;
 
@@ -160,7 +160,7 @@ async fn of_two_servers_that_make_the_same_names_at_once_one_makes_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
+async fn a_deleted_namespace_does_not_fail_other_creates_in_the_batch() {
     let cluster = Cluster::start().await;
     let mut api = cluster.server.objects().await;
     let mut namespace = Namespace::default();
@@ -208,7 +208,7 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_the_store_goes_away_every_call_has_one_end() {
+async fn every_call_completes_exactly_once_during_a_store_outage() {
     let mut cluster = Cluster::start().await;
     create_pod(&cluster.server, pod("first", "1m", "1Mi")).await;
     // These are far more requests than fit into the current transactions, on several connections, so some must wait.

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_for_some_machines_and_some_time() {
+    fn a_join_token_is_limited_in_machines_and_lifetime() {
         let token = BootstrapToken::generate().expect("randomness");
         let other = BootstrapToken { secret: "0".repeat(16), ..token.clone() };
         let mut record = TokenRecord::new(&token, Daemon::Scheduler, 0, 100, 2);

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_batches() {
+    fn binding_batch_cases() {
         let keys = |keys| TransactionLimits { keys, bytes: 1_000 };
         let mixed = "a:n2:1 b:n1:1 c:n2:1 d:n1:1 e:n3:1";
         check("in order", keys(100), mixed, "abcde");

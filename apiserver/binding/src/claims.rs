@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claims_first_pod_chooses_for_all_others() {
+    fn the_first_pod_of_a_claim_determines_the_node_for_all_others() {
         let there =
             [("n/free", known(None, false)), ("n/on-a", known(Some("a"), false)), ("n/ends", known(None, true))];
         let there = there.map(|(key, known)| (key.to_owned(), known)).into();

@@ -27,7 +27,7 @@ fn ledger_of(cpu: i64, memory: i64, pods: i64) -> Ledger {
 /// Binds and releases pods and changes nodes in random order. After each step every ledger must be the sum of its pods,
 /// and no grant may exceed a node's allocatable resources.
 #[test]
-fn ledgers_are_sums_whatever_happens() {
+fn ledgers_always_equal_the_sum_of_pod_requests() {
     for seed in 1..=300 {
         let mut test_rng = TestRng(u64::wrapping_mul(seed, 0x9e37_79b9_7f4a_7c15));
         let names: Vec<String> = (0..4).map(|n| format!("n{n}")).collect();
@@ -131,7 +131,7 @@ fn check_sum(node: &str, ledger: &Ledger, bound: &HashMap<String, (String, Charg
 }
 
 #[test]
-fn refusals_say_what_is_short() {
+fn refusals_report_the_insufficient_resource() {
     let mut full = ledger_of(1_000, 1 << 30, 2);
     full.take(&charge("a", 500, 1 << 29, Some(80)));
     let refusal = |ledger: Option<Ledger>, proposal: Charge| {
@@ -224,7 +224,7 @@ fn pods_are_checked_in_their_newest_state() {
 }
 
 #[test]
-fn ended_pods_count_nothing() {
+fn terminated_pods_use_no_resources() {
     let charged = |node: &str, phase: &str| {
         let entry = pod_entry(|pod| {
             pod.spec_mut().node_name = node.into();

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_bytes_are_taken_once_and_others_never() {
+    fn a_pending_write_is_consumed_once_and_only_by_identical_bytes() {
         let pending = Arc::new(PendingWrites::default());
         pending.register_write(b"a".to_vec(), b"one", ledger()).written();
         assert!(pending.take(b"b", b"one").is_none());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_more_than_the_limit() {
+    fn pending_writes_are_bounded() {
         let pending = Arc::new(PendingWrites::default());
         for index in 0..=LIMIT {
             pending.register_write(index.to_string().into_bytes(), b"", ledger()).written();

@@ -70,7 +70,7 @@ fn idle(subscription: &mut Subscription) -> bool {
 }
 
 #[tokio::test]
-async fn present_objects_then_changes() {
+async fn a_watch_sends_existing_objects_then_changes() {
     let cache = cache(Limits::default());
     cache.apply(vec![put(11, "a", "", "x"), put(12, "b", "", "x")], 12);
     let mut all = cache.subscribe(Kind::Pod, pods("", "", ""), 0).expect("opens");
@@ -113,7 +113,7 @@ async fn resumed_without_a_gap_also_inside_a_transaction() {
 }
 
 #[tokio::test]
-async fn selectors_turn_changes_into_arrivals_and_departures() {
+async fn selectors_turn_updates_into_added_and_deleted_events() {
     let cache = cache(Limits::default());
     let mut x = cache.subscribe(Kind::Pod, pods("", "app=x", ""), 10).expect("opens");
     let mut node = cache.subscribe(Kind::Pod, pods("", "", "spec.nodeName=n"), 10).expect("opens");
@@ -200,7 +200,7 @@ async fn a_slow_watcher_is_disconnected_and_can_resume() {
 }
 
 #[tokio::test]
-async fn what_is_forgotten_cannot_be_resumed() {
+async fn a_watch_cannot_resume_from_trimmed_history() {
     let cache = cache(Limits { history: 2, queue: 8, ..Limits::default() });
     cache.apply((11..=15).map(|revision| put(revision, "a", "", "x")).collect(), 15);
     let refused = cache.subscribe(Kind::Pod, pods("", "", ""), 12).err().expect("too old").to_string();
@@ -319,7 +319,7 @@ async fn a_dropped_watch_leaves_nothing() {
 }
 
 #[test]
-fn a_spec_is_as_old_as_its_generation() {
+fn the_age_of_a_spec_resets_only_with_its_generation() {
     let cache = cache(Limits::default());
     cache.apply(vec![put(11, "a", "", "x"), put(12, "a", "", "y")], 12);
     assert_eq!(cache.get(Kind::Pod, "d/a").expect("there").spec_revision, 11, "labels are not the spec");
@@ -410,7 +410,7 @@ fn labels_of_namespaces_have_a_revision() {
 
 /// Pods and budgets change in random order. The kept counts must always equal a new count.
 #[test]
-fn budgets_are_counted_as_if_anew() {
+fn incremental_budget_counts_match_a_full_recount() {
     use minipod_proto::{
         disruption::{Counted, Scope},
         v1::{LabelSelector, PodDisruptionBudget, PodDisruptionBudgetSpec, Time},
@@ -647,7 +647,7 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
 }
 
 #[tokio::test]
-async fn a_cache_that_is_behind_says_whether_it_moves() {
+async fn a_lagging_cache_reports_whether_it_makes_progress() {
     let [stuck, slow] = [(); 2].map(|()| cache(Limits::default()));
     stuck.set_sync_error(None);
     slow.set_sync_error(None);

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_together_is_what_prost_would_have_encoded() {
+    fn assembled_messages_match_the_prost_encoding() {
         let entries = vec![entry("a"), entry("b")];
         let want: Vec<Object> = entries.iter().map(|entry| entry.object.clone()).collect();
         assert_eq!(want[0].meta().resource_version, "77");

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_uses_up_the_time_and_waiting_does_not() {
+    fn the_time_budget_counts_work_but_not_waiting() {
         let limit = Duration::from_millis(30);
         let start = cpu_time().expect("a clock");
         let budget = Budget::with_time(limit);

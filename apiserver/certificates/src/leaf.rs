@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_counts_only_with_its_host_and_its_key() {
+    fn a_key_pair_is_valid_only_with_a_matching_host_and_key() {
         let now = EARLIEST + 10 * DAY;
         let longest = "a.".repeat(126) + "a";
         for host in ["", "a.example", "*.example.org", &longest] {

@@ -238,7 +238,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn clients_believe_the_ca_only_within_its_domains() {
+    fn clients_trust_the_ca_only_within_its_domains() {
         let ca = restore(&cluster_key(), &BTreeMap::new(), "corp.example.org", NOW);
         let check = |host: &str| verify(&ca, &ca.issue(host, NOW).expect("issued").chain, &host.replace('*', "a"));
         for host in ["localhost", "shop.localhost", "*.shop.internal", "a.home.arpa", "a.corp.example.org"] {
@@ -285,7 +285,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn foreign_contents_of_the_config_map_are_replaced() {
+    fn unexpected_config_map_contents_are_replaced() {
         let key = cluster_key();
         let ours = restore(&key, &BTreeMap::new(), "", NOW);
         let theirs = authority();

@@ -28,7 +28,7 @@ async fn host_with(odd_path: &'static str, status: &str, body: String) -> Host {
 }
 
 #[tokio::test]
-async fn a_wrong_answer_ends_the_attempt_with_one_short_line() {
+async fn an_invalid_response_fails_the_attempt_with_a_short_error() {
     let problem = |kind: &str, detail: &str| json!({"type": kind, "detail": detail}).to_string();
     let other_server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let other_url = format!("https://{}/", other_server.local_addr().expect("bound"));
@@ -58,7 +58,7 @@ async fn a_wrong_answer_ends_the_attempt_with_one_short_line() {
 }
 
 #[tokio::test]
-async fn the_backoff_is_as_long_as_the_ca_demands() {
+async fn the_backoff_lasts_as_long_as_the_ca_requires() {
     let tomorrow = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(86_400));
     let cases = [
         ("429 No", "7200", 7_200..=7_200),

@@ -76,7 +76,7 @@ fn provide(pebble: &Pebble, path: &str, request: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn calls_of_an_http_server_bring_a_wildcard() {
+async fn an_http_dns_provider_obtains_a_wildcard_certificate() {
     let (pebble, mut host) = start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}/dns/", listener.local_addr().expect("bound"));

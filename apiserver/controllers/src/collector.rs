@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_known_owner_that_is_gone_ends_an_object() {
+    fn an_object_is_collected_only_if_a_known_owner_is_deleted() {
         for (name, owner, stays) in [
             ("a", "apiVersion: v1, kind: Pod, name: p, uid: u", false),
             ("a", "apiVersion: example.com/v1, kind: Pod, name: p, uid: u", true),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_that_own_each_other_go() {
+    fn objects_in_an_ownership_cycle_are_deleted() {
         let owner = |name: &str| {
             format!("apiVersion: v1, kind: ConfigMap, name: {name}, uid: ConfigMap-{name}, blockOwnerDeletion: true")
         };

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_boot_in_the_past_adds_no_job_and_loses_none() {
+    fn booting_with_a_clock_in_the_past_neither_adds_nor_loses_jobs() {
         for (ran_s, off_s, want) in [(60, 0, 0), (3_600, 0, 1), (60, 3_600, 1), (3_600, 3_600, 2)] {
             for behind_s in [86_400, 1_800_000_000] {
                 let mut cluster = hourly(0);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn each_policy_has_its_jobs() {
+    fn each_concurrency_policy_creates_the_expected_jobs() {
         for (fields, step_s, result, want) in [
             ("concurrencyPolicy: Allow", 60, "Running", 5),
             ("concurrencyPolicy: Forbid", 60, "Running", 1),

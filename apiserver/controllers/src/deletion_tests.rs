@@ -94,7 +94,7 @@ fn a_deleted_secret_takes_only_its_rollout_copies_along() {
 }
 
 #[test]
-fn job_cleanup_spares_foreign_jobs_and_follows_a_raised_ttl() {
+fn job_cleanup_skips_unmanaged_jobs_and_honours_a_raised_ttl() {
     let selected = TEMPLATE.replace("app: a", "app: manual");
     let mut cluster = cluster_with(&[
         format!("kind: Job\nmetadata: {{name: a-29999999}}\nspec: {{ttlSecondsAfterFinished: 30, {selected}}}"),

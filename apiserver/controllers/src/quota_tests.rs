@@ -24,7 +24,7 @@ fn used(quota: &Object, new: &Object) -> String {
 }
 
 #[test]
-fn a_refusal_begins_with_the_words_of_kubernetes() {
+fn a_quota_error_starts_with_the_kubernetes_message() {
     let stated = "{name: b, resources: {requests: {cpu: 300m, memory: 450Mi}}}";
     for (hard, containers, want) in [
         (
@@ -82,7 +82,7 @@ fn a_sum_that_overflows_hides_no_other() {
 }
 
 #[test]
-fn a_count_that_overflows_stays_at_the_top() {
+fn an_overflowing_count_saturates() {
     let pod = |name: &str| {
         format!(
             "kind: Pod\nmetadata: {{name: {name}}}\nspec: {{containers: [{{resources: {{limits: {{memory: 7Ei}}}}}}]}}"

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pods_that_are_missed_least_go_first() {
+    fn scale_down_deletes_the_least_valuable_pods_first() {
         let mut cluster = cluster(5);
         for (pod, node) in [("a-1", "x"), ("a-2", "x"), ("a-3", "y"), ("a-4", "z")] {
             cluster.pass(1).patch(&format!("Pod {pod}"), &format!("spec: {{nodeName: {node}}}"));

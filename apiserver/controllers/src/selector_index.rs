@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_passes_the_same_few_selectors_among_ten_times_as_many() {
+    fn selector_checks_per_pod_do_not_grow_with_the_number_of_selectors() {
         for count in [30, 300] {
             let mut index = SelectorIndex::default();
             let mut set =

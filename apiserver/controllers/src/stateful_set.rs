@@ -448,7 +448,7 @@ mod tests {
     };
 
     #[test]
-    fn a_pod_that_is_ending_holds_its_name_and_the_pods_below_it() {
+    fn a_terminating_pod_blocks_its_name_and_lower_ordinals() {
         let mut cluster =
             Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{replicas: 3, {TEMPLATE}}}"));
         for names in ["a-0", "a-0 a-1", "a-0 a-1 a-2"] {

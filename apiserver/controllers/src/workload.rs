@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn nulls_and_unknown_words_are_read() {
+    fn nulls_and_unknown_enum_values_are_accepted() {
         for (kind, fields) in [
             (Kind::ReplicaSet, "replicas: 1, minReadySeconds: null, unknown: 1"),
             (Kind::Deployment, "replicas: 1, paused: null, strategy: {type: Other, rollingUpdate: null}"),

@@ -75,7 +75,7 @@ fn an_expensive_rule_is_stopped() {
 }
 
 #[test]
-fn unknown_fields_go_and_defaults_come() {
+fn unknown_fields_are_pruned_and_defaults_applied() {
     let schema = yaml(
         "{type: object, properties: {size: {type: integer, default: 1}, none: {type: string, nullable: true}, \
          free: {x-kubernetes-preserve-unknown-fields: true}, description: {type: string}}}",
@@ -112,7 +112,7 @@ fn a_list_preserves_the_unknown_fields_of_its_elements() {
 }
 
 #[test]
-fn wrong_schemas_are_named() {
+fn invalid_schemas_are_reported() {
     let rule = |rule: &str| json!({"type": "string", "x-kubernetes-validations": [{"rule": rule}]}).to_string();
     for (schema, field) in [
         ("{}".into(), "type"),
@@ -204,7 +204,7 @@ fn the_status_keeps_the_conditions_of_clients() {
 }
 
 #[test]
-fn only_changes_are_checked_but_for_rules_about_changes() {
+fn validation_ratchets_except_for_transition_rules() {
     for (schema, old, new, is_valid) in [
         ("{type: array, x-list-type: set, items: {type: string}}", "[a, a]", "[a, a, b]", true),
         ("{type: array, x-list-type: set, items: {type: string, maxLength: 1}}", "[aa]", "[aa, b]", false),
@@ -234,7 +234,7 @@ fn a_scale_has_32_bits() {
 }
 
 #[test]
-fn each_format_takes_its_texts_and_no_text_crashes() {
+fn each_format_accepts_its_valid_strings_and_never_panics() {
     let mut random = fastrand::Rng::with_seed(21);
     for line in include_str!("../testdata/formats.txt").lines() {
         let [format, good, bad] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };

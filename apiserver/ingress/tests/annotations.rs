@@ -121,7 +121,7 @@ fn cors_lets_in_only_the_origins_that_are_meant() {
 }
 
 #[test]
-fn an_access_rule_that_the_gateway_cannot_follow_stops_the_ingress() {
+fn an_unsupported_access_rule_disables_the_ingress() {
     for annotation in [
         ("configuration-snippet", "deny all;"),
         ("server-snippet", "x"),

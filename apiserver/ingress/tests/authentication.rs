@@ -15,7 +15,7 @@ pub fn users() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn a_file_of_passwords_is_read_as_people_save_it() {
+fn password_files_are_parsed_in_common_text_formats() {
     let bcrypt = |cost: u32| format!("$2y${cost:02}${}", "a".repeat(53));
     let text = format!("\u{feff}ann:{HASH}\r\n# the team\r\n\r\n  bob:{}:Bob B.\rann:{}", bcrypt(5), bcrypt(6));
     let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();

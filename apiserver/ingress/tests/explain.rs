@@ -190,7 +190,7 @@ fn a_healthy_request_passes_each_step() {
 }
 
 #[test]
-fn the_first_wrong_step_is_the_broken_part() {
+fn the_first_failing_step_identifies_the_broken_component() {
     type Break = fn(&mut World);
     let cases: [(Break, &str, &str); 18] = [
         (|it| it.table.nodes = Some(BTreeSet::new()), "address", "node-label"),

@@ -217,7 +217,7 @@ fn a_service_or_a_secret_of_another_team_needs_its_grant() {
 }
 
 #[test]
-fn a_rule_that_the_gateway_cannot_follow_keeps_its_requests() {
+fn requests_for_an_unsupported_rule_do_not_fall_through() {
     let header = |name: &str, value: &str| {
         format!(
             "{{type: RequestHeaderModifier, requestHeaderModifier: {{set: [{{name: {name}, value: \"{value}\"}}]}}}}"
@@ -309,7 +309,7 @@ fn a_shared_gateway_and_the_ingresses_do_not_take_each_others_hosts() {
 }
 
 #[test]
-fn no_route_grows_without_a_limit_or_ends_that_of_another_team() {
+fn routes_are_bounded_and_cannot_break_those_of_another_tenant() {
     let large = |count: usize| {
         let filter = format!(
             "{{type: RequestHeaderModifier, requestHeaderModifier: {{set: [{{name: a, value: {}}}]}}}}",

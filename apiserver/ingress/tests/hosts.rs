@@ -44,7 +44,7 @@ fn a_record_stays_for_a_day_after_its_last_use() {
 }
 
 #[test]
-fn an_administrator_gives_a_host_and_a_typo_gives_it_to_nobody() {
+fn an_administrator_assigns_a_host_and_a_typo_leaves_it_unassigned() {
     let mut world = World::default();
     world.records = map(&[("h", " b\n"), ("slip", "b forever"), ("Upper", "b"), ("_.x", "b"), ("unused", "b")]);
     let given = HostRecords::read(&world.records).to_data();
@@ -80,7 +80,7 @@ fn a_second_team_can_neither_break_nor_take_the_first_ones_wildcard() {
 }
 
 #[test]
-fn the_requests_for_a_kept_host_do_not_reach_another_team() {
+fn requests_for_a_reserved_host_do_not_reach_another_tenant() {
     let mut world = World::default();
     world.add("a/shop", &[], &spec(&["shop.example/ Prefix web"])).table();
     let table = world.add("b/all", &[], &json!({"defaultBackend": backend("all")})).table();

@@ -226,7 +226,7 @@ fn a_stored_rewrite_hides_the_other_paths_of_its_backend_until_the_next_write() 
 }
 
 #[test]
-fn an_upgrade_shows_no_more_of_a_backend_behind_a_mere_limit() {
+fn an_upgrade_exposes_no_more_paths_of_a_backend_that_has_only_a_limit() {
     for (is_before_upgrade, beside) in [(false, "a/hook"), (true, "503")] {
         let mut world = World::default();
         world.is_before_upgrade = is_before_upgrade;

@@ -327,7 +327,7 @@ fn random_spec(rng: &mut Rng) -> Json {
 }
 
 #[test]
-fn the_table_equals_one_decision_for_all_after_each_random_change() {
+fn the_incremental_table_matches_a_full_rebuild_after_random_changes() {
     let pairs = ["h1.x", "*.x", "h5.y"].map(|host| {
         let made = rcgen::generate_simple_self_signed([host.to_owned()]).expect("a certificate");
         (made.cert.pem(), made.signing_key.serialize_pem())
@@ -371,7 +371,7 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
 }
 
 #[test]
-fn one_change_among_many_decides_only_the_ingresses_of_its_host() {
+fn a_change_reevaluates_only_the_ingresses_of_its_host() {
     let mut follower = Follower::default();
     let set = |follower: &mut Follower, name: &str, host: &str, path: &str| {
         let key = format!("a/{name}");

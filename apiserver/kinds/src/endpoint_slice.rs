@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_client_gives_the_headless_label_its_effect() {
+    fn only_a_client_write_activates_the_headless_label() {
         let user = User::default();
         for (client, was_marked, has_label, want) in [
             (Some(&user), false, true, true),

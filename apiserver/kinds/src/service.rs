@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_is_warned_of_what_does_not_hold() {
+    fn a_service_write_warns_of_settings_that_are_not_enforced() {
         let closed = "type: LoadBalancer, allocateLoadBalancerNodePorts: false";
         for (meta, spec, want) in [
             ("annotations: {service.kubernetes.io/topology-mode: Auto}", "", "has no effect"),

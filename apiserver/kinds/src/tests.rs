@@ -51,7 +51,7 @@ fn invalid_content_is_a_problem() {
 }
 
 #[test]
-fn only_a_client_gives_a_dormant_object_its_effect() {
+fn only_a_client_write_activates_a_legacy_object() {
     let is_dormant = |object: &Object| InactiveFeature::of(object).is_some();
     for stored in [
         object(Kind::ValidatingAdmissionPolicyBinding, "spec: {policyName: a, validationActions: [Deny]}"),
@@ -63,7 +63,7 @@ fn only_a_client_gives_a_dormant_object_its_effect() {
 }
 
 #[test]
-fn only_a_client_gives_the_verbs_of_constrained_impersonation_their_effect() {
+fn only_a_client_write_activates_constrained_impersonation_verbs() {
     use minipod_identity::rbac::policy::impersonation::ENABLE_ANNOTATION;
 
     let client = User::default();
@@ -81,7 +81,7 @@ fn only_a_client_gives_the_verbs_of_constrained_impersonation_their_effect() {
 }
 
 #[test]
-fn an_update_removes_only_dormant_finalizers_of_a_namespace() {
+fn an_update_removes_only_inactive_legacy_finalizers_of_a_namespace() {
     let client = User::default();
     let dormant = object(Kind::Namespace, "spec: {finalizers: [example.com/a]}");
     let enforced = updated(&dormant, dormant.clone(), Some(&client)).expect("valid");
@@ -138,7 +138,7 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
 }
 
 #[test]
-fn the_annotations_for_releases_are_checked_and_take_effect_with_a_write_of_a_client() {
+fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
     use minipod_proto::releases::{BACK_WITH_CLAIMS, GUARDED, IGNORES, RECORD, RELEASE, WATCH, is_guarded};
 
     let workload = |kind: Kind, name: &str, value: &str| {

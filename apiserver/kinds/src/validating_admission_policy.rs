@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn only_valid_objects_get_their_effect() {
+    fn only_valid_objects_are_activated() {
         for (policy, is_valid) in [("p", true), ("P", false)] {
             let mut new = binding(policy, "Deny");
             prepare(None, &mut new);

@@ -164,7 +164,7 @@ fn an_update_changes_no_immutable_field() {
 }
 
 #[test]
-fn a_lease_lasts_some_time() {
+fn a_lease_duration_must_be_positive() {
     create(Kind::Lease, "spec: {holderIdentity: '', leaseDurationSeconds: 1, leaseTransitions: 0}").expect("valid");
     let refusal = create(Kind::Lease, "spec: {leaseDurationSeconds: 0}").expect_err("no time");
     assert!(refusal.contains("spec.leaseDurationSeconds"), "{refusal}");

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_page_has_the_first_form_that_the_client_accepts() {
+    async fn an_endpoint_uses_the_first_format_that_the_client_accepts() {
         let pages = ProcessPages::new([("node-grace".to_owned(), "15s".to_owned())].into());
         let beta = "g=config.k8s.io;v=v1beta1;as=KIND";
         let alpha = "g=config.k8s.io;v=v1alpha1;as=KIND";

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_comes_from_the_address_of_a_server_gets_the_mark() {
+    fn only_a_node_that_connects_from_a_server_address_gets_the_marker() {
         for (server, source, gets_mark) in [
             ("10.0.0.1:6443", "10.0.0.1", true),
             // The node only claims the server's address or name.

@@ -88,7 +88,7 @@ mod tests {
     /// Each row has the id of the registered agent; the id, former ids, machine id and address of the agent that
     /// registers; the last contact; and a part of the expected refusal.
     #[test]
-    fn a_node_has_one_machine() {
+    fn only_one_machine_can_register_as_a_node() {
         let is_recent = AgentContact { is_recent: true, has_session: false };
         let connected = AgentContact { is_recent: true, has_session: true };
         let silent = AgentContact { is_recent: false, has_session: true };

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_server_closes_only_the_way_up() {
+    fn an_old_server_blocks_only_raising_the_encryption_stage() {
         let old = ["192.0.2.1:6443".to_owned()];
         let step = |present, wanted| StageStep { present, wanted, ignores_absent_nodes: true };
         assert!(refusal(step(Off, On), "", &old).contains("the API server at 192.0.2.1:6443 is too old"));

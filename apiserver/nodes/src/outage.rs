@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_was_marked_comes_back() {
+    fn only_a_node_marked_unreachable_is_recorded_as_recovered() {
         let node = |status: &str| {
             let mut node = Node::default();
             node.status_mut().set_condition("Ready", status, "", "", Time::from_unix(80, 0));

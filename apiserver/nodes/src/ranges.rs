@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_reads_once_and_asks_for_different_ranges() {
+    fn concurrent_registrations_share_one_read_and_request_distinct_ranges() {
         let cidr: ClusterCidr = "10.0.0.0/21".parse().expect("good");
         let ranges = Ranges::default();
         let choose = |node: &str, read| ranges.choose(cidr, (node, None), read, |node| node != "gone");

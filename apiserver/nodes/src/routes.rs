@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn another_stage_or_holder_is_another_version() {
+    fn a_new_encryption_stage_or_vip_owner_changes_the_version() {
         let held = [("192.0.2.9".to_owned(), "a".to_owned())].into();
         for (stage, moving) in [(StoredStage::decode(b"On", 7), BTreeMap::new()), (StoredStage::default(), held)] {
             let new = Arc::new(RouteTable::new(table("a1").routes.clone(), stage, moving));

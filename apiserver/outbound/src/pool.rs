@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_serves_one_peer_and_its_end_costs_no_request() {
+    async fn connections_are_per_peer_and_a_closed_one_fails_no_request() {
         let pool = Pool::default();
         for (case, peer, is_repeatable, opened) in [
             ("the first request", peer(0, Trust::Everybody), true, 1),

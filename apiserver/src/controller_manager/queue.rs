@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_runs_alone_and_ever_later_after_failures() {
+    fn a_task_never_runs_concurrently_and_backs_off_after_failures() {
         let mut queue = TaskQueue::new(QueueMetrics::default());
         let task = "a/b".to_owned();
         let soon = || Instant::now() + Duration::from_millis(1);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_without_a_known_start_is_a_doubt_for_its_own_team() {
+    fn a_state_of_unknown_age_makes_only_the_list_of_its_tenant_uncertain() {
         let ids =
             ["b/db", "a/web"].map(|key| ProblemId::parse(&format!("NoReadyPod/Deployment/{key}")).expect("an id"));
         let doubt = |user: &str| with_viewer(user, "", |viewer| viewer.doubt_about(&ids)).unwrap_or_default();

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_range_of_services_that_somebody_gave_is_refused() {
+    fn only_an_explicit_service_range_is_refused() {
         let flags = ClusterFlags { cluster_cidr: "10.0.0.0/8".parse().ok(), ..ClusterFlags::default() };
         let ConfiguredSettings { values, named } = flags.chosen().expect("ranges");
         assert_eq!(values.services.to_string(), "172.30.0.0/16");

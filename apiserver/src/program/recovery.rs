@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_and_a_newer_format_are_no_damage() {
+    fn a_full_disk_and_a_newer_format_are_not_treated_as_corruption() {
         for (code, expected) in [(nix::libc::EIO, true), (nix::libc::ENOSPC, false), (nix::libc::EROFS, false)] {
             let error = DiskError::new("open", Path::new("wal"), std::io::Error::from_raw_os_error(code));
             assert_eq!(is_damaged_replica(&WalError::Disk(error).into()), expected);

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_lost_when_it_is_silent_and_its_lease_is_over() {
+    fn a_node_is_lost_when_it_is_unreachable_and_its_lease_has_expired() {
         let s = Duration::from_secs;
         for (lease, silence, want) in
             [(Some(1), 999, false), (Some(0), 15, true), (Some(0), 14, false), (None, 26, false), (None, 27, true)]

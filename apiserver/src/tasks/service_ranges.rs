@@ -94,7 +94,7 @@ mod tests {
     };
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn services_get_addresses_of_a_further_range_until_it_is_deleted() {
+    async fn services_get_addresses_of_an_additional_range_until_it_is_deleted() {
         let test = TestChain::start().await;
         let chain = &test.chain;
         let registry = &test.chain.registry;

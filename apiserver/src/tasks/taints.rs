@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_task_pauses_for_a_toleration_after_a_refused_deletion_and_while_the_store_is_away() {
+    async fn taint_eviction_waits_for_tolerations_refused_deletions_and_store_outages() {
         let mut test = TestChain::start().await;
         let controller = TaintController { chain: Arc::clone(&test.chain) };
         let chain = &controller.chain;

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_connection_that_was_never_made_is_certain() {
+    fn only_a_failure_to_connect_has_a_definite_outcome() {
         let status = |code, text: &str| etcd_client::Error::GRpcStatus(tonic::Status::new(code, text));
         let refused = tonic::Status::from_error(ConnectError("refused".into()).into());
         let refused = write_error("write", &etcd_client::Error::GRpcStatus(refused));

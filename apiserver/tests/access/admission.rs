@@ -131,7 +131,7 @@ async fn a_namespace_waits_for_policies_and_for_its_finalizers() {
 }
 
 #[tokio::test]
-async fn a_preemption_and_a_taint_ask_before_they_delete() {
+async fn preemption_and_taint_eviction_run_admission_before_deleting() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
@@ -175,7 +175,7 @@ async fn a_policy_sees_the_removal_of_the_last_finalizer() {
 }
 
 #[tokio::test]
-async fn the_example_limits_the_life_of_tokens() {
+async fn the_example_limits_token_lifetime() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for object in
@@ -282,7 +282,7 @@ async fn a_pod_gets_a_warning_for_a_field_without_effect() {
 }
 
 #[tokio::test]
-async fn a_taint_ends_a_pod_that_comes_later_when_its_toleration_is_over() {
+async fn a_taint_evicts_a_later_pod_when_its_toleration_expires() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;

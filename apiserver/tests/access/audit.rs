@@ -51,7 +51,7 @@ impl Log {
 }
 
 #[tokio::test]
-async fn every_caller_is_there_with_the_outcome() {
+async fn every_caller_is_audited_with_the_outcome() {
     let (log, secure) = Log::start("").await;
     let map = |name: &str| object("ConfigMap", &format!("name: {name}"), "");
     secure.add(map("a")).await;

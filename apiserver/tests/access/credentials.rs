@@ -70,7 +70,7 @@ async fn csr_manager<'a>(secure: &'a SecureCluster, verb: &str, signer: &str) ->
 }
 
 #[tokio::test]
-async fn the_token_of_a_secret_ends_with_the_secret_or_its_account() {
+async fn a_secret_token_is_revoked_with_its_secret_or_service_account() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let login = async |token: &str| secure.bearer(token).who_am_i().await;

@@ -188,7 +188,7 @@ async fn a_refused_daemon_heals_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_silent_node_shows_its_last_refusal() {
+async fn an_unreachable_node_shows_its_last_authentication_failure() {
     let secure = SecureCluster::with_config(|config| config.node_grace = Duration::from_millis(400)).await;
     let known = Key::of_node();
     register(&secure, &known.login(&secure.authority, 0)).await.expect("a valid login");

@@ -184,7 +184,7 @@ async fn a_pod_cannot_preempt_against_its_class() {
 }
 
 #[tokio::test]
-async fn an_apply_needs_the_rights_of_what_it_does() {
+async fn an_apply_needs_the_permissions_for_its_operation() {
     let secure = SecureCluster::start().await;
     let rules = "rules: [{verbs: [patch], apiGroups: ['', rbac.authorization.k8s.io], resources: [configmaps, roles]}]";
     secure.add(object("ClusterRole", "name: patcher", rules)).await;

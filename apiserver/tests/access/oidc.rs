@@ -124,7 +124,7 @@ async fn serve(listener: TcpListener, tls: TlsAcceptor, issuer: String, key: Arc
 }
 
 #[tokio::test]
-async fn the_claims_decide() {
+async fn token_claims_determine_the_authentication_result() {
     let provider = Provider::start().await;
     let args = OidcArgs {
         oidc_username_claim: Some("email".into()),

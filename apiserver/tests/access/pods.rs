@@ -102,7 +102,7 @@ async fn a_runtime_class_gives_its_overhead_and_its_scheduling() {
 }
 
 #[tokio::test]
-async fn only_the_namespaces_of_an_upgraded_cluster_get_no_variables_of_services() {
+async fn only_namespaces_of_an_upgraded_cluster_get_no_service_environment_variables() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     assert!(has_links(&add(&secure, "name: a", "").await));

@@ -51,7 +51,7 @@ async fn create_pod(admin: &Client, (namespace, name): (&str, &str), node: &str,
 }
 
 #[tokio::test]
-async fn a_new_server_doubts_its_list_only_while_a_node_has_not_reported() {
+async fn a_new_server_marks_its_list_uncertain_only_until_all_nodes_report() {
     let cluster = Cluster::with(|_| {}).await;
     let client = Client::new(&long_timeout_options(&format!("http://{}", cluster.server.address))).expect("a client");
     until_listed(&client, "", &[]).await;

@@ -16,7 +16,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
 
 #[tokio::test]
-async fn answers_have_the_codes_and_phrases_of_kubernetes() {
+async fn responses_have_the_status_codes_and_messages_of_kubernetes() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ConfigMap", "name: a", "")).await;
@@ -66,7 +66,7 @@ async fn answers_have_the_codes_and_phrases_of_kubernetes() {
 }
 
 #[tokio::test]
-async fn the_header_accept_chooses_the_form() {
+async fn the_accept_header_selects_the_format() {
     let secure = SecureCluster::start().await;
     secure.add(object("ConfigMap", "name: a", "")).await;
     let table = "application/json;as=Table;v=v1beta1;g=meta.k8s.io";
@@ -95,7 +95,7 @@ async fn the_header_accept_chooses_the_form() {
 }
 
 #[tokio::test]
-async fn a_list_counts_its_rest_and_goes_on_after_its_token_has_expired() {
+async fn a_list_counts_remaining_items_and_continues_after_its_token_expires() {
     let secure = SecureCluster::with_config(|config| config.keep_history = Some(Duration::from_secs(2))).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for name in ["a", "b", "c"] {

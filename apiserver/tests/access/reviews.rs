@@ -33,7 +33,7 @@ pub async fn delegator(secure: &SecureCluster) -> String {
 }
 
 #[tokio::test]
-async fn services_ask_about_tokens_and_rights() {
+async fn services_can_request_token_and_access_reviews() {
     let secure = SecureCluster::start().await;
     let service = delegator(&secure).await;
     let eve = secure.account("eve").await;

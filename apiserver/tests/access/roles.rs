@@ -137,7 +137,7 @@ async fn nobody_grants_more_than_they_have() {
 }
 
 #[tokio::test]
-async fn a_join_token_needs_the_rights_of_its_daemon() {
+async fn creating_a_join_token_needs_the_permissions_of_its_daemon() {
     let secure = SecureCluster::start().await;
     let rules = "rules: [{verbs: [create], apiGroups: [minipod.dev], resources: [jointokens]}]";
     secure.add(object("ClusterRole", "name: joiner", rules)).await;
@@ -151,7 +151,7 @@ async fn a_join_token_needs_the_rights_of_its_daemon() {
 }
 
 #[tokio::test]
-async fn impersonation_needs_a_right_for_each_name() {
+async fn impersonation_needs_a_permission_for_each_name() {
     let secure = SecureCluster::start().await;
     secure.add(binding("default", "eve", "edit")).await;
     let who = async |user: &str, groups: &[&str]| {
@@ -168,7 +168,7 @@ async fn impersonation_needs_a_right_for_each_name() {
 }
 
 #[tokio::test]
-async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request() {
+async fn constrained_impersonation_needs_permissions_for_the_identity_and_the_request() {
     let secure = SecureCluster::start().await;
     let token = secure.account("robot").await;
     let robot = "system:serviceaccount:default:robot";

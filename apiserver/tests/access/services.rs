@@ -20,7 +20,7 @@ async fn patch(client: &Client, name: &str, patch: &str) -> Result<Object, Clien
 }
 
 #[tokio::test]
-async fn external_ips_need_a_right_that_admin_lacks() {
+async fn external_ips_need_a_permission_that_admin_lacks() {
     let secure = SecureCluster::start().await;
     let eve = secure.client("eve", "");
     secure.add(binding("default", "eve", "admin")).await;

@@ -93,7 +93,7 @@ pub async fn accept(secure: &SecureCluster, session: &mut Streaming<ServerMessag
 }
 
 #[tokio::test]
-async fn logs_programs_and_watches_come_over_websocket() {
+async fn logs_exec_and_watches_work_over_websocket() {
     let secure = two_nodes().await;
     let mut session = session(&secure, None).await;
     let user = User::with_role(&secure, "edit", "default").await;

@@ -213,7 +213,7 @@ async fn every_call_by_every_role() {
 }
 
 #[tokio::test]
-async fn an_empty_message_gets_a_stranger_nowhere() {
+async fn an_empty_message_does_not_bypass_authorization() {
     let secure = SecureCluster::start().await;
     let stranger = secure.user("stranger", "");
     for (call, _, entries) in rows() {

@@ -13,7 +13,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test]
-async fn a_pod_in_another_spelling_is_the_same_pod() {
+async fn a_semantically_equal_pod_update_is_not_a_change() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let containers = json!([
@@ -64,7 +64,7 @@ async fn the_namespaces_of_the_system_stay() {
 }
 
 #[tokio::test]
-async fn an_update_creates_only_with_the_right_to_create() {
+async fn an_update_creates_only_with_the_create_permission() {
     const SERVICES: &str = "/api/v1/namespaces/default/services";
     const SPEC: &str = "spec: {ports: [{port: 80}]}";
     let secure = SecureCluster::start().await;

@@ -147,7 +147,7 @@ async fn a_webhook_changes_an_object_in_the_form_of_its_rule() {
 }
 
 #[tokio::test]
-async fn the_garbage_collector_asks_about_a_custom_resource() {
+async fn garbage_collection_of_a_custom_resource_calls_webhooks() {
     const BACKUPS: &str = "/apis/example.com/v1/namespaces/default/backups";
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;

@@ -85,7 +85,7 @@ async fn a_backup_reads_only_new_layers_and_keeps_an_image_that_has_lost_its_cop
 }
 
 #[tokio::test]
-async fn a_further_attempt_adds_an_image_that_was_away_or_wrong() {
+async fn a_retry_adds_an_image_that_was_unavailable_or_invalid() {
     for (given, reason) in [(None, "its keeper is silent"), (Some(content(3)), "has arrived damaged")] {
         let world = World::new();
         world.add_plan("", NIGHTLY).await;

@@ -141,7 +141,7 @@ impl History {
 }
 
 #[tokio::test]
-async fn backups_keep_their_promises_through_months_of_failures() {
+async fn backup_invariants_hold_through_months_of_failures() {
     let seeds = std::env::var("MINIPOD_BACKUP_SEEDS").map_or(2, |seeds| seeds.parse().expect("a number of seeds"));
     for seed in 0..seeds {
         History::play(seed, None).await.unwrap_or_else(|fault| panic!("{fault}"));
@@ -149,7 +149,7 @@ async fn backups_keep_their_promises_through_months_of_failures() {
 }
 
 #[tokio::test]
-async fn the_model_finds_a_planted_fault_against_each_promise() {
+async fn the_model_detects_an_injected_bug_for_each_invariant() {
     for (injected_bug, promise) in [
         (InjectedBug::WrongUpload, checker::RESTORES),
         (InjectedBug::BlindRetention, checker::LAST_STAYS),

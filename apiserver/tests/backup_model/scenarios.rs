@@ -179,7 +179,7 @@ async fn a_schedule_goes_on_after_a_clock_was_ahead() {
 }
 
 #[tokio::test]
-async fn a_boot_in_the_past_displaces_no_backup_and_loses_none() {
+async fn booting_with_a_clock_in_the_past_neither_displaces_nor_loses_backups() {
     let world = World::new();
     world.add_plan("blog", "'0 3 * * *', keep: 2").await;
     world.pass_days(2).await;
@@ -306,7 +306,7 @@ async fn maintenance_finds_corruption_within_a_month_and_the_next_backup_repairs
 }
 
 #[tokio::test]
-async fn a_deletion_makes_room_in_a_full_destination() {
+async fn a_deletion_frees_space_in_a_full_destination() {
     let world = World::new();
     world.add_plan("blog", "'0 3 * * *'").await;
     world.pass_days(2).await;

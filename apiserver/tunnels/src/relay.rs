@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_servers_of_the_store_that_mean_this_one_are_let_in() {
+    fn the_relay_admits_only_servers_of_the_same_store_that_address_this_server() {
         let own = Identity::new("10.0.0.1:7650".into(), "http://10.0.0.1:7650".into());
         let start = |replica: &str, key: &str| {
             let start = RelayStart { replica: replica.into(), key: key.into(), ..RelayStart::default() };

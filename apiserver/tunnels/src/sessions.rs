@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_later_begin_is_where_the_session_is() {
+    fn the_most_recently_started_session_wins() {
         let record = |replica: &str| Arc::new(SessionRecord { replica: replica.into(), ..SessionRecord::default() });
         let there = || SessionLocation::There(record("other"));
         for (here, stored, found) in [

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_have_the_reporters_and_the_words_of_kubernetes() {
+    fn events_have_the_reporters_and_messages_of_kubernetes() {
         let (recorder, mut queue) = Recorder::new(&Metrics::default());
         let meta = ObjectMeta { namespace: "ns".into(), name: "a".into(), ..ObjectMeta::default() };
         let item = Item { namespace: "ns".into(), pod: "p".into(), node: "n".into(), ..Item::default() };

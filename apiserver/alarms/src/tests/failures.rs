@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_receiver_that_was_down_hears_of_everything_in_one_message() {
+fn a_recovered_receiver_gets_all_missed_alerts_in_one_message() {
     let mut world = World::new(3);
     let [a, b, c] = ["a", "b", "c"].map(|name| problem("NodeLost", name));
     assert_eq!(world.have(&[a], 20), ["+a"]);
@@ -26,7 +26,7 @@ fn a_receiver_that_was_down_hears_of_everything_in_one_message() {
 }
 
 #[test]
-fn the_delay_that_a_receiver_demands_counts_until_its_secret_changes() {
+fn a_retry_delay_from_a_receiver_applies_until_its_secret_changes() {
     let mut world = World::new(1);
     world.refusal = refusal(120);
     world.have(&[problem("NodeLost", "a")], 100);
@@ -55,7 +55,7 @@ fn a_target_without_its_secret_fails_before_it_is_needed() {
 }
 
 #[test]
-fn the_end_of_the_sender_at_any_step_loses_nothing_and_repeats_at_most_one_message() {
+fn a_sender_crash_at_any_step_loses_nothing_and_repeats_at_most_one_message() {
     for servers in [1, 3] {
         for (crash, begun, ended) in [(Crash::BeforeSave, 1, 1), (Crash::AfterSave, 1, 1), (Crash::AfterSend, 2, 2)] {
             let mut world = World::new(servers);
@@ -80,7 +80,7 @@ fn a_sender_that_wakes_from_a_freeze_repeats_nothing() {
 }
 
 #[test]
-fn a_server_without_its_store_tells_that_itself() {
+fn a_server_that_loses_its_store_sends_the_alert_itself() {
     let mut world = World::new(3);
     assert_eq!(world.have(&[problem("NodeLost", "a")], 20), ["+a"]);
     world.servers[1..].iter_mut().for_each(|server| server.is_frozen = true);
@@ -103,7 +103,7 @@ fn a_server_without_its_store_tells_that_itself() {
 }
 
 #[test]
-fn a_server_that_restarts_to_get_its_store_back_tells_the_end() {
+fn a_server_that_restarts_to_reconnect_to_its_store_resolves_the_alert() {
     for (refusal, begun, ended) in [(None, &["+server1"][..], "-server1"), (refusal(0), &[], "±server1")] {
         let mut world = World::new(1);
         world.run(20);
@@ -118,7 +118,7 @@ fn a_server_that_restarts_to_get_its_store_back_tells_the_end() {
 }
 
 #[test]
-fn a_cleared_status_makes_a_new_receiver_hear_of_the_open_problems() {
+fn clearing_the_status_resends_open_problems_to_a_new_receiver() {
     let mut world = World::new(3);
     assert_eq!(world.have(&[problem("NodeLost", "a")], 20), ["+a"]);
     world.target.status = Default::default();

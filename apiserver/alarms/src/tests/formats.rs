@@ -33,7 +33,7 @@ fn header(message: &AlertMessage, name: &str) -> String {
 }
 
 #[test]
-fn a_text_has_the_cluster_the_cause_and_the_command() {
+fn a_message_includes_the_cluster_the_cause_and_the_command() {
     let mut world = World::new(1);
     world.have(&[problem("NodeLost", "a")], 600);
     world.have(&[problem("NodeLost", "a"), crash("web", "it exits with 1")], 20);
@@ -74,7 +74,7 @@ the cause of b
 }
 
 #[test]
-fn the_text_of_users_stays_text() {
+fn user_text_is_escaped_in_messages() {
     let log = [b"old\n1\n2\n\n3\n\xff\tx\n", NASTY.replace("\r\n", " ").as_bytes()].concat();
     let message = |format| first_message(format, "Büro <1>", &[crash("web", NASTY)], &log);
 
@@ -175,7 +175,7 @@ fn a_container_without_output_leaves_its_place_to_the_next_one() {
 }
 
 #[test]
-fn a_text_counts_the_ends_that_it_leaves_out() {
+fn a_message_counts_the_resolved_alerts_that_it_omits() {
     for (count, wanted) in [(13, "Other ended problems: 3"), (40, "Other ended problems: at least 21")] {
         let mut world = World::new(1);
         world.have(&Vec::from_iter((0..count).map(|number| crash(&number.to_string(), ""))), 20);

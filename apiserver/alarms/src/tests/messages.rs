@@ -6,7 +6,7 @@ use super::*;
 use crate::tracker::MAX_INDIVIDUAL_ALERTS;
 
 #[test]
-fn a_problem_gives_one_message_at_its_beginning_and_one_at_its_end() {
+fn a_problem_sends_one_firing_and_one_resolved_message() {
     for (servers, has_summaries) in [(1, false), (1, true), (3, false), (3, true)] {
         let mut world = World::new(servers);
         world.has_summaries = has_summaries;
@@ -56,7 +56,7 @@ fn a_thousand_workloads_that_begin_to_crash_over_ten_minutes_give_a_handful_of_m
 }
 
 #[test]
-fn a_problem_beyond_the_named_ones_is_no_silent_one() {
+fn a_problem_beyond_the_listing_limit_still_triggers_an_alert() {
     let mut world = World::new(1);
     let all: Vec<Problem> =
         (0..MAX_INDIVIDUAL_ALERTS + 2).map(|number| problem("PodFailed", &format!("p{number}"))).collect();
@@ -79,7 +79,7 @@ fn a_flapping_problem_stays_open() {
 }
 
 #[test]
-fn nothing_ends_while_the_list_may_lack_it() {
+fn no_alert_resolves_while_the_problem_list_may_be_incomplete() {
     let mut world = World::new(1);
     let a = problem("PodCrashing", "a");
     assert_eq!(world.have(std::slice::from_ref(&a), 20), ["+a"]);
@@ -98,7 +98,7 @@ fn nothing_ends_while_the_list_may_lack_it() {
 }
 
 #[test]
-fn a_target_hears_only_of_its_namespaces_and_its_severity() {
+fn a_target_gets_only_alerts_of_its_namespaces_and_severity() {
     let mut world = World::new(1);
     world.target.spec.namespaces = vec!["shop".to_owned()];
     let other = Problem { namespace: "bank".to_owned(), ..problem("PodCrashing", "other") };
@@ -124,13 +124,13 @@ fn a_target_hears_only_of_its_namespaces_and_its_severity() {
 }
 
 #[test]
-fn a_target_hears_of_the_failure_of_other_targets_only() {
+fn a_target_is_notified_only_of_failures_of_other_targets() {
     let failing = |name| Problem { object_kind: "AlarmTarget".to_owned(), ..problem("AlarmTargetFailing", name) };
     assert_eq!(World::new(1).have(&[failing("ops"), failing("chat")], 20), ["+chat"]);
 }
 
 #[test]
-fn logs_are_wanted_only_on_request_and_for_beginnings() {
+fn logs_are_fetched_only_on_request_and_for_new_alerts() {
     let crash = |number| Problem { pod: "p".into(), container: "c".into(), ..problem("PodCrashing", number) };
     for (with_logs, wanted) in [(false, 0), (true, 4)] {
         let mut world = World::new(1);

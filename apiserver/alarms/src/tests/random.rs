@@ -60,6 +60,6 @@ fn history(seed: u64) {
 }
 
 #[test]
-fn no_history_loses_a_message_or_repeats_more_than_one_for_each_end_of_a_sender() {
+fn random_histories_lose_no_message_and_repeat_at_most_one_per_sender_crash() {
     (0..std::env::var("SEEDS").map_or(40, |seeds| seeds.parse().expect("a number"))).for_each(history);
 }

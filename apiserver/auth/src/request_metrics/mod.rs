@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_cannot_make_labels_without_end() {
+    fn callers_cannot_cause_unbounded_label_cardinality() {
         for (code, want) in [(404, 1), (200, MAX_SERIES + 1)] {
             let metrics = RequestMetrics::new(Arc::default());
             for number in 0..MAX_SERIES + 9 {

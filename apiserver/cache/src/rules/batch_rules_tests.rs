@@ -311,7 +311,7 @@ fn random_node(test_rng: &mut TestRng, at: u64) -> Node {
 
 /// In random clusters, the rules must exclude the same nodes as the reference does, for each pod of a batch.
 #[test]
-fn batch_rules_say_what_the_reference_says() {
+fn batch_rules_match_the_reference_implementation() {
     let mut refusals = 0;
     let mut grants = 0;
     for seed in 1..=400 {

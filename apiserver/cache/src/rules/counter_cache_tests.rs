@@ -193,7 +193,7 @@ fn quiet(counter_cache: &mut CounterCache, counted: &CountedPods, nodes: &dyn Fn
 }
 
 #[test]
-fn counters_that_nobody_asks_for_are_forgotten() {
+fn unused_counters_are_evicted() {
     let mut counter_cache = CounterCache::default();
     let kind = |n: usize| CountedPods::Matching(vec![who(&format!("a={n}"), None)]);
     for n in 0..COUNTERS_LIMIT + 10 {

@@ -87,7 +87,7 @@ fn unused_selectors_are_pruned() {
 }
 
 #[test]
-fn too_many_become_coarser_and_cover_what_they_did() {
+fn excess_selectors_are_coarsened_without_losing_coverage() {
     let many: Vec<RuleSelector> = (0..=LIMIT).map(|n| one(&[&format!("n{}", n % 7)], &format!("x={n}"))).collect();
     let (next, dropped) = RegisteredRules::default().with(&many, None);
     assert_eq!((next.len(), dropped), (7, 0), "one for each namespace");

@@ -206,7 +206,7 @@ fn no_hour_has_five_failures_even_if_each_attempt_crashes() {
 }
 
 #[test]
-fn another_server_goes_on_with_an_order() {
+fn another_server_resumes_an_order() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.order();
     world.begin();
@@ -307,7 +307,7 @@ fn a_certificate_without_a_route_stays_for_a_week() {
 }
 
 #[test]
-fn a_ca_that_is_back_before_the_end_is_asked_before_the_end() {
+fn a_ca_that_recovers_before_expiry_is_retried_before_expiry() {
     for lifetime in [240, DAY, 160 * HOUR, 90 * DAY] {
         for pair in World::with_lifetime(lifetime).failures(&AcmeError::transient("away")).windows(2) {
             let pause = pair[1] - pair[0];
@@ -318,7 +318,7 @@ fn a_ca_that_is_back_before_the_end_is_asked_before_the_end() {
 }
 
 #[test]
-fn refusals_come_more_often_near_the_end_and_keep_the_limit_of_a_public_ca() {
+fn retries_speed_up_near_expiry_within_the_rate_limit_of_a_public_ca() {
     for (lifetime, last_rest) in [(240, 10), (DAY, 600), (160 * HOUR, 2_700), (45 * DAY, 2_700)] {
         let times = World::with_lifetime(lifetime).failures(&AcmeError::permanent("no such host"));
         assert!(times.iter().any(|time| (1..=last_rest).contains(&(NOW + lifetime - time))), "{lifetime}: {times:?}");

@@ -146,7 +146,7 @@ fn the_behavior_applies_to_the_metrics_of_adapters() {
 }
 
 #[test]
-fn an_autoscaler_of_an_earlier_version_ends_no_pod() {
+fn a_legacy_autoscaler_terminates_no_pod() {
     let mut cluster = with_adapter(QUEUE, AT_ONCE, 4);
     cluster.patch("HorizontalPodAutoscaler h", "metadata: {annotations: null}");
     assert_eq!(decide(&mut cluster, &[0]), "4 SucceededGetScale FailedGetExternalMetric DesiredWithinRange");

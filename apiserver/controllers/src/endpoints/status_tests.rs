@@ -123,7 +123,7 @@ fn the_status_of_another_controller_stays() {
 }
 
 #[test]
-fn the_own_list_follows_the_nodes() {
+fn the_managed_address_list_tracks_the_nodes() {
     let mut cluster = cluster();
     add(&mut cluster, "web", BALANCER);
 

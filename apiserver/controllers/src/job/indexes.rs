@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_small_set_goes_there_and_back() {
+    fn small_index_sets_round_trip() {
         for bits in 0..1 << 10 {
             let set: BTreeSet<i64> = (0..10).filter(|index| bits >> index & 1 == 1).collect();
             assert_eq!(parse(&format(&set), 10), set);

@@ -85,7 +85,7 @@ fn the_deadline_begins_again_after_the_clock_was_ahead() {
 }
 
 #[test]
-fn a_boot_in_the_past_leaves_the_deadline_as_it_was() {
+fn booting_with_a_clock_in_the_past_does_not_change_the_deadline() {
     let mut cluster = Cluster::with(&job("activeDeadlineSeconds: 100"));
     for back_s in [1_800_000_000, -1_800_000_000] {
         cluster.set_clock_back(back_s).patch("Job a", &format!("metadata: {{labels: {{a: b{back_s}}}}}")).pass(10);
@@ -95,7 +95,7 @@ fn a_boot_in_the_past_leaves_the_deadline_as_it_was() {
 }
 
 #[test]
-fn an_ended_job_stays_for_its_time_when_the_clock_jumps() {
+fn a_finished_job_keeps_its_ttl_when_the_clock_jumps() {
     for days in [-999, -1, 1, 999] {
         let mut cluster = Cluster::with(&job("ttlSecondsAfterFinished: 100"));
         cluster.set_phase("", "Succeeded").set_clock_back(days * 86_400).patch("Job a", "metadata: {labels: {a: b}}");

@@ -256,7 +256,7 @@ fn a_new_template_wakes_a_workload_until_its_rollout_is_done() {
 }
 
 #[test]
-fn a_woken_pod_waits_for_the_end_of_one_with_its_data() {
+fn a_woken_pod_waits_until_the_previous_pod_with_its_data_terminates() {
     let plain = workload("Deployment", "Stop", "");
     let claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}], containers";
     let recreating = workload("Deployment", "Stop", "strategy: {type: Recreate},");

@@ -76,7 +76,7 @@ fn a_hold_thaws_pods_and_ends_after_the_clock_was_ahead() {
 }
 
 #[test]
-fn denied_connections_leave_one_trace_a_minute_until_the_next_wake() {
+fn denied_connections_are_recorded_once_a_minute_until_the_next_wake() {
     let mut cluster = stopped("StatefulSet", "", &[&policy("app: a", "1")]);
     let WakeDecision::Denied { message, .. } = decide_wake(&request("192.0.2.7"), "n", cluster.context().view) else {
         panic!("not denied")

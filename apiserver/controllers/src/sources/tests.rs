@@ -86,7 +86,7 @@ fn delete_pod(cluster: &mut Cluster) -> &mut Cluster {
 }
 
 #[test]
-fn pods_name_plain_copies_in_every_place_but_for_pull_secrets() {
+fn pods_refer_to_copies_of_all_sources_except_pull_secrets() {
     let pod = "imagePullSecrets: [{name: s}], \
         initContainers: [{name: i, image: i, envFrom: [{configMapRef: {name: m}}, {secretRef: {name: s}}]}], \
         containers: [{name: c, image: i, env: [{name: A, valueFrom: {configMapKeyRef: {name: m, key: k}}}, \

@@ -117,7 +117,7 @@ fn a_cron_job_starts_one_job_for_each_time_even_without_its_annotation() {
 }
 
 #[test]
-fn writes_without_effect_become_ever_rarer() {
+fn writes_without_effect_back_off() {
     let gone_owner = |json: &mut Json| {
         json["metadata"]["ownerReferences"] = json!([{"apiVersion": "v1", "kind": "Pod", "name": "x", "uid": "x"}]);
     };
@@ -165,7 +165,7 @@ fn a_new_change_passes_while_another_is_held_back() {
 }
 
 #[test]
-fn honest_work_is_never_held_back() {
+fn legitimate_writes_are_never_throttled() {
     let mut cluster = cluster("ReplicaSet", "", Kind::Pod, |json| json["metadata"]["labels"]["a"] = "b".into());
     for _ in 0..30 {
         let pod = format!("Pod {}", cluster.names("Pod"));

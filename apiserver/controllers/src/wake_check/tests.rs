@@ -56,7 +56,7 @@ fn assert_finds(fields: (&str, &str), others: &[&str], want: &str) {
 }
 
 #[test]
-fn only_configuration_that_a_pod_needs_is_missed() {
+fn only_configuration_that_a_pod_needs_is_reported_missing() {
     let others = [&*node("a", ""), "kind: ConfigMap\nmetadata: {name: m}\ndata: {k: v}"];
     let mount = "volumeMounts: [{name: v, mountPath: /v}],";
     let secret = "volumes: [{name: v, secret: {secretName: s}}],";

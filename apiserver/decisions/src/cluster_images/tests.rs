@@ -102,7 +102,7 @@ fn an_absent_holder_is_replaced_after_five_minutes_in_a_row() {
 }
 
 #[test]
-fn a_node_counts_on_no_copy_of_lost_holders() {
+fn a_node_does_not_rely_on_replicas_of_lost_holders() {
     let mut image = ClusterImage::new("web:1");
     image.status.versions.push(kept_by("ab"));
     // The nodes, and the holders in the tables of a and of c. The last row is after a restart of the API server.

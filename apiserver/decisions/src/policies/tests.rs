@@ -132,7 +132,7 @@ fn a_change_of_a_pod_sends_only_that_pod() {
 }
 
 #[test]
-fn any_changes_lead_to_what_a_new_server_finds() {
+fn incremental_updates_match_a_full_recomputation() {
     let mut cluster = two_teams();
     let mut seed = 7_u64;
     let mut below = |limit: usize| {

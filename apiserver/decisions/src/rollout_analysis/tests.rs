@@ -41,7 +41,7 @@ fn evidence<'a>(pod: &'a Pod, word: &str) -> PodEvidence<'a> {
 }
 
 #[test]
-fn only_harm_that_begins_with_the_change_counts() {
+fn only_regressions_that_start_with_the_change_count() {
     let pod = ready_pod();
     let rules = RolloutRules { subject: "it", pause_s: 10, deadline_s: 120, has_predecessor: true };
     for (pods, second, want) in [

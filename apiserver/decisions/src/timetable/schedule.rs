@@ -237,7 +237,7 @@ mod tests {
 
     /// Compares the search with a minute-by-minute scan, around both daylight saving transitions.
     #[test]
-    fn random_schedules_have_the_times_that_a_clock_shows() {
+    fn random_schedules_match_a_simulated_wall_clock() {
         const PARTS: [&str; 12] = ["*", "*", "*", "?", "*/1", "*/2", "2", "1,3", "1-4", "2/3", "1-6/2", "x"];
         const LOOKED_AT_MINUTES: i64 = 1_500;
         let zones =

@@ -108,7 +108,7 @@ fn only_a_new_backup_destination_is_verified_by_default() {
 }
 
 #[test]
-fn clients_cannot_write_the_care_of_a_backup_destination() {
+fn clients_cannot_write_the_maintenance_status_of_a_backup_destination() {
     let user = User::default();
     let plain = object(BackupDestination, "");
     let [stored, other] = ["stored", "other"].map(|value| annotated(plain.clone(), CARE, value));

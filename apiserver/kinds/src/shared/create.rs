@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_has_its_name_as_a_label_also_when_that_was_made() {
+    fn a_namespace_gets_its_name_label_even_with_a_generated_name() {
         let mut object = ObjectDraft::from(Object::empty(Kind::Namespace));
         object.meta_mut().generate_name = "team-".into();
         prepare_create(&mut object, &WriteContext::default()).expect("it may be created");
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_names_keep_to_a_label() {
+    fn generated_names_fit_in_a_dns_label() {
         let name = generated_name(&"a".repeat(100), &[7; 16]);
         assert_eq!(name.len(), 63);
         assert!(minipod_proto::names::dns_label(&name).is_ok());

@@ -58,7 +58,7 @@ fn wrong_objects_are_refused() {
 }
 
 #[test]
-fn fixed_fields_stay() {
+fn immutable_storage_fields_cannot_change() {
     let foreign = CLAIM.replace("{access", "{storageClassName: '', access");
     for (kind, valid, from, to, want) in [
         (Kind::PersistentVolume, VOLUME, "/a", "/b", "spec.persistentvolumesource: Forbidden"),

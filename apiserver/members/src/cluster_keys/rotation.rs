@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_later_rotation_without_losses_goes_on_while_a_member_is_away() {
+    fn only_a_later_lossless_rotation_proceeds_while_a_member_is_unavailable() {
         for (is_encrypted, discard_lost, goes_on) in [(true, false, true), (false, false, false), (true, true, false)] {
             assert!(check_absent(&[], is_encrypted, discard_lost).is_ok());
             assert_eq!(check_absent(&["c".into()], is_encrypted, discard_lost).is_ok(), goes_on);

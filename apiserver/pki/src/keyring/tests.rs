@@ -4,7 +4,7 @@ use super::*;
 use crate::test_rng::TestRng;
 
 #[test]
-fn a_value_opens_only_unchanged_at_its_place_and_with_its_key() {
+fn decryption_needs_an_unmodified_value_its_location_and_its_key() {
     let mut keys = Keyring::from(Key::derive("old"));
     assert!(keys.add(&Key::derive("new").into()) && !keys.add(&Key::derive("old").into()));
     for seed in 1..200 {

@@ -94,7 +94,7 @@ pub(crate) fn notified_kinds(lists: &[(i64, ProblemReport)]) -> BTreeSet<Problem
 
 /// `data/tests/alerts.rs` has the other kinds.
 #[test]
-fn a_receiver_hears_of_each_kind_of_nodes_pods_and_workloads() {
+fn a_receiver_is_alerted_to_each_kind_of_node_pod_and_workload_problem() {
     let mut untold = Vec::from_iter(ProblemKind::ALL.iter().filter(|kind| **kind <= ProblemKind::JobFailed));
     for text in super::SCENARIOS.join("\n").split("\n\n") {
         let mut scenario = Scenario::new();

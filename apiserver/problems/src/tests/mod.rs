@@ -40,7 +40,7 @@ fn play(scenarios: &str, last_line: &str) -> BTreeSet<ProblemKind> {
 }
 
 #[test]
-fn each_kind_begins_in_time_with_its_cause_and_ends() {
+fn each_problem_kind_opens_in_time_with_its_cause_and_resolves() {
     let listed = play(&SCENARIOS.join("\n"), "+0s");
     let own = ProblemKind::ALL.iter().take_while(|kind| **kind <= ProblemKind::JobFailed);
     assert_eq!(own.filter(|kind| !listed.contains(kind)).collect::<Vec<_>>(), [&ProblemKind::NodeLost; 0]);
@@ -159,7 +159,7 @@ fn a_problem_keeps_its_start_and_a_new_leader_finds_nearly_the_same() {
 }
 
 #[test]
-fn a_new_tracker_names_the_states_whose_age_it_cannot_tell() {
+fn a_new_tracker_reports_states_of_unknown_age() {
     let mut scenario = Scenario::new();
     scenario
         .play("app statefulset old 1; app statefulset rolling 1; pod web - a; crashes web 12 2h Error; ready web; +9d");
@@ -216,7 +216,7 @@ fn a_lost_node_counts_its_pods_by_namespace() {
 }
 
 #[test]
-fn texts_of_users_stay_one_short_line_and_one_word() {
+fn user_text_is_sanitized_to_one_short_line_or_one_word() {
     let cause = |text: &str| {
         Problem::new(ProblemKind::NodeLost, ProblemObject::of_cluster("Node", "a"), text, String::new()).cause
     };

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_is_silent_or_cut_off_is_away() {
+    fn only_an_unreachable_or_partitioned_member_is_unavailable() {
         let leader = || member(1, "a", Some(1), "");
         let not_asked = || member(2, "b", None, "");
         for (report, want) in [

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_difference_keeps_its_start_until_the_clocks_agree() {
+    fn clock_skew_keeps_its_start_time_until_the_clocks_agree() {
         let mut known = None;
         let rows = [(59, None), (60, Some((60, 1))), (45, Some((60, 1))), (-900, Some((-900, 1))), (1, None)];
         for (second, (ahead_seconds, want)) in (0..).zip(rows) {

@@ -156,7 +156,7 @@ fn snapshots_from_the_future_displace_no_later_ones() {
 }
 
 #[test]
-fn the_new_snapshot_and_foreign_files_stay() {
+fn the_new_snapshot_and_unmanaged_files_are_kept() {
     for timing in [AUTOMATIC, SCHEDULED] {
         let root = tempfile::tempdir().expect("a directory");
         let dir = SnapshotDir(root.path().to_owned());

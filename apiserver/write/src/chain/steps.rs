@@ -152,7 +152,7 @@ mod tests {
 
     /// Most arms have a guard, so the matches need a wildcard, and the compiler cannot report a missing arm.
     #[test]
-    fn each_step_has_an_arm() {
+    fn each_step_has_a_match_arm() {
         let (_, code) = include_str!("run_steps.rs").split_once("async fn run_steps_on_draft").expect("the function");
         let (arms, _) = code.split_once(" _ => {}").expect("its wildcard");
         let patterns: Vec<&str> = arms.lines().filter_map(|line| line.split_whitespace().next()).collect();

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_and_time_add_up() {
+    fn policy_runs_and_time_accumulate_in_the_budget() {
         for (runs, each_ms, want) in [(999, 1, ""), (1_000, 1, "1000 runs"), (5, 999, ""), (6, 999, "5s")] {
             let mut budget = PolicyBudget::default();
             for _ in 0..runs {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_has_a_largest_size() {
+    fn the_size_of_a_mutated_object_is_limited() {
         // The quotes count too.
         let fits = |bytes: usize| check_size(&Json::String("a".repeat(bytes - 2))).is_ok();
         assert_eq!([fits(MAX_OBJECT_BYTES), fits(MAX_OBJECT_BYTES + 1)], [true, false]);

@@ -616,7 +616,7 @@ fn labels_choose_the_policy() {
 }
 
 #[test]
-fn wrong_labels_are_named_and_enforce_the_most() {
+fn invalid_labels_are_reported_and_enforce_the_strictest_level() {
     let (policy, problems) = Policy::of(&labels("enforce=Baseline audit=all warn=x"), Level::Privileged);
     let found = [policy.enforce, policy.audit, policy.warn].map(|standard| standard.to_string());
     assert_eq!(found, ["restricted:latest", "privileged:latest", "privileged:latest"]);

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn budgets_have_their_say() {
+    fn eviction_respects_disruption_budgets() {
         let now = Time::from_unix(1_000, 0);
         let web = |name: &str| pod(name, "web", "Running", "True");
         let pods: Vec<Arc<CachedObject>> =

@@ -27,7 +27,7 @@ fn planned(parts: &[&str], max_ops: usize) -> Vec<usize> {
 }
 
 #[test]
-fn what_meets_in_one_transaction() {
+fn only_compatible_writes_share_a_transaction() {
     let table: &[(&str, &[&str], &[usize])] = &[
         ("nothing waits", &[], &[]),
         ("one alone", &["?a =a"], &[0]),
@@ -45,7 +45,7 @@ fn what_meets_in_one_transaction() {
 }
 
 #[test]
-fn a_transaction_ends_where_the_store_would_refuse_it() {
+fn a_transaction_is_split_at_the_limits_of_the_store() {
     // Each part takes one operation. Two more are for the comparisons of the largest part.
     let creates: Vec<String> = (0..200).map(|index| format!("?p{index} ?ns =p{index}")).collect();
     let creates: Vec<&str> = creates.iter().map(String::as_str).collect();
@@ -65,7 +65,7 @@ fn a_transaction_ends_where_the_store_would_refuse_it() {
 }
 
 #[test]
-fn many_writes_of_one_key_do_not_keep_others_away_nor_the_queue_locked() {
+fn a_hot_key_neither_starves_other_writes_nor_blocks_the_queue() {
     let mut parts = vec!["?hot =hot"; 100];
     parts.extend(["?a =a", "?b =b"]);
     assert_eq!(planned(&parts, 32), [0, 100, 101]);

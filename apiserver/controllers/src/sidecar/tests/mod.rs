@@ -235,7 +235,7 @@ fn a_broken_rollout_stops_at_its_first_step_and_rolls_back_in_time() {
 }
 
 #[test]
-fn a_bad_moment_late_in_a_rollout_does_not_fail_it() {
+fn a_transient_failure_late_in_a_rollout_does_not_fail_it() {
     let mut world = World::new(3);
     world.edit(|spec| spec.rollout.pause_seconds = 300);
     world.release("better");
@@ -276,7 +276,7 @@ fn deadlines_hold_after_the_clock_is_set_back() {
 }
 
 #[test]
-fn a_settled_sidecar_costs_no_write_and_its_pace_is_no_revision() {
+fn a_settled_sidecar_causes_no_write_and_a_pace_change_creates_no_revision() {
     let mut world = World::new(2);
     world.run(3);
     assert!(!world.step() && world.memory.is_empty());
@@ -309,7 +309,7 @@ fn new_pods_get_no_revision_that_fits_nowhere() {
 }
 
 #[test]
-fn another_hand_over_tries_a_failed_template_again() {
+fn changing_the_handover_mode_retries_a_failed_template() {
     for (image, revision) in [("crashes", 3), ("better", 2)] {
         let mut world = World::new(1);
         world.release(image);
@@ -401,7 +401,7 @@ fn a_revision_that_fits_no_pod_fails() {
 }
 
 #[test]
-fn the_ledger_counts_both_versions_only_for_an_overlap() {
+fn the_ledger_counts_both_versions_only_during_an_overlapping_update() {
     for (handover, cpu, wanted) in
         [(Handover::Overlap, "30m", 130), (Handover::Restart, "30m", 100), (Handover::Restart, "300m", 300)]
     {

@@ -79,7 +79,7 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
 
 /// The other tests in this directory cover the usual fix for each state.
 #[test]
-fn a_receiver_hears_of_each_kind_of_data_and_the_store() {
+fn a_receiver_is_alerted_to_each_kind_of_data_and_store_problem() {
     for &kind in ProblemKind::ALL.iter().filter(|kind| **kind > JobFailed) {
         let mut fixture = broken(kind).unwrap_or_else(|| panic!("{kind:?} needs a scene"));
         let mut lists = vec![(fixture.timers.now_ms, fixture.report())];

@@ -47,7 +47,7 @@ fn a_plan_that_fails_or_is_overdue_has_one_problem() {
 }
 
 #[test]
-fn a_cluster_that_was_off_gets_the_time_for_its_backup() {
+fn a_backup_gets_a_grace_period_after_cluster_downtime() {
     let mut fixture = with_plan("", "dueAt: @900000");
     fixture.timers.steady_since_ms = fixture.timers.now_ms;
     assert_eq!(fixture.lists("").report().undecided.iter().filter(|id| id.object.kind == "BackupPlan").count(), 1);
@@ -55,7 +55,7 @@ fn a_cluster_that_was_off_gets_the_time_for_its_backup() {
 }
 
 #[test]
-fn a_schedule_that_makes_no_backups_is_named() {
+fn a_schedule_that_creates_no_backups_is_reported() {
     for (spec, status, want) in [
         ("destination: a, claims: [data]", "", ""),
         ("destination: b", "", "BackupBlocked*destination \"b\" does not exist"),
@@ -85,7 +85,7 @@ fn a_schedule_that_makes_no_backups_is_named() {
 }
 
 #[test]
-fn maintenance_with_a_bad_result_or_time_is_named() {
+fn failed_or_overdue_maintenance_is_reported() {
     let days_ago = |days: i64| CareRecord { cared_at: Some(ago(days * DAY_S)), ..CareRecord::default() };
     let failed = CareRecord { problem: "no disk".into(), ..days_ago(0) };
     let damaged = CareRecord { damage: [("shop".into(), "b is damaged".into())].into(), ..days_ago(0) };
@@ -106,7 +106,7 @@ fn maintenance_with_a_bad_result_or_time_is_named() {
 }
 
 #[test]
-fn an_operation_that_fails_or_waits_long_is_named() {
+fn a_failed_or_long_pending_operation_is_reported() {
     use Kind::{VolumeMove, VolumeRestore};
     for (kind, fields, age_s, want) in [
         (VolumeMove, "spec: {claim: data}", 100, ""),

@@ -54,7 +54,7 @@ fn the_copy_of_an_idle_volume_does_not_age() {
 }
 
 #[test]
-fn a_standby_copy_that_stays_old_or_missing_is_named() {
+fn a_stale_or_missing_standby_copy_is_reported() {
     for (node, copy, problem, want) in [
         ("a", Some(("b", 1)), "", ""),
         ("a", Some(("b", 329)), "disk full", ""),
@@ -104,7 +104,7 @@ fn a_lost_claim_has_one_problem_with_its_restore_hint() {
 }
 
 #[test]
-fn a_claim_with_a_newer_copy_is_named() {
+fn a_claim_with_a_newer_copy_is_reported() {
     for (role, epoch, want) in [
         (Role::SetAside, 3, "RestoreIncomplete*newer data on node b in /copy*volume discard data -n shop"),
         (Role::SetAside, 2, ""),
@@ -120,7 +120,7 @@ fn a_claim_with_a_newer_copy_is_named() {
 }
 
 #[test]
-fn a_claim_that_its_schedule_does_not_save_is_named() {
+fn a_claim_that_its_schedule_does_not_back_up_is_reported() {
     let failing = |node| claim(node, |data| data.backup_problem = "too deep".into());
     let awaiting = claim("", |data| data.awaits_restore = true);
     for (claim, spec, status, want) in [

@@ -18,7 +18,7 @@ pub fn server(address: &str) -> ApiServerFacts {
 }
 
 #[test]
-fn the_store_says_how_many_members_it_can_spare() {
+fn the_store_problem_reports_how_many_member_failures_are_tolerated() {
     // `+` is a healthy voter, `-` an unavailable voter, and `l` an unavailable learner.
     for (signs, age_s, is_reachable, want) in [
         ("+", 900, true, ""),
@@ -67,7 +67,7 @@ fn a_store_that_stops_all_work_is_the_only_problem() {
 }
 
 #[test]
-fn a_store_is_named_before_it_is_full() {
+fn a_nearly_full_store_is_reported() {
     let mut fixture = Fixture::new([]);
     for (used_percent, refusal, pause_s, want) in [
         (79, None, 900, ""),
@@ -87,7 +87,7 @@ fn a_store_is_named_before_it_is_full() {
 }
 
 #[test]
-fn the_lasting_failures_of_any_api_server_are_named() {
+fn persistent_failures_of_any_api_server_are_reported() {
     for (snapshot_failure, renewal_failure, want) in [
         (failure(299), failure(899), ""),
         (failure(300), None, "SnapshotFailed/APIServer//other: REASON"),

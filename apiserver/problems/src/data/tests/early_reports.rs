@@ -16,7 +16,7 @@ fn claim(problem: &str, awaits_restore: bool, age_s: i64) -> Object {
 }
 
 #[test]
-fn a_first_evaluation_names_a_fault_that_is_no_problem_yet() {
+fn a_first_evaluation_reports_a_failure_that_is_still_pending() {
     let plan = |spec: &str, status: &str| aged(backups::plan(Kind::BackupPlan, spec, status), 1);
     let image = |holders: &str, lack: &str| cluster::image(holders, lack, 1).to_object();
     let moving = |status: &str| object(Kind::VolumeMove, "shop", &format!("status: {{{status}, message: why}}"));

@@ -46,7 +46,7 @@ fn a_rollout_during_another_one_rolls_back_to_the_last_good_revision() {
 }
 
 #[test]
-fn a_pause_holds_the_steps_and_not_the_rollback() {
+fn pausing_stops_rollout_steps_but_not_the_rollback() {
     let mut world = World::released("replicas: 3");
     world.release("good-2").patch("spec: {paused: true}").run(2 * DEADLINE_S);
     assert_eq!((world.images().as_str(), world.verdict().phase), ("good good good good-2", Watching));
@@ -153,7 +153,7 @@ fn a_lost_or_drained_node_fails_no_rollout() {
 }
 
 #[test]
-fn a_full_cluster_makes_room_step_by_step() {
+fn a_rollout_in_a_full_cluster_frees_capacity_step_by_step() {
     let mut world = World::released("replicas: 4");
     world.release("good-one-per-node").run_until(Released);
     assert_eq!(world.fewest_good, 3);
