@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn critical_pods_get_a_part_of_the_shutdown() {
+    fn critical_pods_get_a_share_of_the_shutdown_grace_period() {
         let periods = |args: &[&str]| parse(args)?.shutdown_periods().map(|got| (got.ordinary_ms, got.critical_ms));
         assert_eq!(periods(&[]), Ok((30_000, 15_000)));
         assert_eq!(periods(&["--shutdown-grace-period=6s"]), Ok((4_000, 2_000)));

@@ -28,7 +28,7 @@ fn surviving<'a>(dir: &Path, names: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_claim_removal_spares_other_uids_names_and_namespaces() {
+fn pvc_removal_preserves_other_uids_names_and_namespaces() {
     let dir = tempfile::tempdir().expect("a directory");
     let paths = Paths::new(dir.path(), dir.path());
     let own = ["shop_db_u1/file", ".disks/u1.img", ".disks/2.u1.img"];
@@ -44,7 +44,7 @@ fn a_claim_removal_spares_other_uids_names_and_namespaces() {
 }
 
 #[test]
-fn a_pod_removal_spares_its_claim_and_a_similar_uid() {
+fn pod_removal_preserves_its_pvc_and_a_similar_uid() {
     let dir = tempfile::tempdir().expect("a directory");
     let paths = Paths::new(dir.path(), dir.path());
     let files = ["pods/u1/volumes/cache/file", "pods/u11/volumes/cache/file", "claims/shop_db_u1/file"];
@@ -58,7 +58,7 @@ fn a_pod_removal_spares_its_claim_and_a_similar_uid() {
 }
 
 #[test]
-fn logs_of_other_programs_are_not_taken_for_those_of_pods() {
+fn third_party_logs_are_not_mistaken_for_pod_logs() {
     let dir = tempfile::tempdir().expect("a directory");
     let paths = Paths::new(dir.path(), dir.path());
     create_files(&paths.logs(), &["shop_web_u1/app/0.log", "nginx/access.log", "old_nginx/a.log", "ssl_access_log"]);
@@ -70,7 +70,7 @@ fn logs_of_other_programs_are_not_taken_for_those_of_pods() {
 }
 
 #[test]
-fn a_reset_spares_a_directory_that_no_agent_has_used() {
+fn a_reset_preserves_a_directory_that_no_agent_has_used() {
     let common_names = ["data/images/a.jpg", "data/logs/a.log", "data/var/lib/kubelet/pods/a", "run/sources/a.c"];
     let foreign = ["data/store/wal", "data/claims-saved/a", "run/other"];
 

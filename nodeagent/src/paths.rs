@@ -366,7 +366,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_leaves_its_directory() {
+    fn no_name_escapes_its_directory() {
         let paths = Paths::new(Path::new("/run/m"), Path::new("/var/m"));
         let pod = paths.pod(&Uid("u".into()));
         assert_eq!(pod.volume(".."), Path::new("/var/m/pods/u/volumes/_"));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_the_container_has_not_is_the_pods_then_the_nodes() {
+    fn a_missing_container_limit_falls_back_to_the_pod_then_the_node() {
         let node = ["cpu", "memory", "ephemeral-storage"].map(|name| (name.to_owned(), Quantity::from_units(8)));
         let node = BTreeMap::from(node);
 

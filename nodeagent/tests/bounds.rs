@@ -25,7 +25,7 @@ fn memory_limit_of_all_pods(node: &Node) -> String {
 }
 
 #[test]
-fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_processes() {
+fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         let flags = ["--allocatable=cpu=1500m,memory=96Mi", "--pod-pids-limit=40"];
@@ -81,7 +81,7 @@ fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_proce
 }
 
 #[test]
-fn parameters_that_a_node_does_not_allow_are_refused() {
+fn sysctls_that_a_node_does_not_allow_are_rejected() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.push("--allowed-unsafe-sysctls=net.core.*".to_owned());

@@ -20,7 +20,7 @@ fn with_image(pod: &Pod, init: bool, image: &str) -> Pod {
 const PRINT_IMAGE: &str = "[ -e /lib64 ] && echo toolbox || echo busybox; echo is up; exec sleep 1000";
 
 #[test]
-fn another_image_starts_containers_anew_whatever_their_policy() {
+fn an_image_change_restarts_containers_regardless_of_restart_policy() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-new-image";
@@ -59,7 +59,7 @@ fn another_image_starts_containers_anew_whatever_their_policy() {
 }
 
 #[test]
-fn an_image_that_changed_while_no_agent_was_there_is_noticed() {
+fn an_image_change_during_agent_downtime_is_detected() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-unseen-change";
@@ -102,7 +102,7 @@ fn a_pod_that_is_corrected_starts_from_its_new_image() {
 }
 
 #[test]
-fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
+fn backoff_resumes_after_an_agent_restart() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         // Use the default maximum of the restart delay, like a real node.
@@ -137,7 +137,7 @@ fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
 }
 
 #[test]
-fn an_active_deadline_holds_across_agents() {
+fn an_active_deadline_survives_an_agent_restart() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let pod_with_deadline = |uid: &str, seconds| {
@@ -177,7 +177,7 @@ fn an_active_deadline_holds_across_agents() {
 }
 
 #[test]
-fn apps_with_policies_of_their_own_get_a_new_sandbox() {
+fn containers_with_their_own_restart_policy_get_a_new_sandbox() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-own-policy";

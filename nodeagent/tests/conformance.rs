@@ -77,7 +77,7 @@ async fn put_config_maps_and_secrets(node: &Node) {
 }
 
 #[test]
-fn what_kubernetes_asks_of_a_pod() {
+fn a_pod_meets_kubernetes_conformance_requirements() {
     // An emulated machine would not finish the first pod in time if all started together.
     const AHEAD: usize = 3;
     on_a_node(|| async {
@@ -144,7 +144,7 @@ fn empty_dirs_of_both_kinds_hold_files_of_every_mode_and_user() {
 
 /// Conformance test "optional updates should be reflected in volume", for ConfigMaps, Secrets and projected volumes.
 #[test]
-fn optional_values_come_change_and_go_in_running_pods() {
+fn optional_values_are_added_updated_and_removed_in_running_pods() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let one = [("data", "one")];

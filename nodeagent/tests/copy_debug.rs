@@ -145,7 +145,7 @@ async fn check_interrupted_upload(node: &Node, uid: &str) {
 }
 
 #[test]
-fn files_go_into_containers_and_out_of_them() {
+fn files_are_copied_to_and_from_containers() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-copy";
@@ -237,7 +237,7 @@ fn files_go_into_containers_and_out_of_them() {
 
 /// The copied files must have the owners that the container sees, not the node's ids.
 #[test]
-fn files_of_a_pod_with_users_of_its_own() {
+fn file_copy_works_with_a_user_namespace() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-own-users";
@@ -389,7 +389,7 @@ fn debug_containers_join_a_running_pod() {
 }
 
 #[test]
-fn files_that_are_set_as_they_were_sent() {
+fn copied_files_keep_their_modes() {
     // The agent must set each file's mode exactly, whatever its own umask is.
     on_a_node(|| async {
         let node = Node::with_agent().await;
@@ -413,7 +413,7 @@ fn files_that_are_set_as_they_were_sent() {
 }
 
 #[test]
-fn paths_begin_at_the_working_directory_and_files_may_be_fresh() {
+fn copy_paths_are_relative_to_the_working_directory_and_files_can_be_marked_fresh() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-here";

@@ -52,7 +52,7 @@ async fn remove(node: &Node, uid: &str) {
 const SLEEP: &str = "exec sleep 1000";
 
 #[test]
-fn nothing_waits_for_an_image_that_nobody_wants_any_more() {
+fn nothing_waits_for_an_image_that_is_no_longer_needed() {
     on_a_node(|| async {
         let registry = endless_registry();
         let mut node = node_with(&registry).await;
@@ -103,7 +103,7 @@ fn settings(colour: usize) -> ToAgent {
 }
 
 #[test]
-fn a_registry_is_asked_no_more_often_because_something_else_changes() {
+fn unrelated_changes_cause_no_extra_registry_requests() {
     on_a_node(|| async {
         // This registry has no images.
         let registry = FakeRegistry::start(BTreeMap::new());
@@ -144,7 +144,7 @@ fn a_registry_is_asked_no_more_often_because_something_else_changes() {
 }
 
 #[test]
-fn a_supervisor_that_dies_instead_of_ending_is_cleaned_up_after() {
+fn a_supervisor_that_crashes_during_shutdown_is_cleaned_up() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-dies-at-its-end";
@@ -170,7 +170,7 @@ fn a_supervisor_that_dies_instead_of_ending_is_cleaned_up_after() {
 }
 
 #[test]
-fn a_sandbox_that_cannot_begin_says_why_and_is_tried_ever_less_often() {
+fn a_sandbox_start_failure_is_reported_and_retried_with_backoff() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-no-sandbox";
@@ -195,7 +195,7 @@ fn a_sandbox_that_cannot_begin_says_why_and_is_tried_ever_less_often() {
 }
 
 #[test]
-fn a_container_ends_by_the_signal_of_the_image_that_it_runs() {
+fn a_container_gets_the_stop_signal_of_its_running_image() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         let is_record = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "json");
@@ -228,7 +228,7 @@ fn a_container_ends_by_the_signal_of_the_image_that_it_runs() {
 }
 
 #[test]
-fn a_pod_whose_directories_were_made_in_part_leaves_none() {
+fn partially_created_pod_directories_are_removed() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-in-part";
@@ -254,7 +254,7 @@ fn a_pod_whose_directories_were_made_in_part_leaves_none() {
 }
 
 #[test]
-fn events_say_what_comes_of_it() {
+fn events_match_the_actual_outcome() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         // The sidecar has already failed once, so its second failure would normally cause a `BackOff` event. But by
@@ -311,7 +311,7 @@ fn events_say_what_comes_of_it() {
 }
 
 #[test]
-fn an_agent_that_comes_anew_takes_nothing_back() {
+fn an_agent_restart_does_not_regress_the_pod_status() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-gated";

@@ -128,7 +128,7 @@ fn termination_messages_come_from_the_file_or_the_log() {
 }
 
 #[test]
-fn a_container_waits_while_its_sub_path_leads_out_of_the_volume() {
+fn a_container_waits_while_its_sub_path_escapes_the_volume() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let parts = [("i:link", "ln -s /etc /v/part"), ("a:mender", "sleep 1000"), ("a:app", "echo started")];
@@ -151,7 +151,7 @@ fn a_container_waits_while_its_sub_path_leads_out_of_the_volume() {
 }
 
 #[test]
-fn an_init_container_leaves_variables_in_a_file() {
+fn an_init_container_provides_environment_variables_through_a_file() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         node.api.put(example("env-file")).await;
@@ -195,7 +195,7 @@ fn an_init_container_leaves_variables_in_a_file() {
 /// Conformance test "wrapper volumes should not cause race condition": five pods start at the same time, each with
 /// fifty volumes.
 #[test]
-fn volumes_of_values_by_the_dozen_are_all_there() {
+fn dozens_of_generated_volumes_are_all_mounted() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let maps = 50;
@@ -297,7 +297,7 @@ fn manifest_mistakes_are_reported_by_name() {
 }
 
 #[test]
-fn a_directory_of_the_node_outlives_its_pods() {
+fn a_host_path_directory_outlives_its_pods() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let dir = tempfile::tempdir().expect("tempdir");

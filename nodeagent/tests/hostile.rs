@@ -26,7 +26,7 @@ fn add(replies: &mut BTreeMap<String, Reply>, name: &str, more: &str) {
 }
 
 #[test]
-fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
+fn an_oversized_image_config_affects_only_its_own_pod() {
     on_a_node(|| async {
         let text = |letter: &str| letter.repeat(3 << 20);
         let variables: Vec<String> = (0..200_000).map(|number| format!("\"A{number}=x\"")).collect();
@@ -85,7 +85,7 @@ fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
 }
 
 #[test]
-fn directories_deeper_than_any_path_go_with_their_pod() {
+fn directories_deeper_than_path_max_are_removed_with_their_pod() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-deep";

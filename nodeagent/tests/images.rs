@@ -70,7 +70,7 @@ async fn wait_layers(node: &Node, at_most: usize) {
 }
 
 #[test]
-fn a_full_disk_costs_the_images_that_nobody_uses() {
+fn a_full_disk_triggers_removal_of_unused_images() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.retain(|flag| !flag.starts_with("--image-gc"));
@@ -100,7 +100,7 @@ fn a_full_disk_costs_the_images_that_nobody_uses() {
 }
 
 #[test]
-fn a_loaded_image_stays_while_a_workload_may_name_it() {
+fn a_loaded_image_is_kept_while_a_workload_may_reference_it() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.retain(|flag| !flag.starts_with("--image-gc"));
@@ -127,7 +127,7 @@ fn a_loaded_image_stays_while_a_workload_may_name_it() {
 }
 
 #[test]
-fn prune_removes_what_no_pod_uses_and_what_it_is_asked_to() {
+fn prune_removes_unused_images_as_requested() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         node.api.put(scripts("uid-user", "Always", 1, &[("a:app", "sleep 1000")])).await;
@@ -145,7 +145,7 @@ fn prune_removes_what_no_pod_uses_and_what_it_is_asked_to() {
 }
 
 #[test]
-fn a_new_agent_removes_no_image_before_it_knows_who_uses_it() {
+fn a_restarted_agent_removes_no_image_until_it_knows_which_are_in_use() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-silent";
@@ -187,7 +187,7 @@ fn a_new_agent_removes_no_image_before_it_knows_who_uses_it() {
 }
 
 #[test]
-fn an_image_is_removed_by_its_names_and_never_from_under_a_pod() {
+fn an_image_is_removed_by_name_but_never_while_a_pod_uses_it() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         node.api.put(scripts("uid-user", "Always", 1, &[("a:app", "sleep 1000")])).await;
@@ -218,7 +218,7 @@ fn an_image_is_removed_by_its_names_and_never_from_under_a_pod() {
 }
 
 #[test]
-fn a_volume_shows_an_image_and_keeps_it() {
+fn an_image_volume_mounts_and_pins_its_image() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-show";
@@ -288,7 +288,7 @@ fn pull_request(image: String, secret: &[(&str, &str)]) -> Request {
 }
 
 #[test]
-fn a_pull_that_takes_its_time_says_how_far_it_is() {
+fn a_slow_pull_reports_progress() {
     on_a_node(|| async {
         let fake_registry = slow_image();
         let image = format!("{}/a/b:1", fake_registry.host);
@@ -347,7 +347,7 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
 }
 
 #[test]
-fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
+fn an_on_demand_pull_reports_errors_and_is_cancelled_when_the_client_leaves() {
     on_a_node(|| async {
         let fake_registry = slow_image();
         let registry = Registry::closed();
@@ -432,7 +432,7 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
 }
 
 #[test]
-fn a_volume_waits_for_its_image_and_says_so_no_longer_than_that() {
+fn an_image_volume_reports_waiting_only_until_its_image_arrives() {
     on_a_node(|| async {
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], free_port()));
         let mut node = Node::new().await;

@@ -182,7 +182,7 @@ fn containers_stop_in_order_and_within_the_grace_period() {
 }
 
 #[test]
-fn the_agents_death_restarts_nothing_and_loses_nothing() {
+fn an_agent_crash_restarts_nothing_and_loses_nothing() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-adopt";
@@ -242,7 +242,7 @@ fn initialized(node: &Node) -> Vec<String> {
 }
 
 #[test]
-fn a_dead_sandbox_or_supervisor_is_made_anew() {
+fn a_dead_sandbox_or_supervisor_is_recreated() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-anew";
@@ -277,7 +277,7 @@ fn a_dead_sandbox_or_supervisor_is_made_anew() {
 
 /// The restart action `RestartAllContainers` (KEP-5532). A "round" is one pass through all containers of the pod.
 #[test]
-fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
+fn a_restart_rule_restarts_all_containers_in_the_same_sandbox() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-round";
@@ -343,7 +343,7 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
 }
 
 #[test]
-fn the_example_of_a_queue_takes_a_round_for_every_item() {
+fn the_queue_example_restarts_once_per_item() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         node.api.put(example("queue")).await;
@@ -358,7 +358,7 @@ fn the_example_of_a_queue_takes_a_round_for_every_item() {
 }
 
 #[test]
-fn how_a_container_ended_outlives_agent_and_supervisor() {
+fn a_container_exit_status_survives_the_loss_of_agent_and_supervisor() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-last-words";
@@ -386,7 +386,7 @@ fn how_a_container_ended_outlives_agent_and_supervisor() {
 }
 
 #[test]
-fn a_forgotten_pod_goes_and_its_name_can_be_taken_again() {
+fn a_force_deleted_pod_is_removed_and_its_name_can_be_reused() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let pod_with_uid = |uid: &str| {
@@ -573,7 +573,7 @@ mod streams {
 
 /// The test prepares the state after a power cut: the disk has the files of a run that the API server does not know.
 #[test]
-fn a_run_begins_with_its_image_alone_whatever_an_unknown_one_has_left() {
+fn a_container_starts_with_a_clean_rootfs_despite_leftovers_of_an_unknown_run() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-unheard-of";

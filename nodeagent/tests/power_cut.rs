@@ -83,7 +83,7 @@ fn registry(boots: impl Iterator<Item = u32>) -> FakeRegistry {
 
 #[test]
 #[ignore = "needs a machine whose power can be cut: cargo xtask vm-test --power"]
-fn a_node_comes_back_from_power_cuts() {
+fn a_node_recovers_from_power_cuts() {
     assert!(std::env::var_os("MINIPOD_IN_VM").is_some(), "this test needs power cuts: `cargo xtask vm-test --power`");
     std::fs::create_dir_all(STATE_DIR).expect("a place");
     let boots = std::fs::read_to_string(Path::new(STATE_DIR).join("boots")).ok();

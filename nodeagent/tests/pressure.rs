@@ -45,7 +45,7 @@ fn set_disk_limit(pod: &mut Pod, container: usize, amount: &str) {
 }
 
 #[test]
-fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
+fn only_pods_that_use_too_much_disk_are_evicted() {
     on_a_node(|| async {
         let node = node(&[FAST_HOUSEKEEPING]).await;
         // Writes files until the pod is evicted. The pod `calm` below stops at 4 MiB.
@@ -163,7 +163,7 @@ fn memory_pressure_evicts_pods_above_their_requests() {
 }
 
 #[test]
-fn a_shortage_of_memory_is_in_the_reports_after_the_registration() {
+fn memory_pressure_is_reported_after_registration() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         make_memory_short(&mut node);
@@ -244,7 +244,7 @@ async fn wait_refused(node: &Node, uid: &str, conditions: &str) {
 }
 
 #[test]
-fn thresholds_that_make_no_sense_are_refused_at_the_start() {
+fn invalid_thresholds_are_rejected_at_startup() {
     for (flags, part) in [
         (&["--eviction-soft=memory.available<1Gi"][..], "--eviction-soft-grace-period: memory.available is missing"),
         (&["--eviction-hard=disk<1Gi"], "want one of memory.available"),
@@ -262,7 +262,7 @@ fn thresholds_that_make_no_sense_are_refused_at_the_start() {
 }
 
 #[test]
-fn nobody_is_evicted_while_another_one_still_ends() {
+fn no_pod_is_evicted_while_another_is_still_terminating() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         // Runs until the end of its grace period, and logs the time at which it got the signal.

@@ -97,7 +97,7 @@ fn liveness_restarts_and_readiness_is_reported() {
 }
 
 #[test]
-fn tcp_and_grpc_and_an_exec_that_hangs() {
+fn tcp_and_grpc_probes_work_and_a_hung_exec_probe_times_out() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let tcp = |port: i32| {
@@ -154,7 +154,7 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
 }
 
 #[test]
-fn startup_gates_and_hooks_are_in_order() {
+fn startup_probes_and_hooks_run_in_order() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let configure = |pod: &mut Pod| {

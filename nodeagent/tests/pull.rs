@@ -140,7 +140,7 @@ async fn layers_may_be_compressed_with_zstd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mirrors_are_asked_first_and_the_registry_hears_what_they_said() {
+async fn mirrors_are_tried_first_and_their_failures_appear_in_the_pull_error() {
     let registry = Registry::start();
     registry.push(&archive("busybox"), "cache/library/busybox:1");
     let dir = tempfile::tempdir().expect("a directory");
@@ -205,7 +205,7 @@ fn trust(dir: &Path, host: &str, from: &Path, files: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
+async fn a_tls_registry_needs_a_trusted_certificate() {
     let keys = certificates();
     let certs = tempfile::tempdir().expect("a directory");
     let registry = Registry::with_tls(keys.path(), None);
@@ -253,7 +253,7 @@ async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_may_have_signed_its_certificate_itself() {
+async fn a_registry_can_use_a_self_signed_certificate() {
     let keys = self_signed();
     let certs = tempfile::tempdir().expect("a directory");
     let registry = Registry::with_tls(keys.path(), None);
@@ -293,7 +293,7 @@ async fn a_registry_on_this_machine_needs_no_tls() {
 /// This test has one thread. With several, hyper can lose a request that is queued in the very moment in which the
 /// connection's task ends, and the pull then reports a timeout. The agent's next pull has the right error.
 #[tokio::test]
-async fn a_node_shows_the_certificate_that_a_registry_wants() {
+async fn a_node_presents_the_client_certificate_that_a_registry_requires() {
     let keys = certificates();
     let certs = tempfile::tempdir().expect("a directory");
     let registry = Registry::with_tls(keys.path(), Some("ca.pem"));
@@ -371,7 +371,7 @@ async fn pull_from(replies: BTreeMap<String, Reply>, reference: &str) -> (Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
+async fn invalid_registry_responses_are_reported_and_leave_no_data() {
     let (good, manifest, layer_bytes) = image(b"hello");
     let (outcome, _) = pull_from(good.clone(), "HOST/a/b:1").await;
     outcome.expect("the honest registry works");
@@ -435,7 +435,7 @@ async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_index_gives_this_machines_image_and_its_own_digest() {
+async fn an_index_resolves_to_the_host_platform_image_and_keeps_its_own_digest() {
     let (mut replies, manifest, _) = image(b"ours");
     let arch = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
     let index = |arch: &str| {
@@ -459,7 +459,7 @@ async fn an_index_gives_this_machines_image_and_its_own_digest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_is_known_by_all_digests_that_it_came_by() {
+async fn an_image_is_found_by_every_digest_that_it_was_pulled_by() {
     let (mut replies, manifest, _) = image(b"ours");
     let arch = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
     let of_platform = digest(&manifest);
@@ -513,7 +513,7 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
+async fn a_single_platform_image_may_target_another_architecture() {
     let (mut replies, _, layer) = image(b"foreign");
     let ours = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
     let config = String::from_utf8(config_of(&[&layer], "")).expect("text").replace(ours, "s390x").into_bytes();
@@ -544,7 +544,7 @@ async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_that_credentials_brought_is_for_them_alone() {
+async fn a_layer_pulled_with_credentials_is_not_reused_without_them() {
     let (mut replies, manifest, private) = image(b"secret");
     let closed = |manifest| Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
     replies.insert("/v2/a/b/manifests/1".to_owned(), closed(manifest));
@@ -589,7 +589,7 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
+async fn a_layer_that_a_pull_reuses_is_pinned_until_the_pull_finishes() {
     let (mut replies, _, shared) = image(b"shared");
     let own = layer(&vec![7; 1 << 20]);
     let config = config_of(&[&shared, &own], "");
@@ -656,7 +656,7 @@ fn replies_for(archive: &Path) -> (BTreeMap<String, Reply>, Vec<u8>) {
 }
 
 #[test]
-fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
+fn an_image_removed_during_a_registry_request_is_pulled_again() {
     on_a_node(|| async {
         let (mut replies, manifest) = replies_for(&archive("busybox"));
         // The slow response gives the test time to remove the image before the registry confirms it.
@@ -783,7 +783,7 @@ async fn an_identity_token_is_exchanged_for_an_access_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_several_credentials_for_a_registry_the_one_that_opens_is_found_and_remembered() {
+async fn the_working_registry_credential_among_several_is_found_and_remembered() {
     let (mut replies, manifest, _) = image(b"secret");
     let closed = Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
     replies.insert("/v2/a/b/manifests/1".to_owned(), closed);
@@ -855,7 +855,7 @@ async fn credentials_of_the_node_may_change() {
 }
 
 #[test]
-fn a_pod_brings_its_own_credentials() {
+fn a_pod_uses_its_own_pull_secrets() {
     on_a_node(|| async {
         let registry = Registry::closed();
         registry.push_as(&archive("busybox"), "team/busybox:1", &["--dest-creds=user:word"]);
@@ -957,7 +957,7 @@ fn peak_bytes() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_that_a_registry_does_goes_on_for_ever() {
+async fn every_registry_operation_is_bounded() {
     let (good, manifest, layer_bytes) = image(b"hello");
     let config = config_of(&[&layer_bytes], "");
     let url_path = |kind: &str, digest: &dyn std::fmt::Display| format!("/v2/a/b/{kind}/{digest}");
@@ -1022,7 +1022,7 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_sends_nobody_to_what_only_this_machine_can_reach() {
+async fn a_registry_cannot_redirect_to_host_local_addresses() {
     let (good, _, layer_bytes) = image(b"hello");
     let layer_at = format!("/v2/a/b/blobs/{}", digest(&layer_bytes));
     let victim = FakeRegistry::start([("/secret".to_owned(), Reply::Body("x/y", layer_bytes.clone()))].into());
@@ -1082,7 +1082,7 @@ async fn a_redirect_target_gets_no_credentials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_only_gives_manifests_is_asked_for_them() {
+async fn digest_lookup_falls_back_to_get_if_head_is_unsupported() {
     let (mut replies, manifest, _) = image(b"ours");
     replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::GetOnly(manifest.clone()));
     let fake_registry = FakeRegistry::start(replies);
@@ -1108,7 +1108,7 @@ async fn errors_do_not_reveal_blob_access_secrets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_that_another_pull_fetches_counts_as_well() {
+async fn progress_includes_a_layer_that_another_pull_fetches() {
     let (mut replies, _, layer) = image(&vec![7; 1 << 20]);
     let size = layer.len() as u64;
     let slow = Reply::Slowly(layer.clone(), 4, Duration::from_millis(200));
@@ -1144,7 +1144,7 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_that_breaks_off_goes_on_where_it_was() {
+async fn an_interrupted_layer_download_resumes() {
     let (mut replies, _, layer) = image(&vec![7; 1 << 20]);
     replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Reply::BreaksOff(layer.clone(), 300_000));
     let fake_registry = FakeRegistry::start(replies);
@@ -1159,7 +1159,7 @@ async fn a_layer_that_breaks_off_goes_on_where_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_that_ends_untidily_after_its_last_byte_is_complete() {
+async fn a_layer_is_complete_despite_an_unclean_close_after_its_last_byte() {
     let (mut replies, _, layer) = image(b"hello");
     replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Reply::NoFinalChunk(layer));
     let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
@@ -1168,7 +1168,7 @@ async fn a_layer_that_ends_untidily_after_its_last_byte_is_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_fails_for_a_moment_is_asked_again() {
+async fn transient_registry_failures_are_retried() {
     let (good, _, _) = image(b"hello");
     let busy = || Reply::Status("429 Too Many Requests\r\nRetry-After: 0", b"slow down".to_vec());
     let down = || Reply::Status("503 Service Unavailable", b"<html>".to_vec());
@@ -1188,7 +1188,7 @@ async fn a_registry_that_fails_for_a_moment_is_asked_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
+async fn a_pull_resumes_from_the_previous_failed_pull() {
     const CUT: usize = 600_000;
     let small = layer(b"small");
     let large = layer(&vec![7; 1 << 20]);
@@ -1237,7 +1237,7 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_takes_its_time_holds_up_no_other() {
+async fn a_slow_registry_blocks_no_other() {
     let (good, _, layer_bytes) = image(b"hello");
     let mut slow = good.clone();
     slow.insert(format!("/v2/a/b/blobs/{}", digest(&layer_bytes)), Reply::Hangs(layer_bytes));

@@ -12,7 +12,7 @@ fn in_progress(status: &PodStatus) -> Option<(&str, &str)> {
 }
 
 #[test]
-fn limits_change_in_place_and_back() {
+fn limits_are_resized_in_place_and_reverted() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-grow";
@@ -143,7 +143,7 @@ fn oom_score_adj(pid: u32) -> i32 {
 /// A resize does not change the score of running processes, because a process may have set its own score. Kubernetes
 /// does the same: runc sets the score only when a process starts.
 #[test]
-fn what_runs_keeps_its_oom_score_and_what_starts_gets_the_new_one() {
+fn only_containers_started_after_a_resize_get_the_new_oom_score() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-score";
@@ -188,7 +188,7 @@ fn what_runs_keeps_its_oom_score_and_what_starts_gets_the_new_one() {
 }
 
 #[test]
-fn a_container_that_wants_a_restart_for_it_gets_one() {
+fn a_resize_restarts_a_container_if_its_resize_policy_requires_it() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-again";
@@ -232,7 +232,7 @@ fn a_container_that_wants_a_restart_for_it_gets_one() {
 }
 
 #[test]
-fn exit_codes_decide_by_the_restart_rules() {
+fn restart_rules_match_on_exit_codes() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-rules";

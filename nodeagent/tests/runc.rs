@@ -84,7 +84,7 @@ const CASES: [Case; 3] = [
 ];
 
 #[test]
-fn a_program_finds_what_it_would_find_under_runc() {
+fn a_process_sees_the_same_environment_as_under_runc() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         for case in &CASES {
@@ -100,7 +100,7 @@ fn a_program_finds_what_it_would_find_under_runc() {
 }
 
 #[test]
-fn a_program_finds_its_limits_as_under_runc() {
+fn a_process_sees_the_same_limits_as_under_runc() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-limits";

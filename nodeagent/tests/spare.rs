@@ -26,7 +26,7 @@ async fn wait_spare(node: &Node) -> u32 {
 }
 
 #[test]
-fn pods_get_the_spare_and_none_misses_it() {
+fn pods_use_the_spare_supervisor_and_also_start_without_one() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let spare = wait_spare(&node).await;
@@ -54,7 +54,7 @@ fn pods_get_the_spare_and_none_misses_it() {
 /// A spare supervisor has already prepared what most pods need, such as namespaces. A pod with other needs must still
 /// get the spare, and also everything that it asks for.
 #[test]
-fn the_spare_serves_pods_of_every_kind() {
+fn the_spare_supervisor_runs_pods_of_every_kind() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let script = "cat /proc/self/uid_map; echo net $(readlink /proc/self/ns/net); echo uts $(readlink /proc/self/ns/uts); \
@@ -113,7 +113,7 @@ fn the_spare_serves_pods_of_every_kind() {
 }
 
 #[test]
-fn the_spare_goes_with_the_agent_and_pods_stay() {
+fn the_spare_supervisor_exits_with_the_agent_and_pods_keep_running() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         wait_spare(&node).await;

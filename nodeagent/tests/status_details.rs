@@ -14,7 +14,7 @@ fn numbers(pid: u32, name: &str) -> Vec<i64> {
 }
 
 #[test]
-fn user_mounts_and_stop_signal_are_those_of_the_process() {
+fn reported_user_mounts_and_stop_signal_match_the_process() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-told";
@@ -78,7 +78,7 @@ fn user_mounts_and_stop_signal_are_those_of_the_process() {
 }
 
 #[test]
-fn containers_may_open_as_many_files_as_the_agent_was_given() {
+fn containers_get_the_open_file_limit_of_the_agent() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         // Start the agent like a service manager does: with a low soft limit and a higher hard limit for open files.
@@ -111,7 +111,7 @@ fn containers_may_open_as_many_files_as_the_agent_was_given() {
 }
 
 #[test]
-fn what_the_node_cannot_give_a_container_is_an_event() {
+fn container_settings_that_the_node_cannot_apply_cause_an_event() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-lacks";

@@ -44,7 +44,7 @@ async fn output(tunnel: &mut Tunnel) -> (String, String, Result<i32, String>) {
 }
 
 #[test]
-fn programs_run_in_containers() {
+fn exec_runs_commands_in_containers() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-exec";
@@ -98,7 +98,7 @@ fn programs_run_in_containers() {
 }
 
 #[test]
-fn programs_run_on_terminals() {
+fn exec_runs_commands_with_a_tty() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-terminal";
@@ -170,7 +170,7 @@ fn users_attach_to_a_container() {
 }
 
 #[test]
-fn a_request_waits_until_a_new_agent_has_met_the_pod() {
+fn a_request_waits_until_a_restarted_agent_has_adopted_the_pod() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-met";
@@ -227,7 +227,7 @@ async fn fill_buffers(tunnel: &mut Tunnel, input: impl Fn(Vec<u8>) -> Frame) {
 }
 
 #[test]
-fn a_program_that_reads_no_input_ends_with_its_user() {
+fn an_exec_process_that_ignores_stdin_exits_when_the_client_disconnects() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-full";
@@ -326,7 +326,7 @@ fn count_and_answer(mut connection: std::net::TcpStream) {
 }
 
 #[test]
-fn many_programs_at_once_and_a_container_that_dies_under_them() {
+fn concurrent_execs_work_and_finish_when_the_container_dies() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-storm";
@@ -482,7 +482,7 @@ fn connections_reach_the_pods_localhost() {
 }
 
 #[test]
-fn a_connection_ends_with_its_user_although_the_program_neither_reads_nor_writes() {
+fn a_forwarded_connection_closes_with_its_client_even_if_the_app_does_no_io() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-deaf";

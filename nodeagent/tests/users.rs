@@ -86,7 +86,7 @@ spec:
 "#;
 
 #[test]
-fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
+fn root_in_a_user_namespace_is_unprivileged_on_the_node() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.push("--allowed-unsafe-sysctls=net.ipv4.ip_forward".to_owned());
@@ -174,7 +174,7 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
 
 /// If all ids are taken, a pod must wait until another one terminates.
 #[test]
-fn ids_that_are_all_taken_are_waited_for() {
+fn a_pod_waits_while_id_ranges_are_exhausted() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.push("--pod-user-ids=200000-265535".to_owned());
@@ -212,7 +212,7 @@ fn ids_that_are_all_taken_are_waited_for() {
 
 /// Checks the access of containers to /proc, and that a privileged container can mount file systems inside the pod.
 #[test]
-fn an_open_procfs_and_a_privileged_container_of_own_users() {
+fn unmasked_procfs_and_privileged_containers_work_in_a_user_namespace() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-open";

@@ -3,7 +3,7 @@
 use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 
 #[test]
-fn paths_of_the_node_and_parts_of_volumes() {
+fn host_paths_and_sub_paths_are_mounted() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let host = tempfile::tempdir().expect("tempdir");
@@ -113,7 +113,7 @@ spec:
 }
 
 #[test]
-fn what_cannot_be_mounted_says_why_and_is_tried_again() {
+fn mount_failures_are_reported_and_retried() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let host = tempfile::tempdir().expect("tempdir");

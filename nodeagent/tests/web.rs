@@ -105,7 +105,7 @@ async fn remove(node: &Node, uids: &[String]) {
 }
 
 #[test]
-fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
+fn http_probes_treat_responses_redirects_and_tls_as_kubernetes_does() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let server = Server::start();
@@ -142,7 +142,7 @@ fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
 }
 
 #[test]
-fn headers_are_the_manifests_and_hooks_find_ports_by_their_names() {
+fn probes_send_manifest_headers_and_hooks_resolve_named_ports() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let server = Server::start();

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_id_stays_until_the_operator_accepts_another() {
+    fn the_first_cluster_id_is_pinned_until_the_operator_accepts_another() {
         let dir = tempfile::tempdir().expect("a directory");
         let load = || Membership::load(dir.path().join("cluster"));
         let membership = load();

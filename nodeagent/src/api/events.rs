@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_begin_with_the_kubelets_words() {
+    fn failure_events_start_with_the_kubelet_wording() {
         for (reason, expected) in [
             ("ErrImagePull", "Failed to pull image \"a:1\": Error: why"),
             ("ErrImageNeverPull", "Container image \"a:1\" is not present with pull policy of Never: Error: why"),

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_server_is_left_after_three_periods_but_not_for_a_stall_of_the_agent() {
+    fn a_session_times_out_after_three_idle_periods_unless_the_agent_stalled() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let verdicts = |idle_timeout: &mut IdleTimeout, ticks: [u64; 3]| {

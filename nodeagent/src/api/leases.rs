@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_confirmed_pods_get_more_time() {
+    fn only_confirmed_pods_get_a_lease_renewal() {
         let leases = Leases::default();
         let pods = ["kept", "moved"].map(|uid| leases.register(uid, Deadline::default()));
         assert_eq!(leases.request(0).pods.len(), 2);

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_bounded_and_the_oldest_go() {
+    fn a_full_event_queue_drops_the_oldest_events() {
         let outbox = Outbox::default();
         for index in 0..MAX_EVENTS + 3 {
             outbox.event(EventReport { reason: index.to_string(), ..EventReport::default() });
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_go_together_behind_the_statuses() {
+    async fn events_are_batched_after_statuses() {
         let outbox = Outbox::default();
         let event = |reason: &str| outbox.event(EventReport { reason: reason.into(), ..EventReport::default() });
         let added_at = Instant::now();

@@ -110,7 +110,7 @@ mod tests {
     const THREE: &str = "http://a:1,http://b:1,http://c:1";
 
     #[test]
-    fn the_next_server_is_tried_soon_and_all_of_them_ever_less_often() {
+    fn failover_is_fast_and_full_rounds_back_off() {
         let mut rotation = rotation(THREE, "node");
         let order: Vec<String> = (0..3).map(|index| rotation.servers[index].clone()).collect();
         let first = FIRST_RETRY;
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_server_is_tried_ever_less_often() {
+    fn retries_of_a_single_server_back_off() {
         let mut rotation = rotation("http://a:1", "node");
         for longest in [1, 2, 4, 8, 16, 32, 50, 50].map(|times| FIRST_RETRY * times) {
             let wait = rotation.leave(false);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_spread_and_so_are_those_of_a_server_that_dies() {
+    fn nodes_spread_across_servers_before_and_after_a_server_fails() {
         let mut first = [0; 3];
         let mut second = [[0; 3]; 3];
         let index_of = |server: &str| usize::from(server.as_bytes()["http://".len()] - b'a');

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_node_of_a_server_has_its_address_or_is_a_relay_there() {
+    fn the_node_of_a_server_is_found_by_its_address_or_relay_endpoint() {
         let route = |number: u8, via: &str, is_relay: bool| {
             let public_key = minipod_proto::base64::encode(&[number; 32]);
             let endpoints = vec!["192.0.2.1:7657".into()];
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_apply_only_to_their_version() {
+    fn route_deltas_apply_only_to_their_base_version() {
         let known = KnownRoutes::default();
         // `a1` is a route to the node `a` with the address `1`.
         for (since, version, routes, removed, want, want_version) in [

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_with_both_families_is_known_in_the_family_of_the_session() {
+    fn a_dual_stack_server_is_recorded_with_the_ip_family_of_the_session() {
         let seconds = [("192.0.2.1:1", "[2001:db8::1]:1"), ("[2001:db8::2]:1", "192.0.2.2:1")];
         let running = ApiServers {
             addresses: ["192.0.2.1:1", "[2001:db8::2]:1", "192.0.2.3:1"].map(String::from).to_vec(),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_servers_that_are_gone_stay_behind_those_that_run() {
+    fn a_few_former_servers_stay_listed_after_the_running_ones() {
         let list = |names: &str| names.chars().map(String::from).collect::<Vec<_>>();
         for (before, running, after) in [("", "ab", "ab"), ("abc", "c", "cab"), ("abcdef", "gb", "gbacde")] {
             assert_eq!(merge_addresses(&list(before), &list(running)), list(after));

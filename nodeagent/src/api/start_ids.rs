@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_start_knows_the_former_ones() {
+    fn each_start_records_the_previous_start_ids() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("starts");
         let first = StartIds::begin(&file);

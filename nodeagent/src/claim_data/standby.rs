@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_numbers_rise_after_the_clock_was_ahead() {
+    fn snapshot_numbers_increase_even_if_the_clock_was_ahead() {
         assert_eq!(next_number(5_000, 7_000), 7_000);
         let [one, other] = [7_000, 7_020].map(|now_ms| next_number(90_000, now_ms));
         assert!(one > 90_000 && other > 90_000 && one != other);

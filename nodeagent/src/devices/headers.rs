@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_headers_change_wherever_the_connection_ends() {
+    async fn only_header_frames_are_rewritten_wherever_the_stream_is_truncated() {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut sent = vec![b'P'; 24];

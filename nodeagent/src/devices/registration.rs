@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_registration_names_its_field() {
+    fn an_invalid_registration_reports_the_field() {
         for (version, endpoint, resource, field) in [
             ("v1beta1", "a.sock", "example.com/a", ""),
             ("v1alpha", "a.sock", "example.com/a", "version"),

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_ends_while_its_work_hangs_and_then_fails() {
+    fn a_freeze_times_out_and_fails_if_its_operation_hangs() {
         let pod = WritingPod::start("pause");
         let WritingPod { freezer, uids, .. } = &pod;
         let both = freezer.pause(uids, HOUR, |_| (freezer.pause(uids, SHORT, drop), pod.writes_within(SHORT)));

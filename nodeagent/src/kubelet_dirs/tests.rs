@@ -69,7 +69,7 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
 }
 
 #[test]
-fn a_kubelet_that_comes_later_keeps_its_logs() {
+fn a_kubelet_installed_later_keeps_its_logs() {
     with_private_mounts(|root, paths| {
         let location = below(root, POD_LOGS);
         create(&paths.logs().join(LOG));

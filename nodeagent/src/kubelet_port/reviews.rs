@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_recent_permission_holds_without_an_api_server() {
+    fn only_a_recently_cached_authorization_applies_without_an_api_server() {
         let mut permissions = Permissions::default();
         for (second, client, server_says, code) in [
             (0, 1, "nothing", Code::Unavailable),

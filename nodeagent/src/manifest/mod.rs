@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uid_that_walks_paths_is_refused() {
+    fn a_uid_with_path_traversal_is_rejected() {
         for bad in ["", "..", "a/b", "a.b", &"x".repeat(64)] {
             assert_eq!(Uid::parse(bad), None, "{bad}");
         }

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_address_gives_way_to_a_late_ipv4_address() {
+    fn an_ipv4_address_that_appears_late_replaces_an_ipv6_address() {
         let [ipv4, ipv6] = ["192.0.2.5", "2001:db8::5"].map(|text| text.parse::<IpAddr>().expect("an address"));
         for (node_ip, is_usable, defaults, want) in [
             (ipv6, true, vec![ipv4, ipv6], true),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_beside_its_server_names_only_addresses_for_others() {
+    fn a_node_on_the_api_server_host_advertises_only_reachable_addresses() {
         let server = "http://127.0.0.1:7650";
         let defaults = ip::default_addresses();
         let first = defaults.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_names_what_is_short() {
+    fn the_rejection_message_lists_the_scarce_resources() {
         let message = |node| rejection(&pod("Guaranteed", 0, ""), node).expect("refused").message;
         let disk = PressureConditions { disk: true, ..PressureConditions::default() };
         assert_eq!(message(disk), "The node had condition: [DiskPressure]. ");

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_is_soon_decided_costs_no_report() {
+    fn a_briefly_pending_path_triggers_no_status_report() {
         let mut reports = DebouncedReport::default();
         assert_eq!(reports.record(report(Stage::On, 0)), ReportUrgency::Now);
         assert!(reports.show_latest());
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_shows_its_stage_only_with_its_peers() {
+    fn a_new_node_reports_its_encryption_stage_only_once_it_has_its_peers() {
         let mut reports = DebouncedReport::default();
         reports.record_registration(Stage::On);
         reports.record(report(Stage::On, 0));

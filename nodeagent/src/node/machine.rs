@@ -188,7 +188,7 @@ mod tests {
     use super::CpuTimes;
 
     #[test]
-    fn idle_and_stolen_time_is_no_use() {
+    fn idle_and_steal_time_do_not_count_as_cpu_usage() {
         let times = |first_line: &str| CpuTimes::parse(&format!("cpu  {first_line}\ncpu0 1\ncpu1 1\nintr 5\n"));
         let earlier = times("10 10 10 10 10 10 10 10 0 0");
         assert_eq!(times("40 20 30 50 30 15 20 25 99 99").micros_since(earlier), 1_000_000);

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_form_of_a_server_has_its_address() {
+    async fn an_address_is_extracted_from_each_server_url_form() {
         let addresses = ServerAddresses::default();
         for (servers, want) in [
             ("https://192.0.2.1:6443/ 192.0.2.2:7660 https://192.0.2.3", "192.0.2.1:6443 192.0.2.2:7660 192.0.2.3:443"),

@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_ends_only_when_the_packet_rules_have_changed() {
+    fn an_endpoint_is_released_only_after_the_firewall_rules_have_changed() {
         let mut known = ServiceCache::default();
         // Whether the address is an endpoint before and after the rules are loaded.
         for (is_ending, wanted) in [(Some(false), [true, true]), (Some(true), [true, false]), (None, [false, false])] {

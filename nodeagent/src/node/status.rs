@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_is_described() {
+    fn the_node_status_describes_the_host() {
         let specified = BTreeMap::from([("memory".to_owned(), "1.25Gi".parse().expect("a quantity"))]);
         let machine = Machine::read(Path::new("/tmp"), specified);
         let measured =

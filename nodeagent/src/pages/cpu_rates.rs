@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_covers_a_time_that_is_neither_too_short_nor_too_long() {
+    fn the_cpu_rate_window_has_a_minimum_and_a_maximum() {
         let mut rates = CpuRates::default();
         for (now_ms, used_ms, milli_cores) in [
             (1_000, 700, None),

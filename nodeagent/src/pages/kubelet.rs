@@ -164,7 +164,7 @@ mod tests {
     use crate::pod::failpoints::FAILPOINTS;
 
     #[test]
-    fn the_operations_name_steps_that_exist() {
+    fn operations_refer_to_existing_steps() {
         for (_, steps) in [RUNTIME_OPERATIONS, WORKER_OPERATIONS, STORAGE_OPERATIONS].concat() {
             for step in steps {
                 assert!(FAILPOINTS.contains(&format!("before:{step}").as_str()), "{step}");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_and_ends_have_the_kubelets_names() {
+    fn start_and_termination_metrics_use_the_kubelet_names() {
         let container_exits = [(("container", 139, "Error".to_owned()), 4)].into();
         let counts = Counts { starts_with_users: 3, failed_starts_with_users: 2, container_exits, ..Counts::default() };
         let mut page = Exposition::default();

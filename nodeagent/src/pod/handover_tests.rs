@@ -118,7 +118,7 @@ fn result_of(versions: [&str; 2]) -> String {
 }
 
 #[test]
-fn versions_start_and_end_in_the_order_of_their_hand_over() {
+fn sidecar_versions_start_and_stop_in_handover_order() {
     for case in CASES.trim().lines() {
         let [first, second, wanted] = case.split('|').collect::<Vec<_>>()[..] else { panic!("{case}") };
         assert_eq!(result_of([first, second]), wanted.trim(), "{case}");

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fault_of_its_own_marks_a_pod_as_failed() {
+    fn a_pod_is_marked_as_failed_only_for_its_own_failures() {
         let mut pod = Pod::default();
         pod.spec_mut().containers.push(container("app"));
         let stopped = || ended(143, true, NOW_MS);
@@ -222,7 +222,7 @@ mod tests {
 
     /// The pod starts at second 100. Its deletion at second 200 stops it.
     #[test]
-    fn a_pod_that_has_not_done_its_work_has_failed_without_a_crash() {
+    fn a_pod_that_did_not_complete_counts_as_failed_without_a_crash() {
         for (case, unready_since, expected) in [
             ("", 200, ""),
             ("", 191, ""),

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_references_are_those_of_the_newest_version() {
+    fn references_come_from_the_newest_pod_version() {
         let (pods, _) = pods();
         let with_secret = |name: &str| {
             let mut pod = pod("a", "1");
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_whose_remains_were_removed_begins_anew_when_it_is_wanted() {
+    fn a_cleaned_up_pod_starts_from_scratch_when_it_is_desired_again() {
         let (pods, spawned) = pods();
         let found = Desired {
             pod: Arc::new(pod("1", "1")),
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_upsert_wakes_nobody() {
+    fn a_repeated_upsert_wakes_no_worker() {
         let (pods, spawned) = pods();
         pods.upsert(pod("a", "1"));
         pods.upsert(pod("a", "1"));
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_comes_back_is_no_change_of_the_pod() {
+    fn an_echoed_status_is_not_a_pod_change() {
         let (pods, _) = pods();
         let mut one = pod("a", "1");
         assert!(!pods.upsert(one.clone()), "it has nothing yet that could follow");

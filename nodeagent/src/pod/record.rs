@@ -354,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_comes_back_as_it_was() {
+    fn a_pod_record_round_trips() {
         let dir = tempfile::tempdir().expect("tempdir");
         let mut observed =
             ObservedPod { dir: true, data: true, sandbox_attempt: 2, network_attempt: 2, ..ObservedPod::default() };
@@ -394,7 +394,7 @@ mod tests {
 
     /// An agent reads the records of older agents, so the names in the file stay when a field gets another name.
     #[test]
-    fn the_names_in_the_file_stay() {
+    fn record_field_names_are_stable() {
         let dir = tempfile::tempdir().expect("tempdir");
         let text = r#"{"containers": {"x": {"begun": {"uid": 7}, "condemned": {"why": "y", "deadline_ms": 9}}}}"#;
         std::fs::write(dir.path().join(RECORD), text).expect("write");
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_runs_of_an_earlier_agent_keep_the_earlier_form_of_id() {
+    fn only_containers_started_by_an_older_agent_keep_the_legacy_id_format() {
         let forms = |record: &Record| [3, 4].map(|attempt| record.containers["x"].path_ids.form(attempt));
         let run = |attempt| Run { attempt, sandbox: 1, started_wall_ms: 7, state: RunState::Running };
         let dir = tempfile::tempdir().expect("tempdir");

@@ -132,7 +132,7 @@ mod tests {
     use crate::image::gc;
 
     #[test]
-    fn a_pulled_image_of_a_stopped_workload_goes_last_and_only_for_disk_pressure() {
+    fn a_pulled_image_of_a_stopped_workload_is_removed_last_and_only_under_disk_pressure() {
         let ids = [1, 2, 3].map(|number| Digest::from_hash(&[number; 32]));
         let all = ids.clone().map(|id| GcCandidate { id, bytes: 1, last_used_ms: 0, in_use: false, named: true });
         let [loaded, pulled, unused] = ids;

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_grace_that_a_manifest_can_have_ends_at_some_time() {
+    fn the_maximum_grace_period_gives_a_finite_deadline() {
         use crate::pod::plan::model::{Deletion, ObservedPod, Run, RunState, SandboxState, Shim, Step};
         use crate::pod::probe::{Gate, Kind as ProbeKind, Outcome, ProbeEffect, Probes};
         let mut app = container("x", "");

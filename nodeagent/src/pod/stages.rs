@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stage_ends_once_at_the_time_of_its_goal() {
+    fn each_stage_finishes_once_when_its_goal_is_reached() {
         let mut pod = Start::new();
         assert_eq!(pod.update(false, 2_000), ["Received  1000-2000"]);
         pod.start("prepare", 10_000, exit(1, 12));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_pod_aborts_the_stages_that_go_on() {
+    fn pod_termination_aborts_unfinished_stages() {
         let terminal = |succeeded| Terminal {
             succeeded,
             reason: String::new(),

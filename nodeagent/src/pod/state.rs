@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_pods_use_is_known_once_all_of_them_are() {
+    async fn images_in_use_are_known_only_once_all_pod_states_are_known() {
         let states = PodStates::default();
         let image = |number: u8| Digest::from_hash(&[number; 32]);
         let state = |is_known, number| PodState {

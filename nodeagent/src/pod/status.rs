@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flap_that_the_api_server_has_not_heard_of_yet_does_not_turn_the_clock_back() {
+    fn an_unreported_flap_does_not_move_the_transition_time_backwards() {
         let pod = pod_with(&[("Ready", "True")], &[]);
         let time = |status: &PodStatus| status.conditions[0].last_transition_time.map_or(0, |time| time.seconds);
         let stored = pod.status.clone().expect("status");
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_readiness_gate_holds_ready_back() {
+    fn a_readiness_gate_blocks_the_ready_condition() {
         let status = |pod: &Pod| {
             let status = pod_status(pod, &view(true), &PodStatusInputs::default(), &PodStatus::default(), 1);
             (status.conditions[0].status.clone(), status.conditions[1].status.clone())

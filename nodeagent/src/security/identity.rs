@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_thread_is_somebody_else_and_the_others_are_not() {
+    fn an_identity_switch_affects_only_one_thread() {
         let dir = tempfile::tempdir().expect("tempdir");
         let secret = dir.path().join("secret");
         std::fs::write(&secret, "x").expect("write");

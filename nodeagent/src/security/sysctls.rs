@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_safe_ones_and_those_that_the_node_allows() {
+    fn only_safe_or_explicitly_allowed_sysctls_are_accepted() {
         let allowed: Vec<SysctlPattern> =
             ["net.core.somaxconn", "kernel.msg*"].iter().map(|text| text.parse().expect("a pattern")).collect();
         for (name, good) in [
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_of_namespaces() {
+    fn sysctl_patterns_must_be_namespaced() {
         for good in ["net.*", "net.core.somaxconn", "kernel.sem", "fs/mqueue/*"] {
             assert!(good.parse::<SysctlPattern>().is_ok(), "{good}");
         }

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_checked() {
+    fn id_ranges_are_validated() {
         for (text, pods) in [
             ("65536-131071", 1),
             ("65536-196606", 1),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_keeps_its_ids_and_a_dead_one_gives_them_back() {
+    fn a_pod_keeps_its_id_range_and_a_dead_pod_releases_it() {
         let dir = tempfile::tempdir().expect("tempdir");
         let open = || UserRanges::open(dir.path().to_owned(), span("65536-262143")).expect("open");
         let mut ranges = open();
@@ -290,7 +290,7 @@ mod tests {
 
     /// Pods come and go, and the agent restarts with other pools. Two pods must never share an id.
     #[test]
-    fn no_id_has_two_pods() {
+    fn no_id_is_allocated_to_two_pods() {
         for seed in 0..40 {
             let mut random = fastrand::Rng::with_seed(seed);
             let dir = tempfile::tempdir().expect("tempdir");

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_file_follows_its_cgroup_and_is_closed_in_the_end() {
+    fn a_cached_file_tracks_its_cgroup_and_is_eventually_closed() {
         let root = Cgroups::detect().expect("cgroups").root(&format!("minipod-test-files-{}", std::process::id()));
         let pod = root.child("pod");
         let set = |limit| pod.create(&Limits { pids_limit: Some(limit), ..Limits::default() }).expect("needs root");

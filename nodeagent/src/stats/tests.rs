@@ -32,7 +32,7 @@ io.stat|7:1 |7:0 8:16 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0
 pids.current|6";
 
 #[test]
-fn both_versions_of_cgroups_give_the_same_figures() {
+fn cgroup_v1_and_v2_give_the_same_stats() {
     for files in [VERSION_1, VERSION_2] {
         let mount = tempfile::tempdir().expect("a directory");
         let is_v2 = files == VERSION_2;
@@ -75,7 +75,7 @@ fn both_versions_of_cgroups_give_the_same_figures() {
 }
 
 #[test]
-fn tables_are_read_as_printed_and_a_cut_line_is_refused() {
+fn kernel_tables_are_parsed_and_a_truncated_line_is_rejected() {
     for seed in 0..2_000 {
         let mut random = fastrand::Rng::with_seed(seed);
         let [a, b, c, d] = [(); 4].map(|()| random.u64(..) >> random.u32(..64));
@@ -95,7 +95,7 @@ fn tables_are_read_as_printed_and_a_cut_line_is_refused() {
 }
 
 #[test]
-fn a_measurement_that_hangs_holds_up_no_other_and_takes_one_thread() {
+fn a_hung_measurement_blocks_no_other_and_uses_one_thread() {
     let background = MeasurementCache::default();
     let server_returns = Arc::new(Barrier::new(2));
     let attempts = Arc::new(AtomicU32::new(0));

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn data_stays_until_nobody_uses_it_and_the_claim_goes() {
+    fn data_is_kept_until_it_is_unused_and_the_pvc_is_deleted() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
         let claim_path = paths.claims().join(format!("n_a.b_{UID}"));
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_come_together_have_one_directory() {
+    fn concurrent_pods_share_one_pvc_directory() {
         let dir = tempfile::tempdir().expect("a directory");
         let creation_lock = Mutex::default();
         for round in 0..50 {
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_pods_group_gets_what_is_there_and_nothing_else() {
+    fn the_fs_group_of_the_next_pod_applies_only_to_the_volume_contents() {
         let dir = tempfile::tempdir().expect("a directory");
         let outside = dir.path().join("outside");
         std::fs::write(&outside, "").expect("write");

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn all_pods_share_one_mount_that_goes_with_the_last_pod() {
+    fn all_pods_share_one_mount_that_is_removed_with_the_last_pod() {
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = Paths::new(dir.path(), dir.path());
         let [one, two] = ["one", "two"].map(|uid| paths.pod(&Uid(uid.into())));

@@ -494,7 +494,7 @@ mod tests {
 
     /// Files in memory belong to the node's ids for the pod's users, and files on disk to the ids that the pod sees.
     #[test]
-    fn a_pod_with_users_of_its_own_owns_its_memory() {
+    fn a_pod_with_a_user_namespace_owns_its_memory_volume() {
         use std::os::unix::fs::MetadataExt;
         let users = IdRange { first: 1 << 20, count: 65_536 };
         for group in [None, Some(4321_u32)] {
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_come_and_go() {
+    fn volumes_are_set_up_and_torn_down() {
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));
         for (medium, limit) in [("", ""), ("Memory", "1Mi")] {
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_supported_is_said() {
+    fn unsupported_volumes_are_reported() {
         let volume = Volume { name: "v".into(), ..Volume::default() };
         let error =
             prepare_empty_dir(&volume, Path::new("/nonexistent"), (None, None), || None).expect_err("unsupported");
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_owns_what_is_made_in_its_volumes() {
+    fn the_fs_group_owns_files_created_in_its_volumes() {
         use std::os::unix::fs::MetadataExt;
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));
@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_the_node_are_what_their_type_says() {
+    fn host_paths_must_match_their_type() {
         let dir = tempfile::tempdir().expect("tempdir");
         let at = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
         std::fs::create_dir(at("dir")).expect("make");
@@ -647,7 +647,7 @@ mod tests {
     /// A pod's data on disk survives a reboot, and then the agent prepares the pod's volumes again. That must not undo
     /// the program's changes.
     #[test]
-    fn what_a_program_made_of_its_volume_stays() {
+    fn changes_that_a_container_made_to_its_volume_are_preserved() {
         use std::os::unix::fs::MetadataExt;
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));
@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_is_gone_holds_up_no_other_volume() {
+    fn a_missing_source_blocks_no_other_volume() {
         use minipod_proto::references::Reference;
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));

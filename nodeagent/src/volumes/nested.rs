@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_an_empty_dir_leads_nowhere() {
+    fn a_symlink_in_an_empty_dir_is_not_followed() {
         let dir = tempfile::tempdir().expect("tempdir");
         let volume = dir.path().join("volume");
         std::fs::create_dir(&volume).expect("made");

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_a_volume() {
+    fn projected_volumes_contain_the_expected_files() {
         let table: &[(&str, Result<&[&str], &str>)] = &[
             ("{name: v, configMap: {name: map}}", Ok(&["a 644 1", "b 644 2", "bin 644 \u{fffd}"])),
             (
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_leaves_the_volume() {
+    fn no_path_escapes_the_volume() {
         for bad in ["", "..", "/etc/passwd", "a/../../b", "..data/x", "a/..", "x\0"] {
             assert!(!stays_inside(bad), "{bad:?}");
         }

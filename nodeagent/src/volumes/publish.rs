@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn all_files_change_at_once() {
+    fn all_files_are_updated_atomically() {
         let temporary = tempfile::tempdir().expect("tempdir");
         let dir = temporary.path();
         assert!(publish(dir, &some(&[("a", "1", 0o644), ("d/e", "2", 0o600)]), Owner::default()).expect("publish"));

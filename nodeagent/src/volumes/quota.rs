@@ -253,7 +253,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn waste_counts_only_beyond_the_room_of_the_disk() {
+    fn overwrite_overhead_counts_as_usage_only_beyond_the_disk_headroom() {
         for (case, charged, files, used_bytes, group_bytes) in [
             ("empty", 0, 0, 0, 125),
             ("overwritten", 80, 50, 50, 155),

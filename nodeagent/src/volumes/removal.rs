@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_pod_does_not_read_the_mounts_of_other_pods() {
+    fn pod_teardown_does_not_read_the_mounts_of_other_pods() {
         const OTHER_PODS: usize = 20;
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = crate::paths::Paths::new(dir.path(), dir.path());

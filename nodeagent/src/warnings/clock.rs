@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lasting_difference_is_reported_once() {
+    fn persistent_clock_skew_is_reported_once() {
         for (why, answers, want) in [
             ("a small difference", &[59, -59, 59, 59][..], None),
             ("late answers", &[500, 500, 0, 500, 500], None),

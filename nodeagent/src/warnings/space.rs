@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_disk_warns_before_the_node_evicts() {
+    fn the_disk_space_warning_precedes_eviction() {
         let tenth = Threshold { signal: Signal::NodefsAvailable, amount: Amount::MilliPercent(10_000), grace_ms: None };
         for (evictions, free_gib, size_gib, inodes_free, want) in [
             (vec![tenth], 15, 100, 500, None),

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_users_options_follow_ours_and_a_source_is_no_option() {
+    fn user_mount_options_come_last_and_a_source_is_never_parsed_as_an_option() {
         let volume = VolumeDescription {
             nfs_share: "-a:/x".into(),
             local_path: "/dev/x".into(),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn each_file_system_grows_by_its_own_program() {
+    fn each_file_system_is_expanded_with_its_own_tool() {
         for (fs_type, expected) in [
             ("ext4", Some(r#""resize2fs" "/dev/x""#)),
             ("xfs", Some(r#""xfs_growfs" "-d" "/m""#)),

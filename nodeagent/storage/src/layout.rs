@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_that_others_use_are_not_a_volumes_own() {
+    fn shared_directories_are_not_owned_by_a_volume() {
         let csi = DriverVolume { driver: "d".into(), handle: "../h".into(), ..DriverVolume::default() };
         let files = VolumeDescription { name: "v".into(), csi: Some(csi.clone()), ..VolumeDescription::default() };
         let block = VolumeDescription { block: true, ..files.clone() };

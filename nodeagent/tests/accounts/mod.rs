@@ -185,7 +185,7 @@ fn the_account_and_the_mounts_decide_whether_a_container_gets_a_token() {
 }
 
 #[test]
-fn pods_forwards_probes_and_ordinary_users_get_nothing_at_the_plain_port() {
+fn the_plaintext_port_rejects_pods_port_forwards_probes_and_unprivileged_users() {
     on_a_node(|| async {
         let mut cluster = Cluster::new(&["--secure-listen=127.0.0.1:6443", "--service-cidr=10.96.0.0/12"]).await;
         cluster.join();
@@ -258,7 +258,7 @@ fn pods_run_without_a_secure_port() {
 
 /// The fake API server issues no tokens, like one of version 0.1.0.
 #[test]
-fn only_pods_with_an_account_of_their_own_wait_for_an_old_api_server() {
+fn only_pods_with_a_custom_service_account_wait_on_an_old_api_server() {
     on_a_node(|| async {
         let node = support::Node::with_agent().await;
         for (uid, account) in [("old", ""), ("new", "default"), ("named", "reader")] {

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn one_profile_serves_both_kinds_of_nodes() {
+    fn one_profile_works_on_amd64_and_arm64() {
         let text = r#"{"defaultAction": "SCMP_ACT_ALLOW",
             "syscalls": [{"names": ["iopl", "cacheflush", "newfstatat"], "action": "SCMP_ACT_ERRNO"}]}"#;
         let profile = Profile::parse(text.as_bytes()).expect("a profile");

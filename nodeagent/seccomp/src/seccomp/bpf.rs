@@ -445,7 +445,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_filter_means_what_the_rules_say() {
+    fn the_compiled_filter_matches_the_rules() {
         let mut random = fastrand::Rng::with_seed(7);
         let values =
             [0, 1, 2, 3, 0x7e02_0000, 0x0100_0000, 0xffff_ffff, 1 << 32, (1 << 32) + 1, (1 << 32) + 2, u64::MAX];

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_the_operator() {
+    fn localhost_profiles_are_loaded_from_files() {
         let dir = tempfile::tempdir().expect("tempdir");
         let profiles = Profiles::new(dir.path().to_owned());
         std::fs::create_dir(dir.path().join("team")).expect("make");

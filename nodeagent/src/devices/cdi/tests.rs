@@ -32,7 +32,7 @@ fn each_edit_counts_once_and_the_later_directory_wins() {
 }
 
 #[test]
-fn edits_that_the_node_cannot_make_are_errors() {
+fn unsupported_cdi_edits_are_errors() {
     for (edits, wanted) in [
         ("intelRdt: {closID: a}", "containerEdits has \"intelRdt\""),
         ("env: [A]", "env \"A\""),

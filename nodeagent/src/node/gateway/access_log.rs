@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_files_have_the_newest_whole_lines() {
+    fn rotation_keeps_the_newest_complete_lines_in_two_files() {
         let root = tempfile::tempdir().expect("a directory");
         let dir = root.path().join("new");
         for lines in ["a\nb\n", "c\nhalf", "d\n", "", "e\n"] {

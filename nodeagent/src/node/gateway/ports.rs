@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_restarts_keeps_its_port() {
+    fn a_restarting_process_keeps_its_port() {
         let other = || PortState::Other("nginx".to_owned());
         let mut ports = Ports::default();
         let steps = [
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_at_one_address_has_its_port() {
+    fn a_listener_on_a_single_address_occupies_the_port() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
         assert_eq!(probe(port), PortState::Other("another program of the node listens there".to_owned()));

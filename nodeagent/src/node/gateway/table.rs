@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_counts_only_when_it_is_whole_and_the_next_agent_has_it() {
+    fn a_table_update_applies_only_when_complete_and_survives_an_agent_restart() {
         let mut table = Table::default();
         assert!(table.update(GatewayChanges { is_complete: true, ..rows(&["a", "b"]) }));
         assert!(!table.update(GatewayChanges { has_more: true, ..rows(&["of-a-broken-session"]) }));

@@ -31,7 +31,7 @@ pub(in crate::node) fn config_of_test(data_dir: &Path) -> NetConfig {
 
 /// Runs in a network namespace that ends with the test's thread. Needs root.
 #[test]
-fn another_range_comes_when_the_pods_of_the_old_one_are_gone() {
+fn a_new_pod_cidr_applies_once_the_old_one_has_no_pods() {
     let node = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; this test needs root");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -91,7 +91,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
 
 /// The kernel removes routes together with their link, and does not restore them.
 #[test]
-fn routes_come_back_with_their_link() {
+fn routes_are_restored_when_their_link_returns() {
     let node = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; this test needs root");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -210,7 +210,7 @@ fn a_missing_device_makes_a_node_unready_only_while_the_cluster_needs_it() {
 }
 
 #[test]
-fn ranges_are_kept_as_lines() {
+fn cidrs_are_stored_one_per_line() {
     for text in ["10.42.1.0/24\n10.42.0.0/16\n", "10.42.1.0/24\n"] {
         assert_eq!(text.parse::<PodCidrs>().expect("ranges").to_string(), text);
     }

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_version_0_1_1_counts_until_there_is_a_new_one() {
+    fn the_file_of_version_0_1_1_is_used_until_a_new_one_exists() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
         let mut known = KnownPolicies::default();

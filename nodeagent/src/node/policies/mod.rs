@@ -286,7 +286,7 @@ mod tests {
     use crate::node::network::tests::config_of_test;
 
     #[tokio::test]
-    async fn the_next_agent_has_each_saved_policy_although_no_rule_was_made() {
+    async fn saved_policies_survive_an_agent_restart_even_if_no_rule_was_created() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
         let network = Arc::new(NodeNetwork::new(config_of_test(dir.path()), paths.pod_cidr()));

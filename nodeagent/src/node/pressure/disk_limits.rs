@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_then_the_pod_then_containers() {
+    fn disk_limits_are_checked_for_volumes_then_the_pod_then_containers() {
         const MIB: u64 = 1 << 20;
         let limited = pod(&[("a", "10Mi"), ("b", "5Mi")], &[("v", "", "4Mi"), ("w", "", ""), ("m", "Memory", "1Mi")]);
         for (containers, volumes, want) in [

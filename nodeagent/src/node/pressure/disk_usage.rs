@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deep_tree_ends_the_walk_and_not_the_agent() {
+    fn a_deep_tree_aborts_the_walk_without_crashing_the_agent() {
         let dir = tempfile::tempdir().expect("tempdir");
         let deep = (0..1000).fold(dir.path().to_owned(), |path, _| path.join("d"));
         std::fs::create_dir_all(&deep).expect("mkdir");

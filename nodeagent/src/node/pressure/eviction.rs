@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_hold_and_soft_thresholds_wait() {
+    fn pressure_conditions_persist_and_soft_thresholds_wait_for_their_grace_period() {
         let rules = rules("memory.available<100,nodefs.available<10%", "memory.available<300", "memory.available=60s");
         let mut history = ThresholdHistory::default();
 
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_that_was_not_measured_is_not_short() {
+    fn an_unmeasured_signal_causes_no_pressure() {
         let rules = rules("imagefs.available<100%", "", "");
         let (conditions, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(0, 0), 0);
         assert_eq!((conditions, crossed), (PressureConditions::default(), None));
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn over_the_request_first_then_priority_then_use() {
+    fn eviction_ranks_by_exceeded_request_then_priority_then_usage() {
         let rules = rules("memory.available<1000", "", "");
         let crossed = |signal| CrossedThreshold {
             threshold: Threshold { signal, amount: Amount::Units(900), grace_ms: None },
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_says_what_was_short_and_who_used_it() {
+    fn the_eviction_message_reports_the_resource_and_its_consumers() {
         let mut rules = rules("", "memory.available<10%", "memory.available=0s");
         let (_, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(50, 500), 0);
         let (uid, one) = pod("a", 0, (3 << 20, 1 << 20), (0, 0), 0);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_of_clients_never_hides_the_visitors_of_a_gateway() {
+    fn an_ignored_client_cidr_never_matches_gateway_traffic() {
         let clients = vec!["10.1.0.0/16".to_owned(), "monitoring/*".to_owned()];
         let ignored = Ignored { ports: vec!["9100".to_owned()], clients, paths: Vec::new() };
         let ignoring = PodIgnoreList::of(&ignored, &Pod::default()).expect("it has entries");

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ignored_connection_delays_the_freeze_only_for_its_last_answer() {
+    fn an_ignored_connection_delays_the_freeze_only_for_its_last_response() {
         let mut tracker = IdleTracker::default();
         let start = Instant::now();
         let status =
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn use_at_any_step_keeps_a_pod_awake() {
+    fn activity_at_any_step_keeps_a_pod_awake() {
         let (mut tracker, status, now) = one_pod();
         check(&mut tracker, AFTER, now);
         assert_eq!((check(&mut tracker, Duration::ZERO, now), tracker.watched().idle.len()), (0, 0));

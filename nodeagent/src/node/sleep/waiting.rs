@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_during_a_change_is_judged_by_the_new_rules() {
+    fn a_connection_during_an_update_is_evaluated_against_the_new_rules() {
         let now = Instant::now();
         let mut waiting = asleep(&[], now);
         waiting.begin_change();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denied_caller_takes_no_room() {
+    fn a_denied_client_uses_no_queue_capacity() {
         for verdict in [PacketVerdict::Drop, PacketVerdict::Pass] {
             let now = Instant::now();
             let mut waiting = asleep(&[1], now);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn the_namespaces_share_a_full_node() {
+    fn namespaces_share_a_full_connection_queue_fairly() {
         let now = Instant::now();
         let services = [1, 2, 3, 4, 11, 12, 13, 5];
         let mut waiting = asleep(&services, now);

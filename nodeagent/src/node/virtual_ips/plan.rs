@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_knows_what_it_lacks_at_each_address() {
+    fn a_node_reports_its_unmet_requirements_for_each_virtual_ip() {
         let ip = |last: u8| format!("192.0.2.{last}");
         let plan = MovingAddresses {
             of_gateway: ip(1),

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_config_maps_and_secrets() {
+    fn env_values_come_from_config_maps_and_secrets() {
         let table: &[(&str, Result<&[&str], &str>)] = &[
             ("env: [{name: V, valueFrom: {configMapKeyRef: {name: map, key: mode}}}]", Ok(&["V=fast"])),
             (
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_the_pod() {
+    fn env_values_come_from_pod_fields() {
         for (path, expected) in [
             ("metadata.name", "p"),
             ("metadata.namespace", "ns"),
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_a_file_that_a_container_wrote() {
+    fn env_values_come_from_a_file_that_a_container_wrote() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("env"), "A='a $(V)'\n").expect("written");
         std::fs::write(dir.path().join("bad"), "A=a\n").expect("written");
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn some_hundred_thousand_variables_are_built_at_once() {
+    fn a_very_large_environment_is_built_quickly() {
         let image: Vec<String> = (0..300_000).map(|number| format!("A{}=x", number / 2)).collect();
         let began = std::time::Instant::now();
         let built = environment(&pod(), &Container::default(), &image, &PodContext::default()).expect("built");

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_file_says_and_what_is_refused_by_its_line() {
+    fn env_files_are_parsed_and_errors_report_the_line() {
         type Values<'a> = &'a [(&'a str, &'a str)];
         let table: &[(&str, Result<Values<'_>, &str>)] = &[
             ("", Ok(&[])),

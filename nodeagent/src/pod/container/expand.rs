@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expansion_is_that_of_kubernetes() {
+    fn variable_expansion_matches_kubernetes() {
         let lookup = |name: &str| match name {
             "A" => Some("alpha"),
             "EMPTY" => Some(""),

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_in_their_order() {
+    fn mounts_are_in_the_expected_order() {
         let base = [
             "/proc Proc nosuid nodev noexec",
             "/dev Dev nosuid noexec",
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_privileged_container_sees_everything() {
+    fn a_privileged_container_has_no_masked_paths() {
         let spec = made(|pod| {
             context(pod).privileged = Some(true);
             own(pod).volume_mounts = vec![volume_mount("a", "/data", false)];
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_the_image_are_there_unless_the_manifest_has_something_in_their_place() {
+    fn image_volumes_are_mounted_unless_the_manifest_overrides_them() {
         let paths = ["/", "/data", "/data/inner", "/database", "//var/./lib/", "/proc/x", "/etc/hosts"];
         let image = ImageConfig { volumes: paths.map(str::to_owned).into(), ..ImageConfig::default() };
         let spec = made(|pod| own(pod).volume_mounts = vec![volume_mount("a", "/data", false)]).expect("made");
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_volumes_and_paths_of_the_node() {
+    fn sub_paths_and_host_paths_become_mounts() {
         let mounts = |change: &dyn Fn(&mut VolumeMount)| {
             let made = made(|pod| {
                 let source = HostPathVolumeSource { path: "/srv/data".into(), ..HostPathVolumeSource::default() };

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn services_give_variables_that_the_manifest_can_use_and_replace() {
+    fn the_manifest_can_reference_and_override_service_environment_variables() {
         let services = vec![service("a-b", "10.43.0.9"), service("headless", "None"), service("external", "")];
         let variable = |name: &str, value: &str| EnvVar { name: name.into(), value: value.into(), value_from: None };
         let env = vec![variable("URL", "$(A_B_PORT)/x"), variable("A_B_SERVICE_PORT", "own")];

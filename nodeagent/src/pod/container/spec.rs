@@ -408,7 +408,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn proc_is_open_where_the_pod_has_its_own_users() {
+    fn proc_can_be_unmasked_in_a_user_namespace() {
         let spec = made(|pod| {
             pod.spec_mut().host_users = Some(false);
             context(pod).proc_mount = "Unmasked".into();
@@ -427,7 +427,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_pods_limit_needs_the_limit_of_all() {
+    fn a_pod_has_a_limit_only_if_all_its_containers_do() {
         let limit = |change: fn(&mut Pod)| {
             let mut pod = pod();
             change(&mut pod);
@@ -462,7 +462,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn ports_and_pings_are_everybodys_unless_the_pod_says_otherwise() {
+    fn low_ports_and_ping_are_unprivileged_unless_the_pod_overrides_it() {
         let values = |change: fn(&mut PodSpec)| {
             let mut pod = pod();
             change(pod.spec_mut());

@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rotated_logs_go_with_their_attempt() {
+    fn rotated_logs_are_removed_with_their_attempt() {
         let dir = tempfile::tempdir().expect("tempdir");
         for name in ["0.log", "0.log.1", "1.log", "10.log", "x.log", "2"] {
             std::fs::write(dir.path().join(name), b"").expect("write");

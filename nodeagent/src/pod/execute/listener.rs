@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_process_that_has_the_socket_listens() {
+    fn only_the_socket_owner_counts_as_listening() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let socket = TcpListener::bind(address).expect("listen");
             let port = socket.local_addr().expect("an address").port();

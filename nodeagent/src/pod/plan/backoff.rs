@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_is_asked_for_ever_less_often() {
+    fn image_pull_retries_back_off() {
         let delays: Vec<u64> = [1, 2, 3, 5, 6, 7, u32::MAX].map(|failures| image_delay_ms(failures) / 1000).into();
         assert_eq!(delays, [10, 20, 40, 160, 300, 300, 300]);
         let reasons = [1, 2].map(|failures| waiting_for_image("ErrImagePull", failures, "gone"));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_are_those_of_kubernetes() {
+    fn backoff_delays_match_kubernetes() {
         let mut backoff = Backoff::default();
         let delays: Vec<u64> = (0..8).map(|_| backoff.ended(1_000, DEFAULT_MAX_MS) / 1000).collect();
         assert_eq!(delays, [0, 10, 20, 40, 80, 160, 300, 300]);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_or_repeated_end_changes_nothing() {
+    fn a_stale_or_duplicate_exit_does_not_change_the_backoff() {
         let mut observed = ObservedContainer::default();
         assert!(record_start(&mut observed, 1, 1, 5));
         assert!(!record_start(&mut observed, 1, 1, 5));

@@ -387,7 +387,7 @@ fn start_order_holds_and_deletion_leaves_nothing_under_random_events() {
 }
 
 #[test]
-fn without_trouble_every_pod_comes_up() {
+fn every_pod_starts_if_nothing_fails() {
     for seed in 0..500 {
         let mut world = World::new(seed);
         world.spec.deadline_ms = None;

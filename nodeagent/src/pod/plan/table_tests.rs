@@ -375,7 +375,7 @@ fn container_text(container: &ContainerView) -> String {
 }
 
 #[test]
-fn decisions_are_those_of_the_tables() {
+fn planner_decisions_match_the_tables() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/plan");
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(&dir).expect("testdata/plan").map(|entry| entry.expect("entry").path()).collect();

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_redirect_to_another_host_has_the_beginning_of_its_body() {
+    async fn a_cross_host_redirect_reports_the_start_of_its_body() {
         let long = "x".repeat(2 * MAX_BODY_BYTES);
         // The last body never ends.
         for (length, sent, kept) in

@@ -92,7 +92,7 @@ fn run_case(input: &str) -> String {
 }
 
 #[test]
-fn timelines_are_those_of_the_tables() {
+fn probe_timelines_match_the_tables() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/probe/timelines.txt");
     let text = std::fs::read_to_string(&file).expect("read");
     let update = std::env::var_os("UPDATE_TESTDATA").is_some();

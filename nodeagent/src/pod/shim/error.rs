@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_start_shows_no_value_of_a_variable() {
+    fn a_start_error_reveals_no_environment_variable_values() {
         let container = Container {
             args: vec!["$(A)".to_owned()],
             volume_mounts: vec![VolumeMount { sub_path_expr: "x/$(A)".to_owned(), ..VolumeMount::default() }],
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_step_object_and_why() {
+    fn a_supervisor_error_reports_step_object_and_cause() {
         let refused = Refused {
             step: "run the program".into(),
             object: "/bin/nonsense".into(),

@@ -122,7 +122,7 @@ mod tests {
     use crate::pod::shim::Shim;
 
     #[tokio::test]
-    async fn a_supervisor_that_cannot_begin_says_why() {
+    async fn a_supervisor_that_cannot_start_reports_the_cause() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join(ERROR_LOG), "that of one before\n").expect("write");
         // A shell does not know these options. It writes an error message and exits.

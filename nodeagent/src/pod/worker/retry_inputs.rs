@@ -155,7 +155,7 @@ mod tests {
     use crate::pod::worker::tests::{Fixture, NAMESPACE};
 
     #[test]
-    fn only_what_was_missing_ends_a_back_off() {
+    fn only_the_missing_input_cancels_a_backoff() {
         let known = |value: &str| -> KnownObjects {
             let data = [("k".to_owned(), value.as_bytes().to_vec())].into();
             let content = Arc::new(Content { data, ..Content::default() });

@@ -103,7 +103,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn sandboxes_in_which_nothing_runs_are_made_ever_less_often() {
+async fn recreating_sandboxes_in_which_nothing_runs_backs_off() {
     let mut fixture = Fixture::with_supervisor();
     for (attempt, wait_ms) in (1..).zip([250, 500, 1_000, 2_000]) {
         let began_ms = boot_ms();
@@ -202,7 +202,7 @@ async fn only_a_kill_for_a_probe_or_a_hook_marks_a_run_as_unhealthy() {
 }
 
 #[tokio::test]
-async fn a_pod_that_somebody_declares_failed_is_ended() {
+async fn a_pod_marked_as_failed_externally_is_terminated() {
     let mut fixture = Fixture::with_supervisor();
     fixture.make_sandbox(1).await;
     fixture.worker.record_run_start("app", 0, 1, 1);
@@ -279,7 +279,7 @@ async fn events_for_repeated_probe_results_are_throttled() {
 }
 
 #[tokio::test]
-async fn a_clock_that_is_set_moves_no_deadline() {
+async fn a_wall_clock_change_moves_no_deadline() {
     let seconds = |seconds: i64| move |pod: &mut Pod| pod.spec_mut().active_deadline_seconds = Some(seconds);
     let mut fixture = Fixture::new(seconds(7_200));
     fixture.worker.record.start_wall_ms = wall_ms();
@@ -328,7 +328,7 @@ fn running_with_pod_limit() -> Fixture {
 }
 
 #[tokio::test]
-async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
+async fn a_resize_starts_once_despite_retries() {
     let mut fixture = running_with_pod_limit();
     let resize = Step::Resize { runs: vec![("app".to_owned(), 0)] };
     let limit_in_force = |worker: &mut Worker| {
@@ -382,7 +382,7 @@ async fn a_pod_level_resize_is_not_mistaken_for_a_sidecar_change() {
 }
 
 #[tokio::test]
-async fn a_run_of_an_earlier_agent_changes_only_with_the_limit_of_its_pod() {
+async fn a_container_of_an_older_agent_is_resized_only_if_the_pod_limit_changes() {
     for (memory, changes) in [("64Mi", false), ("32Mi", true)] {
         let mut fixture = running_with_pod_limit();
         let dir = fixture.host.paths.pod(&fixture.worker.uid).run;
@@ -401,7 +401,7 @@ async fn a_run_of_an_earlier_agent_changes_only_with_the_limit_of_its_pod() {
 }
 
 #[tokio::test]
-async fn each_end_of_a_container_and_each_start_with_a_user_namespace_counts_once() {
+async fn each_container_exit_and_each_user_namespace_start_is_counted_once() {
     for (host_users, starts) in [(None, 0), (Some(false), 1)] {
         let mut fixture = Fixture::new(|pod| pod.spec_mut().host_users = host_users);
         fixture.worker.count_start();
@@ -493,7 +493,7 @@ async fn the_stored_status_of_a_finished_pod_is_not_reported_again() {
 }
 
 #[tokio::test]
-async fn where_no_supervisor_is_left_no_container_runs() {
+async fn containers_count_as_stopped_once_their_supervisor_is_gone() {
     let mut fixture = Fixture::with_supervisor();
     fixture.make_sandbox(1).await;
     fixture.worker.record_run_start("app", 0, 1, 1);

@@ -110,7 +110,7 @@ fn an_interrupted_attempt_is_finished_or_discarded() {
 }
 
 #[test]
-fn a_volume_is_filled_once_and_whole() {
+fn a_volume_is_populated_once_and_atomically() {
     let temporary = tempfile::tempdir().expect("a directory");
     let dir = temporary.path();
     let broken = open(dir).expect("empty").fill(|new| write_file(new).and(Err(io::ErrorKind::StorageFull.into())));

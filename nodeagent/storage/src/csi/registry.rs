@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_an_old_version_leaves_the_new_one_registered() {
+    async fn unregistering_an_old_driver_version_keeps_the_new_one_registered() {
         let registry = Registry::default();
         for (inode, path) in [(2, "/new"), (1, "/old")] {
             let driver = Driver { name: "d".into(), socket: path.into() };

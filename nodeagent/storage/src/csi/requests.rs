@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_gets_only_the_modes_and_the_group_that_it_knows() {
+    fn a_driver_gets_only_the_access_modes_and_mount_group_that_it_supports() {
         let newer = [Capability::PodModes, Capability::MountGroup];
         let csi = DriverVolume {
             attributes: [("pod".into(), "other".into())].into(),
