@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relist_tells_what_the_watch_missed() {
+    fn a_relist_emits_the_changes_that_the_watch_missed() {
         for keeps_copies in [true, false] {
             let mut table = Table { keeps_copies, ..Table::default() };
             let changes = table.apply(reset(vec![pod("a", "1", 2), pod("b", "2", 3), pod("c", "3", 4)], 5));

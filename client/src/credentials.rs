@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_for_one_server() {
+    fn credentials_apply_to_one_server() {
         assert!(is_same_server("https://A:6443/", "https://a:6443"));
         assert!(!is_same_server("https://a:6443", "https://a:6444"));
     }

@@ -440,7 +440,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_names_the_servers_in_the_family_that_has_answered() {
+    fn a_kubeconfig_lists_servers_in_the_address_family_that_responded() {
         let servers = ["192.0.2.1:1", "api.example:1", "192.0.2.2:1", "[2001:db8::1]:1"].map(String::from);
         for (answering, named) in [
             ("192.0.2.2:1", "192.0.2.1:1 api.example:1 192.0.2.2:1"),

@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_breaks_off_says_so_in_plain_words() {
+    fn a_truncated_response_gives_a_clear_error() {
         let said = |status| ClientError::of_stream(Operation::new("read", "a log"), &status).to_string();
         let broken = said(Status::from_error(std::io::Error::other("h2 protocol error").into()));
         assert!(broken.contains("the API server has stopped") && !broken.contains("h2"), "{broken}");
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_something_else_is_no_api_server() {
+    fn a_peer_with_another_protocol_is_reported_as_not_an_api_server() {
         let of = |cause: &str| Status::from_error(std::io::Error::other(cause.to_owned()).into());
         assert!(is_protocol_mismatch(&of("connection error detected: frame with invalid size")));
         assert!(!is_protocol_mismatch(&of("connection reset by peer")));

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_earlier_time_counts() {
+    fn the_earlier_due_time_wins() {
         let mut core = core();
         let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_key_does_not_come() {
+    fn a_removed_key_is_not_delivered() {
         let mut core = core();
         let now = Instant::now();
         core.add("a", now);

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_steps() {
+    fn reflector_state_transitions() {
         let lines: Vec<&str> = STEPS.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         assert_eq!(lines.len(), 20);
         for line in lines {

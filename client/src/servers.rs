@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_read() {
+    fn server_lists_are_parsed() {
         for (text, read) in [
             ("http://10.0.0.1:7650", "http://10.0.0.1:7650"),
             (" a:1 , http://b:2/", "http://a:1,http://b:2"),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_list_says_which_address_and_why() {
+    fn an_invalid_server_list_reports_the_address_and_the_reason() {
         for (text, address, why) in [
             ("", "", "an address is empty"),
             ("http://a:1,,http://b:2", "", "an address is empty"),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_tries() {
+    fn server_retry_cases() {
         use Retry::{Always, NeverSent};
         use RetryStep::{BackOff, GiveUp, NextServer};
         let early = Duration::ZERO;

@@ -46,7 +46,7 @@ async fn eventually(mut check: impl FnMut() -> Option<String>) {
 }
 
 #[tokio::test]
-async fn many_are_created_with_few_calls_and_each_has_its_own_answer() {
+async fn batch_create_uses_few_calls_and_returns_a_result_per_object() {
     let (fake, client) = fake().await;
     client.create(pod("p-700")).await.unwrap();
     let before = fake.calls("create_many");
@@ -75,7 +75,7 @@ async fn many_are_created_with_few_calls_and_each_has_its_own_answer() {
 }
 
 #[tokio::test]
-async fn calls_of_every_sort() {
+async fn each_call_type_works() {
     let (fake, client) = fake().await;
     let created = client.create(labelled("a", "web")).await.unwrap();
     assert!(!created.uid().is_empty() && created.revision() > 0);
@@ -147,7 +147,7 @@ async fn lists_have_all_pages_at_one_revision() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_changes_in_order() {
+async fn a_watch_delivers_changes_in_order() {
     let (fake, client) = fake().await;
     fake.put(labelled("a", "web"));
     let mut watch = client.watch::<Pod>(&Query::all().with_labels("app=web"), 0).await.unwrap();
@@ -176,7 +176,7 @@ async fn a_watch_tells_changes_in_order() {
 }
 
 #[tokio::test]
-async fn a_lost_server_is_left_for_the_next_one() {
+async fn the_client_fails_over_to_the_next_server() {
     let (fake, _) = fake().await;
     fake.put(pod("a"));
     let options = Options::servers(&format!("127.0.0.1:1,{}", fake.url()));
@@ -231,7 +231,7 @@ async fn a_lost_server_is_left_for_the_next_one() {
 }
 
 #[tokio::test]
-async fn a_silent_server_is_given_up() {
+async fn an_unresponsive_server_times_out() {
     // This server accepts connections and never responds.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -242,7 +242,7 @@ async fn a_silent_server_is_given_up() {
 }
 
 #[tokio::test]
-async fn nodes_may_take_their_time_with_images() {
+async fn slow_image_calls_to_nodes_do_not_time_out() {
     let (fake, _) = fake().await;
     fake.lag(Duration::from_millis(600));
     let options = Options { request_timeout: Duration::from_millis(200), ..Options::servers(&fake.url()) };
@@ -428,7 +428,7 @@ fn log_of(container: &str) -> LogsRequest {
 }
 
 #[tokio::test]
-async fn logs_come_in_pieces() {
+async fn logs_are_streamed_in_chunks() {
     let (fake, client) = fake().await;
     fake.log("default/a/main", "one line\nand another\n");
     let mut logs = client.logs(log_of("main")).await.unwrap();
@@ -441,7 +441,7 @@ async fn logs_come_in_pieces() {
 }
 
 #[tokio::test]
-async fn readers_who_pause_keep_no_other_from_reading() {
+async fn paused_readers_do_not_block_other_readers() {
     let (fake, client) = fake().await;
     fake.log("default/a/long", &"x".repeat(600_000));
     fake.log("default/a/short", "heard\n");
@@ -462,7 +462,7 @@ async fn readers_who_pause_keep_no_other_from_reading() {
 /// Many small unread messages must not end the connection. For example, a process writes short lines while the user's
 /// pager is paused.
 #[tokio::test]
-async fn many_small_pieces_wait_for_their_reader() {
+async fn many_small_chunks_are_buffered_for_their_reader() {
     let (_fake, client) = fake().await;
     let start = PortStart { namespace: "default".into(), pod: "a".into(), port: 7 };
     let (mut reader, writer) = client.port_forward(start).await.unwrap();
@@ -493,7 +493,7 @@ fn start(command: &[&str], stdin: bool) -> ExecStart {
 }
 
 #[tokio::test]
-async fn exec_goes_both_ways() {
+async fn exec_streams_in_both_directions() {
     let (fake, client) = fake().await;
     fake.put(pod("a"));
     let mut exec = client.exec(start(&["cat"], true)).await.unwrap();

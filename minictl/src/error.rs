@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_what_the_hint_is_about() {
+    fn the_hint_refers_to_the_missing_object() {
         for (object, message, hint) in [
             ("Pod default/web", "Pod default/web does not exist", "minictl get pods -A"),
             ("Pod team/web", "Namespace team does not exist", "minictl create namespace team"),
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_answer_is_what_to_look_at() {
+    fn the_hint_points_to_the_unresponsive_node() {
         let hint_for = |message: &str| {
             let operation = Operation::new("read the logs of", "Pod team/web");
             CliError::from(ClientError::Unavailable { operation, message: message.to_owned() }).hint()
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_too_early_is_sent_to_why() {
+    fn the_hint_for_a_pod_that_has_not_started_suggests_why() {
         let hint_for = |message: &str| {
             let operation = Operation::new("read the logs of", "Pod team/web");
             CliError::from(ClientError::Refused { operation, message: message.to_owned() }).hint()

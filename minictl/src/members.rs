@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_leaves_only_if_a_majority_stays() {
+    fn a_member_leaves_only_if_a_quorum_remains() {
         // The first member leaves.
         for (text, may_stay, may_be_removed) in [
             ("a b c", true, true),

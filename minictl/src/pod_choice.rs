@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_better_pods() {
+    fn pod_preference_order() {
         use PodPurpose::{Connect, Logs};
         for (purposes, better, worse) in [
             (&[Logs, Connect][..], "Pending created=2", "Pending unbound created=1"),

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_targets() {
+    fn target_argument_cases() {
         for (words, expected) in [
             ("pods", "Pod[]"),
             ("all", "Pod[]"),

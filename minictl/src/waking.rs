@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_waits() {
+    fn wake_wait_cases() {
         use State::{Stopped, WakeFailed, Waking, Woken};
         let object = Object::empty(Kind::StatefulSet);
         let one = AwaitedPods::OneOf(&object);

@@ -28,7 +28,7 @@ fn secret(fake: &Fake) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_target_is_stored_only_after_it_has_taken_the_test() {
+async fn a_target_is_stored_only_after_it_accepts_a_test_alert() {
     let fake = fake().await;
     let dir = tempfile::tempdir().expect("a directory");
     fake.answer_alarm_tests(taken());

@@ -76,7 +76,7 @@ fn fails_with(ran: &CommandOutput, part: &str) {
 }
 
 #[tokio::test]
-async fn a_move_is_followed_to_its_end() {
+async fn a_move_is_watched_until_it_completes() {
     let fake = cluster().await;
     let words = ["volume", "move", "data"];
     let key = "default/data";
@@ -98,7 +98,7 @@ async fn a_move_is_followed_to_its_end() {
 }
 
 #[tokio::test]
-async fn wrong_names_get_the_right_ones() {
+async fn errors_for_unknown_names_list_the_valid_ones() {
     let fake = cluster().await;
     fake.put(object(Kind::PersistentVolumeClaim, "csi", "spec: {storageClassName: driver}"));
     fake.put_backup(BackupSummary { name: "nightly-1".into(), ..BackupSummary::default() }, Vec::new());

@@ -27,7 +27,7 @@ data: {colour: red}
 ";
 
 #[tokio::test]
-async fn apply_tells_created_configured_and_unchanged() {
+async fn apply_reports_created_configured_and_unchanged() {
     let fake = fake().await;
     let dir = tempfile::tempdir().unwrap();
     let path = file(dir.path(), "m.yaml", MANIFEST);
@@ -85,7 +85,7 @@ async fn applying_to_a_terminating_object_is_reported() {
 }
 
 #[tokio::test]
-async fn pods_of_one_file_are_made_together() {
+async fn pods_of_one_file_are_created_in_one_batch() {
     let fake = fake().await;
     let dir = tempfile::tempdir().unwrap();
     let pod = |name: &str| {
@@ -268,7 +268,7 @@ async fn delete_waits_until_the_pod_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_grace_is_a_second_and_no_timeout_has_no_end() {
+async fn zero_grace_means_one_second_and_zero_timeout_waits_forever() {
     let fake = fake().await;
     fake.put(running("a"));
     let ending = async {
@@ -316,7 +316,7 @@ async fn watch_goes_on_and_survives_a_broken_stream() {
 }
 
 #[tokio::test]
-async fn logs_pass_raw_to_what_is_no_terminal() {
+async fn logs_are_written_raw_when_the_output_is_not_a_terminal() {
     let fake = fake().await;
     fake.put(running("a"));
     fake.log("default/a/main", "one\u{1b}[2J\ntwo\n");
@@ -341,7 +341,7 @@ async fn logs_pass_raw_to_what_is_no_terminal() {
 }
 
 #[tokio::test]
-async fn logs_of_many() {
+async fn logs_of_multiple_pods_and_containers() {
     let fake = fake().await;
     for name in ["a", "b"] {
         let mut pod = running(name);
@@ -370,7 +370,7 @@ async fn logs_of_many() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
+async fn port_forward_carries_connections_and_reports_errors() {
     let fake = fake().await;
     fake.put(running("a"));
     let missing = minictl(&fake, &["port-forward", "nobody", ":7"]).await;
@@ -435,7 +435,7 @@ async fn exec_passes_input_output_and_the_exit_code() {
 }
 
 #[tokio::test]
-async fn files_are_copied_in_and_out_and_nothing_leaves_its_place() {
+async fn cp_copies_both_ways_and_nothing_escapes_the_destination() {
     let entry = |path: &str, kind: EntryKind, link: &str| {
         let path = path.as_bytes().to_vec().into();
         let link = link.as_bytes().to_vec().into();
@@ -623,7 +623,7 @@ async fn describe_and_why_bring_the_events() {
 }
 
 #[tokio::test]
-async fn nodes_are_cordoned_and_given_back() {
+async fn nodes_are_cordoned_and_uncordoned() {
     let fake = fake().await;
     assert_eq!(ok(&minictl(&fake, &["cordon", "node-a"]).await), "node/node-a cordoned\n");
     assert_eq!(ok(&minictl(&fake, &["node", "cordon", "node-a"]).await), "node/node-a already cordoned\n");

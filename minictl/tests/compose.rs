@@ -144,7 +144,7 @@ async fn up_changes_nothing_if_a_check_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_release_shows_its_last_lines_and_gets_another_try() {
+async fn a_failed_rollout_shows_its_last_log_lines_and_is_retried() {
     let fake = fake().await;
     let dir = project(SHOP);
     fake.log(&format!("shop/db-1/{}", releases::LAST_LINES), "no space\u{1b}\n");

@@ -35,7 +35,7 @@ async fn logs(fake: &Fake, words: &str) -> CommandOutput {
 }
 
 #[tokio::test]
-async fn gone_pods_are_found_by_their_name_or_their_workload() {
+async fn deleted_pods_are_found_by_name_or_workload() {
     let fake = fake().await;
     let pods = vec![gone(&fake, ("a", "new"), 4, 0), gone(&fake, ("a", "old"), 9, 3), gone(&fake, ("b", "mid"), 5, 0)];
     let silent_nodes = [("node-b".to_owned(), "it did not answer in time".to_owned())].into();

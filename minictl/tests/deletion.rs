@@ -171,7 +171,7 @@ async fn a_drain_spares_empty_dirs_and_similar_nodes() {
 }
 
 #[tokio::test]
-async fn alarms_add_spares_a_foreign_secret_of_the_same_name() {
+async fn alarms_add_keeps_an_unmanaged_secret_of_the_same_name() {
     for (data, other_targets_secret, is_replaced) in [
         ("url: eA==, password: eA==", "other", false),
         ("token: eA==", "other", false),

@@ -132,7 +132,7 @@ fn data(fake: &Fake, name: &str) -> Json {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_administrator_gives_and_releases_hosts() {
+async fn an_administrator_assigns_and_releases_hosts() {
     let fake = fake().await;
     put(&fake, Kind::Namespace, "team", "{}");
     let records = "data: {a.example: old used, b.example: old until 2030-01-01T00:00:00Z, c.example: old used}";

@@ -254,7 +254,7 @@ async fn a_watch_says_what_happened_to_each_object() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wait_ends_when_it_is_so() {
+async fn wait_returns_when_the_condition_is_met() {
     let fake = fake().await;
     fake.put(running("a"));
     let phase = "--for=jsonpath={.status.phase}=Running";
@@ -470,7 +470,7 @@ async fn run_makes_a_pod_of_one_container() {
 }
 
 #[tokio::test]
-async fn events_are_of_an_object_or_of_a_type() {
+async fn events_are_filtered_by_object_or_type() {
     let fake = fake().await;
     for (name, pod, kind) in [("a.1", "a", "Normal"), ("a.2", "a", "Warning"), ("b.1", "b", "Warning")] {
         let about =
@@ -495,7 +495,7 @@ async fn events_are_of_an_object_or_of_a_type() {
 }
 
 #[tokio::test]
-async fn copies_begin_at_the_working_directory_and_again_when_they_broke() {
+async fn cp_resolves_paths_from_the_working_directory_and_retries_after_failures() {
     let fake = fake().await;
     let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));

@@ -21,7 +21,7 @@ fn put_node(fake: &Fake, name: &str, ready: &str, other: &str) {
 }
 
 #[tokio::test]
-async fn an_old_api_server_knows_no_stage() {
+async fn an_old_api_server_has_no_encryption_stage() {
     let fake = fake().await;
     let status = minictl(&fake, &["network", "status"]).await;
     let page = ok(&status);

@@ -34,7 +34,7 @@ fn two_problems() -> ProblemList {
 }
 
 #[tokio::test]
-async fn problems_are_listed_for_people_and_for_programs() {
+async fn problems_are_listed_in_human_and_machine_readable_formats() {
     let fake = fake().await;
     fake.put_problems(ProblemList { left_out: 7, lacks_alarm_target: true, ..two_problems() });
     let listed = minictl(&fake, &["problems"]).await;
@@ -84,7 +84,7 @@ async fn no_problems_is_said_only_when_that_is_known() {
 }
 
 #[tokio::test]
-async fn a_watch_of_problems_tells_of_an_outage_and_goes_on() {
+async fn a_problem_watch_reports_an_outage_and_continues() {
     let fake = fake().await;
     fake.put_problems(ProblemList::default());
     let mut watch = Running(command(&fake.url(), &["problems", "-w"]).spawn().expect("minictl starts"));

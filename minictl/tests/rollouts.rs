@@ -94,7 +94,7 @@ async fn undo_takes_the_last_good_template_and_names_the_old_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn why_leads_to_the_kept_log_of_the_pod_that_has_made_a_release_fail() {
+async fn why_points_to_the_retained_log_of_the_pod_that_failed_a_rollout() {
     let fake = fake().await;
     fake.log(&format!("default/a-3-x/{}", minipod_proto::releases::LAST_LINES), "panic\n");
     let record = json!({"phase": "RolledBack", "failedPod": {"name": "a-3-x", "container": "c"}}).to_string();

@@ -92,7 +92,7 @@ async fn fake() -> Fake {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_terminal_is_given_back_after_the_program() {
+async fn the_terminal_is_restored_after_the_command_exits() {
     let fake = fake().await;
     let mut stage = TerminalSession::with(&fake.url(), &["exec", "-it", "web", "--", "exit", "7"]);
     let before = format!("{:?}", stage.modes().local_modes);
@@ -104,7 +104,7 @@ async fn the_terminal_is_given_back_after_the_program() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_terminal_is_given_back_after_a_signal() {
+async fn the_terminal_is_restored_after_a_signal() {
     let fake = fake().await;
     for (signal, code) in [("TERM", 143), ("HUP", 129), ("INT", 130), ("QUIT", 131)] {
         let mut stage = TerminalSession::with(&fake.url(), &["exec", "-it", "web", "--", "cat"]);
@@ -127,7 +127,7 @@ async fn the_terminal_is_given_back_after_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_progress_of_a_release_stays_in_one_line_until_the_pods_are_back() {
+async fn rollout_progress_stays_on_one_line_until_the_pods_are_back() {
     let fake = fake().await;
     fake.put(sidecars::release("Progressing"));
     let mut stage = TerminalSession::with(&fake.url(), &["rollout", "status", sidecars::NAME, "--timeout=20s"]);

@@ -133,7 +133,7 @@ async fn shop() -> Fake {
 }
 
 #[tokio::test]
-async fn a_key_works_once_and_only_the_page_itself_gets_data() {
+async fn a_key_works_once_and_only_the_dashboard_itself_gets_data() {
     let fake = shop().await;
     let mut page = RunningDashboard::start(&fake, &[]);
     let shell = page.get(APP, "");
@@ -184,7 +184,7 @@ async fn another_user_cannot_use_the_key_unless_that_user_has_run_sudo() {
 }
 
 #[tokio::test]
-async fn the_views_only_read_and_keep_text_as_text() {
+async fn the_views_are_read_only_and_escape_text() {
     let fake = shop().await;
     let [object_kind, namespace, name, cause] = ["Deployment", "default", "web", MARKUP].map(str::to_owned);
     let problems = vec![Problem { object_kind, namespace, name, cause, ..Problem::default() }];
@@ -252,7 +252,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
 }
 
 #[tokio::test]
-async fn without_the_api_server_the_data_is_old_and_not_all_is_well() {
+async fn without_the_api_server_the_dashboard_shows_stale_data_and_is_not_healthy() {
     let fake = shop().await;
     fake.put_problems(ProblemList::default());
     let page = RunningDashboard::start(&fake, &[]);

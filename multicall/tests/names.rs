@@ -10,7 +10,7 @@ fn run(name: &str, arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn the_name_or_the_first_argument_chooses_the_part() {
+fn the_binary_name_or_first_argument_selects_the_component() {
     for (name, word) in [
         ("minipod-apiserver", "apiserver"),
         ("minipod-scheduler", "scheduler"),
@@ -28,7 +28,7 @@ fn the_name_or_the_first_argument_chooses_the_part() {
 }
 
 #[test]
-fn traces_name_the_part() {
+fn traces_identify_the_component() {
     // The collector is this socket, which nobody serves. The scheduler exits at once, because its kubeconfig is
     // invalid.
     let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -10,7 +10,7 @@ fn paths<T>(parsed: &ParsedContent<T>) -> Vec<&str> {
 }
 
 #[test]
-fn unknown_fields_and_words_survive_a_write() {
+fn unknown_fields_and_enum_values_survive_a_write() {
     let port = json!({"name": "web", "port": 80, "protocol": "QUIC", "targetPort": "http", "later": [1]});
     let spec = json!({"type": "Later", "ports": [port], "sessionAffinity": "None", "later": {"a": false}});
     let json = json!({"spec": spec, "status": {"loadBalancer": {}}, "later": "x"});
@@ -37,7 +37,7 @@ fn a_template_stays_exactly_as_it_is_stored() {
 }
 
 #[test]
-fn a_wrong_value_is_named_and_hides_no_other() {
+fn each_invalid_value_is_reported() {
     let ports = json!([{"port": "80", "name": "a"}, 7, {"port": 81, "appProtocol": null}]);
     let json = json!({"spec": {"ports": ports, "selector": {"app": 1}, "clusterIP": "None"}, "status": []});
     let parsed = ParsedContent::<Service>::of_json(json);

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_sentences_of_earlier_releases_have_a_meaning() {
+    fn only_known_legacy_messages_are_interpreted() {
         for (sequence, lacks_kinds) in [(0, true), (1, false)] {
             let json = format!(r#"{{"sequence":{sequence},"leftOut":["dev may not list roles in shop"]}}"#);
             assert_eq!(Manifest::decode(json.as_bytes()).unwrap().lacks_kinds, lacks_kinds);

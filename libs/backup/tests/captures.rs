@@ -70,7 +70,7 @@ fn writes_through_mmap_reach_the_next_save_and_the_capture() {
 }
 
 #[test]
-fn files_with_equal_size_and_times_change_places() {
+fn swapped_files_with_equal_size_and_times_are_detected() {
     let fixture = Fixture::new();
     let volume = fixture.path("volume");
 

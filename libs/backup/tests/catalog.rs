@@ -89,7 +89,7 @@ fn a_damaged_snapshot_file_is_shown_and_costs_no_data_until_it_is_deleted() {
 }
 
 #[test]
-fn an_amended_backup_keeps_its_files_and_its_place() {
+fn an_amended_backup_keeps_its_files_and_its_position() {
     let fixture = Fixture::new();
     let repository = &fixture.repository;
     let mut first = Manifest { name: "first".into(), ..Manifest::default() };

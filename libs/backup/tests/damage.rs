@@ -99,7 +99,7 @@ fn a_lost_or_damaged_index_is_made_again() {
 }
 
 #[test]
-fn a_prune_spares_what_a_lost_directory_may_name_and_frees_later_garbage() {
+fn a_prune_keeps_blobs_that_a_lost_directory_may_reference_and_frees_later_garbage() {
     let fixture = Fixture::new();
     let (first, [directories, _]) = first_backup(&fixture);
     fs::rename(&directories, fixture.path("away")).unwrap();

@@ -99,7 +99,7 @@ fn a_restore_gives_the_saved_tree() {
 }
 
 #[test]
-fn a_backup_survives_restic_tag_and_foreign_snapshots_stay() {
+fn a_backup_survives_restic_tag_and_third_party_snapshots_are_kept() {
     let fixture = Fixture::new();
     fixture.write("file", "content");
     let saved = fixture.save("backup", None);

@@ -158,7 +158,7 @@ fn other_services_work_with_host_style_and_a_session_token() {
 }
 
 #[test]
-fn a_backup_passes_through_pages_and_server_errors() {
+fn a_backup_handles_pagination_and_server_errors() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let storage = s3(&Server::start(AMAZON), runtime.handle().clone()).unwrap();
     let mut fixture = Fixture::new();

@@ -172,7 +172,7 @@ fn a_limit_refuses_packs_until_others_are_removed() {
 }
 
 #[test]
-fn a_full_disk_loses_its_leftovers_and_still_takes_an_index() {
+fn a_full_disk_is_cleared_of_leftovers_and_still_accepts_an_index() {
     // The mount disappears when the shell exits at the end of this test.
     let dir = tempfile::tempdir().unwrap();
     let mut shell = Command::new("unshare");

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_jump_neither_ends_a_timer_nor_stops_it() {
+    fn a_clock_jump_neither_fires_nor_stalls_a_timer() {
         const START_MS: i64 = 1_800_000_000_000;
         const DAY_S: i64 = 86_400;
 

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_durations() {
+    fn durations_are_formatted_as_ages() {
         for (seconds, text) in [
             (-5, "<invalid>"),
             (-1, "0s"),

@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_templates() {
+    fn jsonpath_templates_are_evaluated() {
         for (template, shown) in [
             ("{.kind}", "List"),
             (".kind", "List"),
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_template_is_told() {
+    fn invalid_jsonpath_templates_are_reported() {
         for (template, part) in [
             ("{.kind", "not closed"),
             ("{range .items[*]}", "no {end}"),

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_states() {
+    fn pod_status_column_cases() {
         let lines: Vec<&str> = TABLE.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         assert_eq!(lines.len(), 43);
         for line in lines {
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_restart_is_told() {
+    fn the_last_restart_is_shown() {
         let mut pod = pod("phase=Running Initialized Ready app:ready^2 app:ready^1");
         for (status, end) in pod.status_mut().container_statuses.iter_mut().zip([100, 50]) {
             let ended = ContainerStateTerminated { finished_at: Some(Time::from_unix(end, 0)), ..Default::default() };

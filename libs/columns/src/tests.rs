@@ -108,7 +108,7 @@ fn cells_are_those_of_kubectl() {
 }
 
 #[test]
-fn a_sidecar_shows_its_release() {
+fn a_sidecar_shows_its_rollout() {
     for (kind, selector, shown, phase, status) in [
         ("Sidecar", json!({"matchLabels": {"app": "shop"}}), "app=shop", "Paused", "Paused"),
         ("ClusterSidecar", json!({}), "<all>", "Complete", "Complete,Untried"),

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_marked_end_is_an_end() {
+    fn only_an_explicit_end_marker_counts_as_eof() {
         for is_marked in [true, false] {
             let (messages, chunks) = mpsc::channel(4);
             let mut writer = Writer { messages, wrap: std::convert::identity, chunk_bytes: 3 };

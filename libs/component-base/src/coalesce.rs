@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_ready_together_is_written_together() {
+    async fn writes_that_are_ready_together_are_coalesced() {
         let (ours, mut theirs) = duplex(1 << 20);
         let mut connection = Coalesced::new(Counting { inner: ours, writes: 0, most: usize::MAX });
         let mut flushes = 0;

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_in_labels_stays_text() {
+    fn label_values_are_escaped() {
         let mut page = Exposition::default();
         page.gauge("empty", "None.");
         let odd = labels(&[("image", "a\"} 1\nb\\")]).and(&[("pod", "ü")]);

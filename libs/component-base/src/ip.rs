@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_address_gives_way_to_the_lasting_one_of_its_network() {
+    fn a_stable_address_is_preferred_to_a_temporary_one_of_the_same_network() {
         let listed = "\
             20010db8000100000000000000000001 02 40 00 01     eth0
             20010db8000100000000000000000002 02 40 00 20     eth0
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_port_at_all_addresses_takes_both_families() {
+    async fn a_wildcard_listener_accepts_both_address_families() {
         let listener = listen(SocketAddr::new(any_address(), 0), true).expect("a port");
         let port = listener.local_addr().expect("an address").port();
         for loopback in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {

@@ -39,7 +39,7 @@ mod tests {
     struct Named(String, #[source] std::io::Error);
 
     #[test]
-    fn causes_are_told_and_no_text_is_endless() {
+    fn error_causes_are_included_and_their_length_is_bounded() {
         let error = |name: &str| Named(name.to_owned(), std::io::Error::other("broken"));
         assert_eq!(chain(&error("x")), "read x: broken");
         let text = chain(&error(&"ä".repeat(3 << 20)));

@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variables_of_the_specification_are_followed() {
+    fn standard_opentelemetry_environment_variables_are_honoured() {
         let of = |text: &str| {
             let variables: Vec<(&str, &str)> = text.split(' ').filter_map(|pair| pair.split_once('=')).collect();
             Collector::from_variables(|name| {
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_collector_or_format_is_said() {
+    async fn an_invalid_collector_or_format_is_reported() {
         let exporter_for = |endpoint: &str, ca_file: Option<&str>| {
             let endpoint = endpoint.to_owned();
             let ca_file = ca_file.map(PathBuf::from);
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_users_text_begins_no_line_and_controls_no_terminal() {
+    fn user_text_cannot_inject_log_lines_or_terminal_controls() {
         let text = "a\nERROR b\r\u{1b}[2J\u{9b}\u{2028}\u{202e}";
         for format in ["text", "json"] {
             let (file, path) = tempfile::NamedTempFile::new().expect("a file").into_parts();

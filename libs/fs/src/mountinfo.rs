@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn random_lines_give_their_fields_back_and_cut_lines_no_other_path() {
+    fn random_lines_round_trip_and_truncated_lines_yield_no_other_path() {
         let mut random = Rng::with_seed(1);
         for _ in 0..2_000 {
             let ((root, escaped_root), (point, escaped_point)) = (random_path(&mut random), random_path(&mut random));

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_that_no_path_reaches_goes_with_a_small_stack_and_few_descriptors() {
+    fn a_very_deep_tree_is_removed_with_a_small_stack_and_few_descriptors() {
         let dir = tempfile::tempdir().expect("tempdir");
         let top = dir.path().join("top");
         std::fs::create_dir(&top).expect("make");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn two_that_remove_the_same_leave_nothing() {
+    fn concurrent_removals_of_one_tree_leave_nothing() {
         let dir = tempfile::tempdir().expect("tempdir");
         let top = dir.path().join("top");
         for number in 0..2_000 {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn mount_points_go_and_mounted_files_stay() {
+    fn mount_points_are_removed_and_mounted_files_are_kept() {
         let dir = tempfile::tempdir().expect("tempdir");
         let top = dir.path().join("top");
         let outside = dir.path().join("outside");

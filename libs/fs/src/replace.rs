@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_open_file_takes_more_and_a_failure_leaves_it() {
+    fn the_open_file_accepts_appends_and_survives_a_failed_replacement() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("log");
         let temp_path = dir.path().join("log.new");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_content_is_there_alone() {
+    fn a_replacement_leaves_only_the_newest_content() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("state");
         let spare = dir.path().join("state.spare");

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_authority_and_not_the_request_decides_on_the_names() {
+    fn the_ca_and_not_the_request_determines_the_names() {
         let now = SystemTime::now();
         let authority = CertificateAuthority::create(now).expect("an authority");
         let again = CertificateAuthority::from_pem(authority.certificate(), &authority.key()).expect("its files");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_certificates() {
+    fn invalid_strings_are_rejected_as_certificates() {
         for text in ["", "x", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
             assert!(Certificate::from_pem(text).is_err(), "{text}");
         }

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_read_as_they_are_written() {
+    fn join_tokens_round_trip() {
         for _ in 0..100 {
             let bootstrap = BootstrapToken::generate().expect("randomness");
             assert_eq!(bootstrap.to_string().parse(), Ok(bootstrap.clone()));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_token_says_what_is_wrong() {
+    fn an_invalid_token_error_gives_the_reason() {
         let secret = "abcdef.0123456789abcdef";
         let digits = "00".repeat(32);
         for (text, why) in [

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn the_members_of_one_cluster_have_one_authority_of_their_own() {
+    fn the_members_of_a_cluster_share_a_dedicated_ca() {
         let now = SystemTime::now();
         let [ours, theirs] = [(); 2].map(|()| CertificateAuthority::create(now).expect("a CA"));
         let key =

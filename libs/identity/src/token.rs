@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_its_time_and_its_service() {
+    fn a_token_is_valid_only_for_its_lifetime_and_audience() {
         let key = TokenKey::from_pem(&TokenKey::generate().unwrap()).unwrap();
         let token = key.sign(&claims()).unwrap();
         assert_eq!(key.verify(&token, &[API], 150), Ok(claims()));

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_member_of_the_nodes_is_a_node() {
+    fn only_a_member_of_the_nodes_group_is_a_node() {
         assert_eq!(User::node("a").node_name(), Some("a"));
         assert_eq!(User::new("system:node:a", []).node_name(), None);
         assert_eq!(User::new("a", [NODES.to_owned()]).node_name(), None);

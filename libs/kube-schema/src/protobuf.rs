@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_bodies_are_named() {
+    fn invalid_bodies_are_reported() {
         let many = bytes(1, &[&bytes(14, &[]).repeat(MAX_VALUES)]);
         for (body, why) in [
             (b"{}".to_vec(), "does not begin"),

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_patches_are_named() {
+    fn invalid_patches_are_reported() {
         for (patch, why) in [
             (json!([]), "no JSON object"),
             (json!({"spec": {"containers": [{"image": "a"}]}}), "spec: containers: an element lacks name"),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_that_names_the_order_gives_any_list() {
+    fn a_patch_with_an_element_order_can_produce_any_list() {
         let mut random = fastrand::Rng::with_seed(21);
         for _ in 0..500 {
             let [old, new] = [(); 2].map(|()| {

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_reads_its_own_texts() {
+    fn a_route_source_parses_its_own_string_form() {
         for source in [Source::new(ApiKind::HttpRoute, "a", "b.c"), Source::new(ApiKind::GatewayClass, "", "b")] {
             assert_eq!(Source::parse(&source.to_string()).as_ref(), Some(&source));
             assert_eq!(Source::of_stored_key(&source.stored_key()), Some(source));

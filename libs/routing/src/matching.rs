@@ -190,7 +190,7 @@ mod tests {
     use crate::route::BasicAuth;
 
     #[test]
-    fn a_host_has_its_own_site_or_that_of_one_label_less() {
+    fn a_host_matches_its_exact_site_or_a_single_label_wildcard() {
         let sites = ["a.example", "*.example", ""];
         let site = |authority: &str| site_for(&host_name(authority), |host| sites.into_iter().find(|it| *it == host));
         let found = ["A.Example.:8080", "b.example", "c.b.example", "example", "[::1]"].map(site);

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_gets_one_form() {
+    fn request_paths_are_normalized() {
         for (path, want) in [
             ("/", Ok("/")),
             ("/a/b.txt", Ok("/a/b.txt")),

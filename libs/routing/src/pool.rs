@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_right_grant_keeps_a_service_at_the_address_of_the_gateway() {
+    fn only_a_valid_grant_keeps_a_service_at_the_gateway_address() {
         let pieces = ["192.0.2.1=git", "192.0.2.2=git", "192.0.2.1=web", "192.0.2.1", "192.0.2.1=", "=git", "ä"];
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..500 {

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn links_that_lead_out() {
+    fn symlinks_that_escape_the_tree_are_detected() {
         for (path, text, out) in [
             ("l", "a", false),
             ("l", "a/b/c", false),

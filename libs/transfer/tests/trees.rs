@@ -108,7 +108,7 @@ fn a_copy_preserves_content_and_attributes() {
 }
 
 #[test]
-fn names_are_those_of_cp() {
+fn destination_names_follow_cp_semantics() {
     let dir = tempfile::tempdir().expect("tempdir");
     let at = |name: &str| dir.path().join(name);
     fs::write(at("file"), "content").expect("write");
@@ -151,7 +151,7 @@ fn names_are_those_of_cp() {
 }
 
 #[test]
-fn a_hostile_stream_makes_nothing_outside() {
+fn a_hostile_stream_creates_nothing_outside_the_destination() {
     let outside = tempfile::tempdir().expect("tempdir");
     fs::write(outside.path().join("file"), "untouched").expect("write");
     let out = outside.path().to_str().expect("UTF-8").to_owned();

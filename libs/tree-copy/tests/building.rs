@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 
 #[test]
-fn a_builder_makes_what_a_walker_saw() {
+fn a_builder_recreates_the_walked_tree() {
     for seed in 0..3 {
         let fixture = Fixture::new();
         fill(&fixture, &mut Rng::with_seed(seed));
@@ -65,7 +65,7 @@ fn a_builder_refuses_paths_that_leave_the_root() {
 }
 
 #[test]
-fn a_walker_does_not_open_what_took_the_place_of_a_file() {
+fn a_walker_does_not_open_an_entry_that_replaced_a_file() {
     let fixture = Fixture::new();
     let path = fixture.source.join("file");
     fs::write(&path, "mine").unwrap();

@@ -80,7 +80,7 @@ fn a_later_pass_reads_changed_files_and_sends_changed_blocks() {
 }
 
 #[test]
-fn files_that_were_linked_go_their_own_ways() {
+fn formerly_hard_linked_files_become_independent() {
     let fixture = Fixture::new();
     let [a, b, c] = ["a", "b", "c"].map(|name| fixture.source.join(name));
     fs::write(&a, "shared").unwrap();

@@ -75,7 +75,7 @@ fn a_switch_may_have_a_value() {
 }
 
 #[test]
-fn a_dry_run_may_say_where() {
+fn dry_run_accepts_a_mode() {
     for (words, expected) in [
         ("", Some(false)),
         ("--dry-run", Some(true)),

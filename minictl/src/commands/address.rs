@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_says_why_an_address_has_not_one_holder() {
+    fn the_list_explains_why_a_vip_does_not_have_exactly_one_owner() {
         let node = |(index, state): (usize, &str)| {
             let list = |name| Vec::from_iter((state == name).then(|| "192.0.2.1".to_owned()));
             let problem = if state == "broken" { state.to_owned() } else { String::new() };

@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sides_are_read() {
+    fn cp_source_and_destination_are_parsed() {
         let remote = |namespace: &str, pod: &str, path: &str| CopyLocation::Remote {
             namespace: namespace.into(),
             pod: pod.into(),

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_person_with_several_clusters_is_asked() {
+    fn down_prompts_only_interactively_and_with_several_clusters() {
         for (all, clusters, is_interactive, asks) in
             [(false, 2, true, true), (false, 1, true, false), (false, 2, false, false), (true, 2, true, false)]
         {

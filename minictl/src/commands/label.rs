@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_changes() {
+    fn label_change_cases() {
         let mut pod = Pod::default();
         pod.meta_mut().labels =
             [("app", "web"), ("tier", "front")].map(|(key, value)| (key.into(), value.into())).into();

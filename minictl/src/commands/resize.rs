@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_follows_where_it_was_its_request() {
+    fn a_limit_equal_to_its_request_is_resized_with_it() {
         let amounts = |text: &str| text.parse::<Amounts>().expect("good");
         for (present, cpu, want) in [
             (of(&[], &[]), "500m", of(&[("cpu", "500m")], &[])),

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_accepted_word_loses_none_of_its_parts() {
+    fn parsing_a_taint_preserves_all_its_parts() {
         const PIECES: [&str; 9] = ["a", "x.io/b", "=", ":", "-", ":NoSchedule", ":NoExecute", "=v", "ü"];
         let mut random = fastrand::Rng::with_seed(1);
         let mut accepted = 0;
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_taints() {
+    fn taint_argument_cases() {
         let mut node = Node::default();
         node.spec_mut().taints = ["a=1:NoSchedule", "a:NoExecute"].map(|word| change(word).expect(word).taint).into();
         for (words, overwrite, expected) in [

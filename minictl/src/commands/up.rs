@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_by_word() {
+    fn node_arguments_are_parsed() {
         let shown = |text: &str| node(text, &[]).map(|node| format!("{} {}", node.name, node.allocatable)).ok();
         assert_eq!(shown("a").as_deref(), Some("a cpu=4,memory=2Gi"));
         assert_eq!(shown("a=cpu=1,memory=1Gi").as_deref(), Some("a cpu=1,memory=1Gi"));

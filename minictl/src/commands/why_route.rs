@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_must_lead_to_the_nodes() {
+    fn a_hostname_must_resolve_to_the_nodes() {
         let set =
             |text: &str| text.split_whitespace().map(|it| it.parse().expect("an address")).collect::<BTreeSet<_>>();
         let nodes = set("192.0.2.1 192.0.2.2");

@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_addresses() {
+    fn server_address_precedence() {
         let context = |name: &str, server: &str, namespace: &str| Context {
             name: name.into(),
             server: server.into(),

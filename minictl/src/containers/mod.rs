@@ -73,7 +73,7 @@ mod tests {
     const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
     #[test]
-    fn the_container_that_is_meant() {
+    fn the_intended_container_is_selected() {
         let mut pod = Pod::default();
         assert_eq!(pod.default_container(), "");
         let container = |name: &str| Container { name: name.into(), ..Container::default() };

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_by_their_marks() {
+    fn text_encodings_are_detected_by_byte_order_mark() {
         let text = "a: Zürich\r\nb: \u{1f600}\n";
         let utf16 = |order: fn(u16) -> [u8; 2]| -> Vec<u8> { text.encode_utf16().flat_map(order).collect() };
         let little = utf16(u16::to_le_bytes);

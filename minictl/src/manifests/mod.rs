@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_can_be_made_anew_and_a_manifest_stays_as_it_is() {
+    fn an_export_can_be_recreated_and_a_manifest_is_unchanged() {
         for (metadata, node) in [("{name: a, uid: u, resourceVersion: \"7\"}", ""), ("{name: a}", "node-a")] {
             let spec = "{nodeName: node-a, containers: [{name: a, image: x}]}";
             let text = format!("{{apiVersion: v1, kind: Pod, metadata: {metadata}, spec: {spec}}}");
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_follow_each_other_are_made_together() {
+    fn consecutive_pods_are_created_in_one_batch() {
         let kinds =
             [Kind::Pod, Kind::Pod, Kind::Namespace, Kind::Pod, Kind::ConfigMap, Kind::ConfigMap, Kind::Pod, Kind::Pod];
         let groups = creation_groups(kinds.into_iter().map(Object::empty).collect());
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read() {
+    fn unreadable_manifests_give_errors() {
         let other = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: other}\n";
         let dir = files(&[("empty.yaml", "# nothing\n"), ("other.yaml", other), ("x.txt", "")]);
         std::fs::write(dir.path().join("latin.yaml"), b"a: b\nc: \xe4\n").expect("written");

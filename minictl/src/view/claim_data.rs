@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_out_depends_on_the_copies() {
+    fn recovery_advice_depends_on_the_available_copies() {
         let promote = "minictl volume promote data -n shop";
         let restore = "minictl backup restore nightly-1 --from nas --claim data -n shop";
         for (is_automatic, has_backup, state, want, unwanted) in [

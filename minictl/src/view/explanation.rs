@@ -284,7 +284,7 @@ it would fit
     }
 
     #[test]
-    fn where_pods_would_go() {
+    fn predicted_pod_placement_is_shown() {
         let placement = |copy, node: &str| Placement { pod: "web".into(), copy, node: node.into() };
         let fit = FitResponse {
             placements: vec![placement(1, "b"), placement(2, "a"), placement(3, "b")],

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_names_the_first_wrong_step() {
+    fn the_last_line_reports_the_first_failing_step() {
         let step =
             |name: &str, is_wrong, is_warning| Step { name: name.into(), text: "a\n".into(), is_wrong, is_warning };
         let all = [step("address", false, true), step("service", true, false), step("policy", true, false)];

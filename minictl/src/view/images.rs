@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_on_a_node_that_is_away_does_not_count() {
+    fn a_replica_on_an_unavailable_node_does_not_count() {
         let table = copies(&[image("a off", "")], &[], &["off".to_owned()]).render(false);
         assert!(Vec::from_iter(table.split_whitespace()).ends_with(&["1", "a,off(away)"]), "{table}");
     }

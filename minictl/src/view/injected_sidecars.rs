@@ -115,7 +115,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn why_names_each_troubled_version_once() {
+    fn why_lists_each_failing_version_once() {
         let mut pod = pod_in_handover();
         let text = |pod: &Pod| why::why(pod, None, &[], Time::from_unix(60, 0));
         let expected = r"pod shop/web: Running, on a

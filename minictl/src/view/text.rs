@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controls_are_shown() {
+    fn control_characters_are_shown_escaped() {
         assert_eq!(line("plain ü 日本"), "plain ü 日本");
         assert_eq!(line("a\u{1b}[2Jb"), "a\\u{1b}[2Jb");
         assert_eq!(line("two\nlines\t"), "two\\nlines\\t");

@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_that_its_deletion_has_ended_has_not_failed() {
+    fn a_pod_terminated_by_deletion_is_not_shown_as_failed() {
         let mut pod: Pod = serde_json::from_str(r#"{"status": {"phase": "Failed"}}"#).expect("a pod");
         assert!(super::first_problem(&pod).is_some_and(|text| text.starts_with("has failed")));
         pod.meta_mut().deletion_timestamp = Some(Time::default());
@@ -303,7 +303,7 @@ mod tests {
     const CASES: &str = include_str!("../../testdata/why.txt");
 
     #[test]
-    fn the_table_of_reasons() {
+    fn why_explains_each_pod_reason() {
         let mut checked = 0;
         for case in CASES.split("\n=====\n") {
             let (objects, expected) = case.split_once("\n-----\n").expect("objects and text");
@@ -324,10 +324,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_silent_or_cut_off_is_told() {
+    fn an_unreachable_or_partitioned_node_is_reported() {
         let then = Time::from_unix(1_790_000_000, 0);
         let now = Time::from_unix(1_790_000_060, 0);
-        let trouble = |conditions: &[(&str, &str, &str)]| {
+        let problems_with = |conditions: &[(&str, &str, &str)]| {
             let mut node = Node::default();
             for (kind, status, message) in conditions {
                 node.status_mut().set_condition(kind, status, "", message, then);
@@ -336,11 +336,11 @@ mod tests {
         };
 
         let well = ("Ready", "True", "");
-        assert_eq!(first_problem(&[well, ("NetworkUnavailable", "False", "")]), "");
-        let silent = first_problem(&[("Ready", "Unknown", "not heard from")]);
+        assert_eq!(problems_with(&[well, ("NetworkUnavailable", "False", "")]), "");
+        let silent = problems_with(&[("Ready", "Unknown", "not heard from")]);
         assert!(silent.starts_with("node a is not ready for 60s: not heard from\n  its pods show"), "{silent}");
         assert!(silent.contains("check its clock, its data disk"), "{silent}");
-        assert_eq!(first_problem(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
+        assert_eq!(problems_with(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
 
         let mut both = Node::default();
         both.status_mut().set_condition("Ready", "False", "DNSFailed", "no names", then);
@@ -349,7 +349,7 @@ mod tests {
             node_problems("a", Some(&both), now).ends_with("no names\n  that is what it said last: it is silent now\n")
         );
 
-        let cut_off = first_problem(&[well, ("NetworkUnavailable", "True", "no way to b")]);
+        let cut_off = problems_with(&[well, ("NetworkUnavailable", "True", "no way to b")]);
         assert_eq!(cut_off, "node a does not reach all other nodes' pods for 60s: no way to b\n");
         let mut outside = Node::default();
         outside
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_resize_is_told() {
+    fn an_unfinished_resize_is_reported() {
         for (kind, reason, message, want) in [
             (resize::PENDING, "Deferred", "no room", "a resize is pending for 60s: Deferred no room\n"),
             (resize::IN_PROGRESS, "", "", "a resize is in progress for 60s\n"),

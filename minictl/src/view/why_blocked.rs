@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn held_writes_are_shown_until_a_later_success() {
+    fn throttled_writes_are_shown_until_a_later_success() {
         let event = |kind: &str, reason: &str, second: i64| Event {
             r#type: kind.into(),
             reason: reason.into(),

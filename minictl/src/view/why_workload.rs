@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_tells_its_state_and_what_holds_it_up() {
+    fn each_workload_kind_reports_its_state_and_what_blocks_it() {
         let late = "{reason: ProgressDeadlineExceeded, message: late}";
         let limited = "{type: ScalingLimited, status: 'True', reason: Max, message: full}";
         let partition = "spec: {replicas: 3, updateStrategy: {rollingUpdate: {partition: 1}}}";

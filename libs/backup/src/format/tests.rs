@@ -74,7 +74,7 @@ fn a_large_directory_stays_compressed_and_is_read_whole() {
 }
 
 #[test]
-fn a_cut_directory_is_damage() {
+fn a_truncated_directory_is_reported_as_corrupt() {
     let json = br#"{"nodes":[{"a":1},{"a":[2]}"#;
     for length in 0..=json.len() {
         let read = Nodes::new(BlobContent::Plain(json[..length].to_vec())).and_then(|mut nodes| {

@@ -7,7 +7,7 @@ fn excludes(pattern: &str, path: &str) -> bool {
 }
 
 #[test]
-fn patterns_name_paths() {
+fn patterns_match_paths() {
     for (pattern, named, others) in [
         ("/cache", "cache", "a/cache cached"),
         ("cache/", "cache a/b/cache", "a-cache"),
@@ -29,7 +29,7 @@ fn patterns_name_paths() {
 }
 
 #[test]
-fn patterns_agree_with_a_search_of_all_choices() {
+fn patterns_agree_with_an_exhaustive_search() {
     fn search(pattern: &[u8], name: &[u8]) -> bool {
         match (pattern, name) {
             ([b'*', rest @ ..], _) => (0..=name.len()).any(|taken| search(rest, &name[taken..])),

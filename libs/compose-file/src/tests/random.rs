@@ -69,7 +69,7 @@ fn any_value_of_an_env_file_reaches_the_container_as_it_is() {
 }
 
 #[test]
-fn quoted_words_come_back() {
+fn quoted_words_round_trip() {
     for_seeds(1000, |_, random| {
         let expected: Vec<String> = (0..random.usize(..5)).map(|_| text(random)).collect();
         let quoted = expected.iter().map(|word| match random.bool() {

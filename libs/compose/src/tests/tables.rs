@@ -31,7 +31,7 @@ fn check_objects(title: &str, plan: &ComposePlan) {
 }
 
 #[test]
-fn files_become_the_objects_of_the_tables() {
+fn compose_files_convert_to_the_expected_objects() {
     let mut cases = 0;
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")).expect("testdata") {
         let path = entry.expect("an entry").path();

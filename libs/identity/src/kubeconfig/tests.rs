@@ -7,7 +7,7 @@ fn pem(text: &str) -> KeyAndCertificate {
 }
 
 #[test]
-fn a_new_file_gives_its_login_again() {
+fn credentials_round_trip_through_a_new_kubeconfig() {
     let path = Path::new("/x/admin.conf");
     let servers = ["https://10.0.0.1:6443", "https://10.0.0.2:6443"].map(str::to_owned);
     let made = Kubeconfig::new(&servers, "the ca", "admin", &pem("a"));
@@ -23,7 +23,7 @@ fn a_new_file_gives_its_login_again() {
 }
 
 #[test]
-fn a_file_of_kubectl_names_other_files() {
+fn a_kubectl_kubeconfig_may_refer_to_other_files() {
     let dir = tempfile::tempdir().expect("a directory");
     for (name, text) in [("ca.crt", "the ca"), ("t", " secret\n"), ("c", "cert b"), ("k", "key b")] {
         std::fs::write(dir.path().join(name), text).expect("written");

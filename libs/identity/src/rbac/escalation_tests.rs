@@ -36,7 +36,7 @@ fn user(name: &str) -> User {
 }
 
 #[test]
-fn nobody_covers_more_than_they_have() {
+fn rules_cover_only_the_permissions_that_they_hold() {
     let policy = policy();
     let masters = User::new("root", [MASTERS.to_owned()]);
     let delete_nodes = [rule("delete,get - nodes,pods -")];

@@ -209,7 +209,7 @@ fn slow(objects: &Objects, user: &User, namespace: &str, action: Action) -> bool
 }
 
 #[test]
-fn a_policy_answers_as_the_obvious_implementation() {
+fn a_policy_matches_the_reference_implementation() {
     let all = all_requests();
     let mut allowed = 0;
     let mut total = 0;

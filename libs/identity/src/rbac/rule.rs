@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_in_words() {
+    fn rules_are_formatted_as_readable_text() {
         for (text, expected) in [
             ("get,list - pods,pods/log -", "get,list pods,pods/log"),
             ("get apps deployments,deployments/scale a,b", "get deployments.apps,deployments.apps/scale named a,b"),

@@ -153,7 +153,7 @@ fn a_user_may_have_a_certificate_of_version_1() {
 }
 
 #[test]
-fn members_of_the_store_accept_each_other_by_every_clock() {
+fn store_members_accept_each_other_regardless_of_the_clock() {
     let now = SystemTime::now();
     let member = crate::members::issue(&CertificateAuthority::create(now).expect("a CA").key(), "a").expect("issued");
     let chain = certificates("certificate", &member.own.certificate).expect("PEM");

@@ -33,7 +33,7 @@ impl Pod {
 }
 
 #[test]
-fn a_field_belongs_to_who_has_changed_it_last() {
+fn a_field_is_owned_by_the_manager_that_changed_it_last() {
     let image = |image: &str| containers([json!({"name": "c", "image": image})]);
     let mut pod = Pod::new().apply("a", &image("1"), false).expect("applied");
     pod.1.update(schema(), &pod.0, &image("2"), &writer("editor"));

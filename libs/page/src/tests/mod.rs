@@ -78,7 +78,7 @@ fn the_samples_have_unique_ids_and_keys_and_nothing_inline() {
 }
 
 #[test]
-fn hostile_text_in_every_field_stays_text() {
+fn hostile_text_is_escaped_in_every_field() {
     const HOSTILE: &str =
         "javascript:\"'></pre><script>&lt;$(id)`id`;\x1b]0;title\x07\r\0\u{9b}\u{202e}\u{2066}#?&name=";
 
@@ -171,7 +171,7 @@ fn the_views_of_an_app_and_a_pod_are_bounded() {
 }
 
 #[test]
-fn all_is_well_only_if_that_is_known() {
+fn the_dashboard_shows_healthy_only_when_that_is_known() {
     let with = |problems| overview(&ClusterView { problems, ..PLAIN.healthy() });
     let doubted = ProblemReport { doubts: vec!["no majority".to_owned()], ..ProblemReport::default() };
     let cut = ProblemReport { left_out: 1, ..ProblemReport::default() };
@@ -195,7 +195,7 @@ fn all_is_well_only_if_that_is_known() {
 }
 
 #[test]
-fn a_fault_that_is_no_problem_yet_gets_a_line() {
+fn a_pending_problem_gets_a_line() {
     let node = |name: &str| ProblemRow { route: Some(PageRoute::Node(name.to_owned())), ..ProblemRow::default() };
     for (is_node_lost, is_pod_failing) in [(false, false), (true, false), (false, true)] {
         for (rows, is_listed) in [(vec![], false), (vec![node("other")], false), (vec![node("node-a")], true)] {
@@ -210,7 +210,7 @@ fn a_fault_that_is_no_problem_yet_gets_a_line() {
 }
 
 #[test]
-fn the_bars_say_when_they_lack_the_rest_of_the_machine() {
+fn usage_bars_indicate_when_usage_outside_pods_is_missing() {
     for (count, command, legend) in
         [(0, "nodes", None), (1, "nodes", Some("bars of node-a")), (9, "pods", Some("A bar"))]
     {

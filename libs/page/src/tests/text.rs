@@ -11,7 +11,7 @@ fn all_texts(pieces: &[&str], length: usize) -> Vec<String> {
 }
 
 #[test]
-fn only_a_plain_address_of_the_web_is_a_link() {
+fn only_a_simple_web_url_becomes_a_link() {
     for url in ["https://a.example/b?c=d@e", "http://192.0.2.1:8080/", "http://[2001:db8::1]"] {
         assert!(is_web_url(url), "{url}");
     }
@@ -37,7 +37,7 @@ fn a_log_loses_its_colours_and_nothing_else() {
 }
 
 #[test]
-fn a_name_stays_one_value_of_an_address() {
+fn a_name_is_escaped_as_one_url_value() {
     let route = PageRoute::deleted_pod("a&name=b", "%41+#?/ü", "5b1f-0.a");
     assert_eq!(route.href(), "/pod?namespace=a%26name%3Db&name=%2541%2B%23%3F%2F%C3%BC&gone=5b1f-0.a");
     assert_eq!(PageRoute::pod("a", "b").href(), "/pod?namespace=a&name=b");

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_policy_that_nobody_has_written_again_is_listed() {
+    fn only_an_inactive_legacy_policy_is_listed() {
         let found = warnings(&[Kind::ValidatingAdmissionPolicy], |kind| {
             let mut all = vec![Document::empty(kind); 2];
             all[0].meta_mut().name = "stored".into();
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_role_that_nobody_has_written_again_is_listed() {
+    fn only_an_inactive_legacy_role_is_listed() {
         let found = warnings(&[Kind::Role, Kind::ClusterRole], |kind| {
             let role = |name: &str, verb: &str, annotation: &str| {
                 let meta = json!({"name": name, "annotations": {annotation: "true"}});
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_guarded_deployment_that_nobody_has_written_again_is_listed() {
+    fn only_an_inactive_legacy_guarded_deployment_is_listed() {
         let found = warnings(&[Kind::Deployment], |kind| {
             let deployment = |name: &str, mark: &str| {
                 let meta = json!({"name": name, "annotations": {(releases::RELEASE): releases::GUARDED, mark: "true"}});
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_quota_that_nobody_has_written_again_is_listed() {
+    fn only_an_inactive_legacy_quota_is_listed() {
         let quota = |name: &str, scope: &str| {
             let meta = json!({"namespace": "a", "name": name});
             let json = json!({"kind": "ResourceQuota", "metadata": meta, "spec": {"scopes": [scope]}});
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn only_storage_that_nobody_has_written_again_is_listed() {
+    fn only_inactive_legacy_storage_objects_are_listed() {
         let found = warnings(&[Kind::PersistentVolume, Kind::StorageClass], |kind| {
             let mut all = vec![Document::empty(kind); 3];
             all[0].meta_mut().name = claims::CLASS.into();

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspended_plan_is_named_once_and_so_is_a_backup_from_the_future() {
+    fn a_suspended_plan_and_a_future_dated_backup_are_each_reported_once() {
         let resume = "minictl backup resume a -n shop";
         for (fields, listed, want) in [
             ("spec: {schedule: x}", "", ""),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_its_schedule_cannot_save_is_named() {
+    fn a_claim_that_its_schedule_cannot_back_up_is_reported() {
         let mut foreign = claim();
         foreign.spec.get_or_insert_default().volume_name = "nas".into();
         foreign.bar_from_directory();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_on_the_node_of_its_backups_is_named() {
+    fn a_claim_on_the_node_of_its_backups_is_reported() {
         for (node, want) in [("a", ""), ("nas", "on the same node nas")] {
             let mut claim = claim();
             claim.bind(node);

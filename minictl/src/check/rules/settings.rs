@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_differ_are_named() {
+    fn differing_flags_are_reported() {
         for (second, expected) in [
             ("--node-grace=15s", &[][..]),
             ("--node-grace=15s --pod-security=baseline", &[]),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_whose_pods_are_cut_off_are_named() {
+    fn nodes_with_unreachable_pods_are_reported() {
         for (part, is_unavailable, expected) in [
             ("10.99.255.0/24", "False", &[][..]),
             ("", "Unknown", &[]),

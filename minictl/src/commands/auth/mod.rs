@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resources_by_every_name() {
+    fn resources_are_resolved_by_every_alias() {
         for (given, found) in [
             ("pods", "/pods//n"),
             ("Pod/web", "/pods/web/n"),

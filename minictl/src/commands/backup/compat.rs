@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unreachable_destination_for_passwords_has_no_wrong_password() {
+    fn an_unreachable_destination_is_not_reported_as_a_wrong_password() {
         for (message, expected) in [
             ("backupdestination nas: open the repository: the password is wrong", true),
             ("backupdestination passwords: open /mnt/password: No such file or directory", false),

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_split_into_its_parts() {
+    fn a_backup_location_is_split_into_its_parts() {
         for (url, want) in [
             ("https://s3.example.org/b", Some("https://s3.example.org b ")),
             ("http://nas:9000/b/x/y/", Some("http://nas:9000 b x/y")),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_read_only_destination_at_a_new_place_gets_a_generated_password() {
+    fn only_a_read_only_destination_at_a_new_location_gets_a_generated_password() {
         let read_only = secret_after(&[AddNamespace("shop".into())]);
         let writable = secret_after(&[AddNamespace("shop".into()), AddCluster("all".into())]);
 

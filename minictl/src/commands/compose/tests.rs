@@ -105,7 +105,7 @@ fn named_services_bring_their_dependencies() {
 }
 
 #[test]
-fn up_removes_only_what_the_file_has_lost() {
+fn up_removes_only_what_was_removed_from_the_file() {
     let plain = "web: {image: app}";
     let tool = "tool: {image: app, secrets: [key]}";
     let inactive = "tool: {image: app, secrets: [key], profiles: [debug]}";

@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_labels_and_differ() {
+    fn debug_names_are_unique_dns_labels() {
         let names: std::collections::HashSet<String> = (0..50).map(|_| generated_name("debugger-")).collect();
         assert!(names.len() > 45 && names.iter().all(|name| name.len() == 14), "{names:?}");
     }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_node_says_how_far_a_pull_is() {
+    fn pull_progress_is_that_of_the_slowest_node() {
         let line = |nodes: &[(&str, u64, u64)]| {
             let progress = |(name, bytes, of_bytes): &(&str, u64, u64)| {
                 ((*name).to_owned(), ImagePullProgress { bytes: *bytes, of_bytes: *of_bytes })

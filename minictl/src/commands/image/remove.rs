@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_free_is_the_sum_of_all_nodes() {
+    fn freed_space_is_summed_over_all_nodes() {
         let summary = |nodes: &[&[Option<i64>]]| {
             let image = |freed_bytes: &Option<i64>| ImageInfo { freed_bytes: *freed_bytes, ..ImageInfo::default() };
             let node =

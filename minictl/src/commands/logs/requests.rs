@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_containers_are_all() {
+    fn all_containers_includes_every_container_type() {
         let mut pod = Pod::default();
         let container = |name: &str| Container { name: name.into(), ..Container::default() };
         pod.spec_mut().containers = vec![container("app"), container("log")];

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_each_server_says_of_its_member_becomes_one_table() {
+    fn member_statuses_from_all_servers_are_merged_into_one_table() {
         let mut report = StoreReport::new("embedded");
         // Each API server knows all members, but only the status of its own.
         for own in 1..=2 {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_store_and_a_missing_leader_are_told_with_what_to_do() {
+    fn a_full_store_and_a_missing_leader_are_reported_with_advice() {
         let mut full = status(0, 3);
         full.alarms = vec![StoreAlarm { member_id: 1, kind: "NOSPACE".into() }];
         full.problems = vec!["etcdserver: no leader".into()];

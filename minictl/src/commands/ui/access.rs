@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_reading_request_of_the_page_itself_passes() {
+    fn only_same_origin_read_requests_are_allowed() {
         for (line, headers, expected) in [
             ("GET /", "host=127.0.0.1:8001", Ok(())),
             ("GET /", "host=localhost:9 sec-fetch-site=none", Ok(())),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_counts_only_while_one_of_the_users_has_it() {
+    fn a_connection_is_accepted_only_while_an_allowed_user_owns_it() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let server = listener.local_addr().expect("an address");
         let connection = TcpStream::connect(server).expect("a connection");

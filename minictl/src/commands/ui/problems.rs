@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sign_of_a_problem_comes_with_words_that_explain_it() {
+    fn a_problem_indicator_has_explanatory_text() {
         use Health::{Failing, Good, Neutral, Warning};
         for (own, kind, is_critical, expected) in [
             ((Neutral, "suspended"), "JobFailed", false, (Warning, "last run failed, suspended")),

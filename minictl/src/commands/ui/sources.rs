@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_answer_shows_only_under_the_warning_of_an_outage() {
+    fn a_stale_response_is_shown_only_with_an_outage_warning() {
         let shown = ViewPart::Shown(Rc::new(1));
         let failed = ViewPart::Failed("why".to_owned());
         for (value, is_denied, has_outage, expected) in [
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joined_list_lacks_only_what_the_login_may_not_read() {
+    fn a_merged_list_omits_only_what_the_user_may_not_read() {
         use ViewPart::{Failed, Loading, NotAllowed, Shown};
         assert_eq!(merged([Shown(vec![1]), NotAllowed, Shown(vec![2])]), Shown(vec![1, 2]));
         assert_eq!(merged::<u8>([NotAllowed, NotAllowed]), NotAllowed);

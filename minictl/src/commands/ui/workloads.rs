@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_of_an_app_tells_sleep_from_a_fault() {
+    fn the_app_state_distinguishes_sleep_from_failure() {
         let since = "1970-01-01T00:00:10Z";
         let sleep = |why| json!([{"type": "Sleeping", "reason": why, "message": "", "lastTransitionTime": since}]);
         let pods =

@@ -8,7 +8,7 @@ fn lines(remarks: &[NetworkFinding]) -> Vec<String> {
 }
 
 #[test]
-fn each_trouble_has_its_cause_and_its_remedy() {
+fn each_network_failure_has_a_cause_and_a_remedy() {
     let closed = "a firewall probably drops the packets; open UDP port 7657 on";
     let label = "allow a node that both reach: minictl label node NAME minipod.dev/relay=true";
     let router = "and let UDP out through the NAT router";
@@ -88,7 +88,7 @@ fn each_trouble_has_its_cause_and_its_remedy() {
 }
 
 #[test]
-fn a_node_that_knows_only_itself_does_not_blame_a_machine_that_may_be_off() {
+fn a_node_with_only_local_state_does_not_blame_a_possibly_offline_peer() {
     for (node, want) in [
         ("a On", ""),
         ("a Off nat", ""),

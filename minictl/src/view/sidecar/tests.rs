@@ -161,7 +161,7 @@ next: minictl rollout status sidecar/logs -n shop";
 }
 
 #[test]
-fn describe_shows_the_spec_the_release_and_the_history() {
+fn describe_shows_the_spec_the_rollout_and_the_history() {
     let expected = r"Name:              logs
 Namespace:         shop
 Labels:            <none>

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_allows_an_identity_only_in_a_rule_for_everything() {
+    fn a_wildcard_allows_an_identity_only_in_a_rule_for_everything() {
         let eve = User::new("eve", []);
         let wanted = [rule("impersonate:serviceaccount authentication.k8s.io serviceaccounts -")];
         for (text, want) in

@@ -298,7 +298,7 @@ fn healthy_states_are_no_findings() {
 }
 
 #[test]
-fn a_source_without_an_answer_is_a_gap() {
+fn an_unresponsive_source_is_reported_as_a_gap() {
     check(&[
         (|f| drop(f.kernels.insert("a".into(), Err(away()))), &["?SOIABR node a: away"]),
         (|f| drop(f.lists.insert("s".into(), Err(away()))), &["?D API server s: away"]),

@@ -158,7 +158,7 @@ pub mod tests {
     }
 
     #[test]
-    fn an_object_loses_what_the_server_has_given_it() {
+    fn server_assigned_fields_are_removed() {
         let token = "spec: {nodeName: gone, containers: [{name: c, image: stays, volumeMounts: [{name: \
                      kube-api-access-gone, mountPath: /var/run/secrets/kubernetes.io/serviceaccount}]}], volumes: \
                      [{name: kube-api-access-gone, projected: {sources: [{serviceAccountToken: {path: token}}]}}]}";
@@ -209,7 +209,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_claim_loses_its_place_and_waits_for_its_data() {
+    fn a_restored_claim_drops_its_placement_and_waits_for_its_data() {
         let meta = "finalizers: [kubernetes.io/pvc-protection], annotations: {volume.kubernetes.io/selected-node: n, \
                     minipod.dev/directory: made, minipod.dev/data: '{}', pv.kubernetes.io/bind-completed: 'yes'}";
         let saved = saved(Kind::PersistentVolumeClaim, meta, "spec: {volumeName: pvc-old}, status: {phase: Bound}");

@@ -303,7 +303,7 @@ mod tests {
     const TAKEN: [&str; 7] = ["gone", "31000", "hostNetwork", "hostPID", "LoadBalancer", "ReadWriteMany", "\"egress"];
 
     #[test]
-    fn a_copy_takes_nothing_from_the_original() {
+    fn a_test_restore_takes_over_nothing_from_the_original() {
         let container = "{name: c, image: stays, ports: [{containerPort: 31, hostPort: 31000}], livenessProbe: \
                          {tcpSocket: {host: gone, port: 1}}, lifecycle: {preStop: {httpGet: {host: gone, port: 1}}}}";
         let claim = "{spec: {storageClassName: gone, volumeName: gone, accessModes: [ReadWriteMany]}}";
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_that_lets_pods_out_is_found() {
+    fn a_policy_that_allows_egress_is_detected() {
         for (rules, want) in [
             ("", false),
             ("{to: [{podSelector: {}}]}", false),
