@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn annotations_are_fields() {
+    fn apparmor_annotations_are_converted_to_fields() {
         for (value, wanted) in [
             ("runtime/default", Some(("RuntimeDefault", ""))),
             ("unconfined", Some(("Unconfined", ""))),

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_of_version_1_loses_nothing() {
+    fn autoscaling_v1_conversion_is_lossless() {
         let stored = yaml(
             "
             apiVersion: autoscaling/v2
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_may_have_version_1() {
+    fn a_manifest_can_use_autoscaling_v1() {
         let manifest = format!(
             "{{apiVersion: autoscaling/v1, kind: HorizontalPodAutoscaler, spec: {{{TARGET_CPU}: 60}}, metadata:
               {{name: a, annotations: {{{BEHAVIOR}: '{{\"ScaleUp\": {{\"SelectPolicy\": \"Min\"}}}}', {METRICS}: x}}}}}}"

@@ -119,7 +119,7 @@ mod tests {
     use crate::manifest;
 
     #[test]
-    fn only_a_new_set_passes_an_empty_class_to_its_claims() {
+    fn only_a_new_stateful_set_passes_an_empty_storage_class_to_its_pvcs() {
         let parse = |text: &str| manifest::parse(text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
         let spec = "spec: {storageClassName: ''}";
         let earlier =
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_class_that_is_stated_as_empty_is_named() {
+    fn only_an_explicitly_empty_storage_class_is_reported() {
         let empty_annotation = format!(", annotations: {{{ANNOTATION}: ''}}");
         for (meta, spec, is_named) in [
             ("", "", false),

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_counts_only_in_its_own_claim() {
+    fn a_copy_record_is_valid_only_in_its_own_pvc() {
         let mut claim = PersistentVolumeClaim::default();
         claim.meta_mut().uid = "one".into();
         claim.change_data(|data| data.epoch = 3);

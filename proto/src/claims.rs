@@ -383,7 +383,7 @@ spec:
     }
 
     #[test]
-    fn wrong_claims_are_refused() {
+    fn invalid_pvcs_are_rejected() {
         let problems = |text: &str| -> Vec<String> {
             let mut object = crate::v1::Object::from(claim(text));
             crate::defaults::apply(&mut object);
@@ -409,7 +409,7 @@ spec:
     }
 
     #[test]
-    fn a_claim_that_asks_for_other_storage_gets_no_directory() {
+    fn a_pvc_that_requests_other_storage_gets_no_directory() {
         for (from, to, field) in [
             ("[ReadWriteOnce]", "[ReadWriteMany]", "accessModes"),
             ("spec:", "spec:\n  storageClassName: gp3", "storageClassName"),
@@ -456,7 +456,7 @@ spec:
     }
 
     #[test]
-    fn a_claim_may_only_ask_for_more() {
+    fn a_pvc_storage_request_can_only_grow() {
         let object = |text: &str| {
             let mut object = crate::v1::Object::from(claim(text));
             crate::defaults::apply(&mut object);

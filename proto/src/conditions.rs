@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_changes_what_is_its_own_to_say() {
+    fn a_status_report_changes_only_node_owned_conditions() {
         let all = |text: &str| -> Vec<PodCondition> {
             let one = |word: &str| {
                 let (kind, status) = word.split_once('=').expect("KIND=STATUS");

@@ -51,7 +51,7 @@ mod tests {
     use crate::v1::PodHelperStatus;
 
     #[test]
-    fn both_forms_lead_to_their_run() {
+    fn both_container_id_formats_resolve_to_their_run() {
         let mut pod = Pod::default();
         pod.meta_mut().uid = "u".into();
         let version = PodHelperStatus { run_name: "h-2".into(), attempt: Some(1), ..PodHelperStatus::default() };

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_in_the_spec_and_do_not_count() {
+    fn default_tolerations_are_in_the_spec_but_have_no_effect() {
         const BOTH: &str = "not-ready=300 unreachable=300";
         // The pod as it is created, an update, and then all tolerations and the effective ones.
         for (created, sent, all, effective) in [

@@ -57,7 +57,7 @@ const STANDINGS: &str = "
 ";
 
 #[test]
-fn the_table_of_standings() {
+fn disruption_budget_status_matches_the_table() {
     let lines: Vec<&str> = STANDINGS.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     assert_eq!(lines.len(), 21);
     for line in lines {
@@ -81,7 +81,7 @@ fn the_table_of_standings() {
 }
 
 #[test]
-fn one_eviction_takes_one() {
+fn an_eviction_consumes_one_allowed_disruption() {
     let spec = PodDisruptionBudgetSpec { min_available: amount("1"), ..Default::default() };
     let all = pods("rrr");
     let mut standing = Standing::of(&spec, Counted::of(&all));
@@ -126,7 +126,7 @@ fn scopes() {
 }
 
 #[test]
-fn the_condition_keeps_its_time_while_it_says_the_same() {
+fn an_unchanged_condition_keeps_its_transition_time() {
     let mut budget = PodDisruptionBudget::default();
     budget.meta_mut().generation = 3;
     let at = |seconds| Time::from_unix(seconds, 0);

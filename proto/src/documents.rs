@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documents_keep_their_json() {
+    fn json_encoded_objects_preserve_their_json() {
         let json = json!({
             "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "a"},
             "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}],

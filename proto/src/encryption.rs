@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_to_a_stage_leads_through_its_neighbours() {
+    fn encryption_stages_change_one_step_at_a_time() {
         for (from, goal, next) in [
             (Off, On, Some(Prepared)),
             (Sending, On, Some(On)),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_label_decides_before_the_api_server() {
+    fn the_node_label_takes_precedence_over_the_api_server() {
         for (label, has_api_server, want) in [
             (None, true, true),
             (None, false, false),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_names_the_worst_path() {
+    fn the_network_summary_reflects_the_worst_path() {
         assert_eq!(network_word(&Node::default()), "plain");
         for (stage, relay, is_unavailable, want) in [
             (Prepared, "hub", "False", "plain"),

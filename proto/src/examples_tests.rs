@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[test]
-fn examples_parse_default_validate_and_come_back() {
+fn examples_parse_default_validate_and_round_trip() {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples");
     let mut count = 0;
     for entry in std::fs::read_dir(dir).expect("deploy/examples is there") {

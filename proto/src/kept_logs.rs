@@ -93,7 +93,7 @@ mod tests {
     use crate::v1::Time;
 
     #[test]
-    fn healthy_pods_push_no_failure_out_of_a_list() {
+    fn healthy_pods_do_not_displace_failed_pods_from_a_list() {
         let pod = |second: i64| GonePod {
             uid: second.to_string(),
             has_failed: second == 3,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ending_names_the_run_that_has_failed() {
+    fn the_termination_summary_identifies_the_failed_run() {
         let run = |exit_code, reason: &str, has_failed| {
             Some(KeptRun { exit_code, reason: reason.into(), has_failed, ..KeptRun::default() })
         };

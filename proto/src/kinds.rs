@@ -287,7 +287,7 @@ mod tests {
     use crate::v1::Object;
 
     #[test]
-    fn kinds_by_every_name() {
+    fn kinds_are_found_by_every_alias() {
         for kind in Kind::ALL {
             for text in [kind.name(), kind.plural(), &kind.name().to_uppercase()] {
                 assert_eq!(Kind::parse(text), Some(kind), "{text}");

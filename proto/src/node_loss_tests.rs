@@ -77,7 +77,7 @@ fn only_a_pod_with_a_deadline_leaves_an_unreachable_node() {
 }
 
 #[test]
-fn the_first_taint_that_is_not_tolerated_ends_a_pod() {
+fn the_first_untolerated_taint_evicts_a_pod() {
     for (taints, spec, bound, want) in [
         ("a@100", String::new(), 0, Some(("a", 100))),
         ("a", String::new(), 0, None),
@@ -98,7 +98,7 @@ fn the_first_taint_that_is_not_tolerated_ends_a_pod() {
 }
 
 #[test]
-fn only_a_new_taint_gets_a_time() {
+fn only_a_new_taint_gets_a_timestamp() {
     for (stored, given, want) in
         [("", "a", "a@9"), ("", "a@1", "a@9"), ("a@5", "a", "a@5"), ("a", "a b", "a b@9"), ("a", "a@1", "a")]
     {
@@ -109,7 +109,7 @@ fn only_a_new_taint_gets_a_time() {
 }
 
 #[test]
-fn half_of_the_nodes_are_enough() {
+fn heartbeats_from_half_of_the_nodes_are_enough() {
     let found = [(0, 1), (1, 2), (1, 3), (2, 3), (2, 5)].map(|(heard, all)| are_enough_heard(heard, all));
     assert_eq!(found, [false, true, false, true, false]);
 }

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_exact_path_names_a_page() {
+    fn only_an_exact_path_matches_a_node_endpoint() {
         assert_eq!(Page::at("/metrics/cadvisor"), Ok(Page::Cadvisor));
         assert_eq!(Page::at("/pods/"), Ok(Page::Pods));
         for path in ["", "/", "pods", "/pods//", "/metrics/../pods", "/metrics/other", "/exec/a/b/c"] {

@@ -641,7 +641,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_of_the_node_is_for_a_container_that_stays() {
+    fn host_ports_count_only_for_app_and_sidecar_containers() {
         let container = |host_port, policy: &str| {
             let other = ContainerPort { container_port: 9, ..ContainerPort::default() };
             let ports = vec![ContainerPort { host_port, ..ContainerPort::default() }, other];
@@ -671,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_in_the_store() {
+    fn objects_round_trip_through_the_storage_encoding() {
         let mut pod = Pod::default();
         pod.meta_mut().name = "a".into();
         pod.meta_mut().namespace = "default".into();

@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_quantity() {
+    fn invalid_quantities_are_rejected() {
         use QuantityError::*;
         let malformed = [
             "", "+", "-", ".", "-.", "m", "Ki", "1 ", " 1", "1 Gi", "1.1.M", "1+1.0M", "1,5", "-3.01e-", "1e+", "0x10",

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_place_that_names_one_is_found() {
+    fn references_are_found_in_every_field() {
         let yaml = "
 apiVersion: v1
 kind: Pod

@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_counts_with_the_most_of_what_may_be_in_force() {
+    fn a_resizing_pod_is_charged_the_maximum_that_may_be_in_effect() {
         // Inputs: the CPU in the spec, the allocated CPU, the CPU in effect, and the reason of `PENDING`. Results, in
         // thousandths: the CPU of `bound_requests` and of `scheduled_requests`.
         for (spec, allocated, actual, pending, bound, scheduled) in [
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_does_not_undo_the_decision() {
+    fn a_status_report_does_not_undo_a_resize_decision() {
         let old = pod("4", "1", "1", DEFERRED);
         let mut reported = pod("4", "4", "1", "").status.unwrap();
         keep_decision(&old, &mut reported);
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_granted_is_told_by_the_status() {
+    fn the_status_shows_the_allocated_resources() {
         let pod = pod("4", "1", "2", DEFERRED);
         assert_eq!(granted(&pod, "a").unwrap().requests, map("1"));
         assert_eq!(granted(&pod, "b"), None);
@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn pod_level_resources_count_with_the_most_of_what_may_be_in_force() {
+    fn pod_level_resources_are_charged_the_maximum_that_may_be_in_effect() {
         // Results: the CPU of `bound_requests`, `scheduled_requests` and `scheduled_limits`, and `is_settled`.
         for (desired, allocated, in_force, pending, want) in [
             ("1", "", "", "", (1100, 1100, 1100, true)),
@@ -587,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_keeps_its_amounts_while_new_pod_level_resources_wait() {
+    fn a_pod_keeps_its_allocation_while_a_pod_level_resize_is_pending() {
         let mut previous = pod("1", "", "", "");
         previous.spec_mut().node_name = "n".into();
         let mut waits = previous.clone();
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_has_the_amounts_of_the_whole_pod() {
+    fn the_status_has_the_pod_resource_totals() {
         let container = |request, limit| Container { resources: Some(cpu(request, limit)), ..Container::default() };
         let mut spec = PodSpec { containers: vec![container("1", "2"), container("500m", "1")], ..PodSpec::default() };
         assert_eq!((pod_allocation(&spec), pod_resources(&spec)), (map("1500m"), cpu("1500m", "3")));
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_report_that_knows_the_granted_resize_ends_its_progress() {
+    fn only_a_report_of_the_granted_resize_clears_the_in_progress_condition() {
         let mut stored = pod("2", "2", "1", "");
         stored.spec_mut().node_name = "n".into();
         stored.spec_mut().resources = Some(Box::new(cpu("3", "")));

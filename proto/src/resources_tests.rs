@@ -45,7 +45,7 @@ fn effective_requests() {
 }
 
 #[test]
-fn limits_stand_in_for_requests_and_pod_level_replaces() {
+fn requests_default_to_limits_and_pod_level_resources_override_them() {
     let mut spec = spec(&[], &[("1", "1Gi")]);
     spec.containers[0].resources.as_mut().unwrap().limits =
         [("cpu", "2"), ("example.com/gpu", "1")].map(|(name, text)| (name.to_owned(), text.to_owned())).into();
@@ -71,7 +71,7 @@ fn sums_do_not_wrap() {
 }
 
 #[test]
-fn what_does_not_fit_and_by_how_much() {
+fn insufficient_resources_are_reported_with_the_shortfall() {
     let free = Resources { cpu_milli: 250, memory_bytes: 1 << 30, pods: 0, ..Default::default() };
     let mut request = Resources { cpu_milli: 500, memory_bytes: 1280 << 20, pods: 1, ..Default::default() };
     request.set("example.com/gpu", 2);
@@ -86,7 +86,7 @@ fn what_does_not_fit_and_by_how_much() {
 }
 
 #[test]
-fn maps_there_and_back() {
+fn resource_maps_round_trip() {
     let texts =
         [("cpu", "1500m"), ("memory", "1280Mi"), ("ephemeral-storage", "1Gi"), ("pods", "110"), ("a.b/c", "3k")];
     let map: BTreeMap<String, String> = texts.map(|(name, text)| (name.to_owned(), text.to_owned())).into();

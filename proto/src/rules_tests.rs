@@ -30,7 +30,7 @@ fn term(change: impl FnOnce(&mut PodAffinityTerm)) -> PodAffinityTerm {
 }
 
 #[test]
-fn terms_speak_of_namespaces_and_labels() {
+fn affinity_terms_match_on_namespaces_and_labels() {
     type Case = (&'static str, PodAffinityTerm, &'static str, &'static [(&'static str, &'static str)], bool);
     let named = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     let cases: [Case; 11] = [
@@ -68,7 +68,7 @@ fn terms_speak_of_namespaces_and_labels() {
 }
 
 #[test]
-fn rules_are_those_that_are_required() {
+fn only_required_constraints_become_rules() {
     let mut pod = pod(&[]);
     let required_during_scheduling_ignored_during_execution = vec![term(|_| ())];
     pod.spec_mut().affinity = Some(Box::new(Affinity {
@@ -104,7 +104,7 @@ fn rules_are_those_that_are_required() {
 }
 
 #[test]
-fn domains_have_bounds() {
+fn spread_constraints_bound_the_pod_count_per_domain() {
     let spread = |max_skew, min_domains, counts_itself| Spread {
         who: Who { namespaces: BTreeSet::new(), namespace_selector: None, labels: None },
         topology_key: "zone".into(),
@@ -137,7 +137,7 @@ fn domains_have_bounds() {
 }
 
 #[test]
-fn spreads_count_some_nodes() {
+fn spread_constraints_count_only_eligible_nodes() {
     let mut pod = pod(&[]);
     let zone_a = NodeSelectorRequirement { key: "zone".into(), operator: "In".into(), values: vec!["a".into()] };
     let terms = vec![NodeSelectorTerm { match_expressions: vec![zone_a], ..NodeSelectorTerm::default() }];

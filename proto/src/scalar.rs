@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_there_and_back() {
+    fn timestamps_round_trip() {
         let table = [
             ("1970-01-01T00:00:00Z", 0, "1970-01-01T00:00:00Z"),
             ("2000-02-29T23:59:59Z", 951_868_799, "2000-02-29T23:59:59Z"),
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_of_eight_centuries() {
+    fn dates_convert_correctly_across_eight_centuries() {
         for day in -146_097..146_097 {
             let (year, month, date) = civil_from_days(day);
             assert_eq!(days_from_civil(year, month, date), day);

@@ -69,7 +69,7 @@ mod tests {
     use crate::v1::{ContainerPort, EnvVar, Pod};
 
     #[test]
-    fn what_was_read_takes_no_more_than_it_needs_and_is_the_same() {
+    fn shrinking_frees_excess_capacity_and_preserves_the_value() {
         let mut pod = Pod::default();
         let container = Container {
             ports: vec![ContainerPort { container_port: 80, ..ContainerPort::default() }],
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn rare_parts_of_a_pod_cost_those_that_lack_them_a_pointer() {
+    fn rare_pod_fields_cost_one_pointer_when_unset() {
         // Caches keep many versions of every pod, so large fields that few pods have are in a box (BOXED in build.rs).
         assert!(size_of::<Container>() <= 640, "{}", size_of::<Container>());
         assert!(size_of::<Object>() <= 2_048, "{}", size_of::<Object>());

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_gets_the_mount_if_it_has_a_place() {
+    fn a_container_gets_the_token_mount_if_the_path_is_free() {
         for (mount, expected) in [
             ("", true),
             ("{name: files, mountPath: /etc/files}", true),

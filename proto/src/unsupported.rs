@@ -179,7 +179,7 @@ mod tests {
     use crate::schema;
 
     #[test]
-    fn the_tables_name_what_is_there_and_what_is_not() {
+    fn the_unsupported_field_tables_agree_with_the_schema() {
         for row in REFUSED {
             let message = schema::message(row.message).unwrap_or_else(|| panic!("no message {}", row.message));
             assert!(message.field(row.field).is_some(), "{}.{} is not in core.proto", row.message, row.field);

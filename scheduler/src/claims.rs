@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_of_the_data_does_not_make_an_empty_term_match() {
+    fn volume_node_affinity_does_not_make_an_empty_term_match() {
         let mut pod = Pod::clone(&pod(&["a"]));
         let affinity = pod.spec_mut().affinity.get_or_insert_default().node_affinity.get_or_insert_default();
         let required = affinity.required_during_scheduling_ignored_during_execution.get_or_insert_default();
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_waits_with_a_claim_that_is_no_directory() {
+    fn a_pod_waits_if_its_pvc_is_not_directory_backed() {
         let mut claims = Claims::default();
         let mut foreign = PersistentVolumeClaim::clone(&claim("a", None));
         foreign.spec.get_or_insert_default().storage_class_name = "nfs".to_owned();
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_keeps_its_room_until_the_provisioner_gives_the_node_back() {
+    fn a_pod_keeps_its_reservation_until_the_provisioner_releases_the_node() {
         let mut claims = Claims::default();
         let class = serde_json::json!({"provisioner": "p", "volumeBindingMode": "WaitForFirstConsumer"});
         let document = minipod_proto::v1::Document::from_json(class).ok();
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn an_explanation_names_the_data_and_no_affinity() {
+    fn an_explanation_cites_the_volume_location_instead_of_affinity() {
         use crate::plan::{Core, Event, NodeInfo, PodInfo, Profile};
         let mut core = Core::new(Profile::Spread);
         for name in ["x", "y"] {
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_for_one_pod_is_waited_for_until_its_pod_has_ended() {
+    fn a_read_write_once_pod_pvc_blocks_others_until_its_pod_terminates() {
         let mut one = PersistentVolumeClaim::clone(&claim("a", Some("x")));
         one.spec.get_or_insert_default().access_modes = vec![claims::ONE_POD.to_owned()];
         let mut claims = Claims::default();

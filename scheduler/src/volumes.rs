@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_that_wants_its_volumes_filled_avoids_older_agents() {
+    fn a_pod_that_needs_volume_population_avoids_older_agents() {
         let mut volumes = Volumes::default();
         let mut node = Node::default();
         node.meta_mut().name = "a".into();

@@ -220,7 +220,7 @@ fn preemption_is_retried_after_a_relevant_change() {
 }
 
 #[test]
-fn room_that_comes_elsewhere_is_taken_before_the_victims_have_left() {
+fn capacity_freed_elsewhere_is_used_before_the_victims_terminate() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &on(pod("low", "2", 1), "a"));
     see(&mut all, &on(pod("other", "2", 9), "b"));
@@ -332,7 +332,7 @@ fn a_gang_keeps_its_free_nodes_while_preempting_on_others() {
 }
 
 #[test]
-fn a_gang_whose_eviction_fails_is_decided_anew_as_a_whole() {
+fn the_whole_gang_is_replanned_if_an_eviction_fails() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     for node in ["a", "b"] {
         see(&mut all, &on(pod(&format!("low-{node}"), "2", 1), node));
@@ -351,7 +351,7 @@ fn a_gang_whose_eviction_fails_is_decided_anew_as_a_whole() {
 }
 
 #[test]
-fn one_shard_has_all_of_a_gang() {
+fn all_gang_members_belong_to_one_shard() {
     let mut sizes = [0, 0, 0];
     for gang in 0..30 {
         let of = |shard| {

@@ -77,7 +77,7 @@ fn describe(steps: Vec<Step>) -> Vec<String> {
 }
 
 #[test]
-fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
+fn a_pod_is_placed_on_a_node_that_fits_all_its_containers() {
     let mut planner = planner();
     planner.observe(node("node-a", "4", "1280Mi"));
     planner.observe(node("node-b", "4", "2Gi"));
@@ -217,7 +217,7 @@ fn a_thousand_waiting_pods_of_a_class_wake_one_by_one() {
 }
 
 #[test]
-fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
+fn reports_are_deduplicated_and_give_node_counts_in_large_clusters() {
     let mut planner = planner();
     for number in 0..20 {
         planner.observe(node(&format!("n{number:02}"), "1", if number < 3 { "1Gi" } else { "8Gi" }));
@@ -327,7 +327,7 @@ fn gates_other_schedulers_and_terminating_pods_are_left_alone() {
 }
 
 #[test]
-fn a_pod_that_is_deleted_before_it_is_bound_takes_no_room() {
+fn a_pod_deleted_before_binding_uses_no_capacity() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
     let mut one = pod("one", "1", "1Gi");
@@ -378,7 +378,7 @@ fn a_pod_gated_after_its_proposal_blocks_no_other_pod() {
 }
 
 #[test]
-fn priority_goes_first_then_age() {
+fn pods_are_ordered_by_priority_then_age() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
     for (name, priority, created) in [("old", 0, 1), ("young", 0, 2), ("high", 10, 3)] {
@@ -394,7 +394,7 @@ fn priority_goes_first_then_age() {
 }
 
 #[test]
-fn shards_share_all_pods_and_none_twice() {
+fn each_pod_belongs_to_exactly_one_shard() {
     let mut planners: Vec<Planner> = (0..3)
         .map(|index| {
             Planner::new(Settings {
@@ -462,7 +462,7 @@ fn preemption_evicts_the_cheapest_pods_and_waits_for_them() {
 }
 
 #[test]
-fn newcomers_do_not_put_a_preemption_off() {
+fn new_pods_do_not_postpone_a_preemption() {
     let mut planner = planner();
     planner.observe(node("a", "2", "40Gi"));
     planner.observe(bound(&with_priority("same", "2", 10), "a"));
@@ -480,7 +480,7 @@ fn newcomers_do_not_put_a_preemption_off() {
 }
 
 #[test]
-fn a_preemption_that_fails_is_decided_anew() {
+fn a_failed_preemption_is_replanned() {
     let mut planner = planner();
     planner.observe(node("a", "2", "40Gi"));
     planner.observe(bound(&with_priority("low", "2", 1), "a"));
@@ -521,7 +521,7 @@ fn members_that_share_a_claim_go_to_one_node() {
 /// The first member of a gang decides the node of a shared claim. So the planner must give it a node with capacity for
 /// all members, even if another node is better for this member alone.
 #[test]
-fn a_claim_that_members_share_goes_where_all_have_room() {
+fn a_pvc_shared_by_a_gang_is_placed_where_all_members_fit() {
     let mut planner = planner();
     planner.observe(node("a", "4", "40Gi"));
     planner.observe(node("b", "16", "40Gi"));
@@ -534,7 +534,7 @@ fn a_claim_that_members_share_goes_where_all_have_room() {
 }
 
 #[test]
-fn a_gang_goes_together_or_not_at_all() {
+fn gang_scheduling_is_all_or_nothing() {
     let mut planner = planner();
     planner.observe(node("a", "2", "40Gi"));
     for name in ["g1", "g2"] {
@@ -632,7 +632,7 @@ fn an_oversized_gang_is_split_or_reported() {
 }
 
 #[test]
-fn a_gang_that_asks_for_fewer_goes_with_those_that_there_are() {
+fn a_gang_with_a_lower_minimum_is_scheduled_with_its_existing_members() {
     let mut planner = planner();
     planner.observe(node("a", "4", "40Gi"));
     let waits = ["g1: group g needs 3 more pods, 2 exist", "g2: group g needs 3 more pods, 2 exist"];

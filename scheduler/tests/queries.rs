@@ -77,7 +77,7 @@ fn lines(planner: &Planner, uid: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_node_has_its_first_reason_and_what_would_help() {
+fn a_diagnosis_gives_the_first_reason_and_a_remedy_for_each_node() {
     let mut planner = planner();
     planner.observe(node("a-full", "2", &[], |_| {}));
     planner.observe(node("b-small", "1", &[], |_| {}));
@@ -114,7 +114,7 @@ fn every_node_has_its_first_reason_and_what_would_help() {
 }
 
 #[test]
-fn labels_terms_and_domains_are_named() {
+fn a_diagnosis_lists_labels_terms_and_domains() {
     let mut planner = planner();
     planner.observe(node("a", "4", &[("zone", "z1"), ("disk", "hdd")], |_| {}));
     planner.observe(node("b", "4", &[("zone", "z2")], |_| {}));
@@ -167,7 +167,7 @@ fn labels_terms_and_domains_are_named() {
 }
 
 #[test]
-fn a_disruption_budget_is_named() {
+fn a_diagnosis_reports_a_blocking_disruption_budget() {
     let mut all = planner();
     all.observe(node("a", "1", &[], |_| {}));
     let web = pod("web", "1", "");
@@ -235,7 +235,7 @@ fn fit_allows_affinity_to_a_later_pod_in_the_manifest() {
 }
 
 #[test]
-fn a_group_that_fits_in_part_fits_not_at_all() {
+fn a_group_that_fits_only_partly_is_unschedulable() {
     let mut planner = planner();
     planner.observe(node("a", "2", &[], |_| {}));
     let mut member = pod("member", "1", "");
@@ -291,7 +291,7 @@ fn large() -> Planner {
 }
 
 #[test]
-fn decisions_are_made_between_the_slices_of_answers() {
+fn scheduling_is_interleaved_with_query_processing() {
     let mut all = large();
     let mut tasks: Vec<_> = (0..8).map(|_| all.start_diagnosis("uid-big")).collect();
     let mut slices = 0;

@@ -560,7 +560,7 @@ async fn unschedulable_reports_are_retried_after_failures() {
 }
 
 #[tokio::test]
-async fn a_scheduler_without_a_server_ends_when_asked() {
+async fn a_scheduler_without_a_server_shuts_down_on_request() {
     let client = Client::new(&Options::servers("http://127.0.0.1:9")).unwrap();
     let (end, shutdown) = Shutdown::manual();
     let settings =
@@ -577,7 +577,7 @@ async fn a_scheduler_without_a_server_ends_when_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_pods_of_a_service_are_spread_and_a_scheduler_that_may_not_list_services_goes_on() {
+async fn service_pods_are_spread_and_scheduling_works_without_permission_to_list_services() {
     for (denies_services, wanted) in [(false, 2), (true, 1)] {
         let mut cluster = Cluster::start(0).await;
         cluster.server.state().denies_services = denies_services;

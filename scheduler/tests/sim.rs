@@ -47,7 +47,7 @@ fn deciding(job_ms: u64, unit_ms: u64) -> DecisionTime {
 }
 
 #[test]
-fn two_hoarders_with_half_of_what_they_need_wait_for_each_other() {
+fn two_jobs_that_each_hold_half_of_their_resources_deadlock() {
     // Two gangs of four share four nodes. The jobs get offers in turn, so each gets some nodes and none gets all.
     let workload = case(4, vec![job(0, 10, 4, 4), job(0, 10, 4, 4)]);
     let table = [
@@ -74,7 +74,7 @@ fn two_hoarders_with_half_of_what_they_need_wait_for_each_other() {
 }
 
 #[test]
-fn a_gang_committed_bit_by_bit_is_hoarding() {
+fn an_incrementally_committed_gang_hoards_resources() {
     // Two of the four nodes are busy until 20 s and 30 s. The slow scheduler's gang takes the two idle nodes. The fast
     // scheduler's gang takes the busy nodes when they become free. So no gang gets all four.
     let slow = Job { service: true, ..job(1, 10, 4, 4) };
@@ -90,7 +90,7 @@ fn a_gang_committed_bit_by_bit_is_hoarding() {
 }
 
 #[test]
-fn conflicts_are_counted_and_decided_on_again() {
+fn conflicts_are_counted_and_rescheduled() {
     // Two schedulers decide at the same time, on equal copies. The only node has room for both units.
     let workload = Workload { nodes: vec![cpus(2)], ..case(0, vec![job(0, 50, 1, 1), job(0, 50, 1, 1)]) };
     let options = Options { schedulers: 2, time: deciding(1000, 0), ..Options::default() };
@@ -111,7 +111,7 @@ fn conflicts_are_counted_and_decided_on_again() {
 }
 
 #[test]
-fn a_conflict_costs_all_or_only_what_conflicts() {
+fn a_conflict_rejects_the_whole_transaction_or_only_the_conflicting_part() {
     // Two jobs of four units, on four nodes with two CPUs. Each job needs two nodes, and in some runs both choose the
     // same one.
     let jobs = vec![job(0, 100, 4, 1), job(0, 100, 4, 1)];
@@ -135,7 +135,7 @@ fn a_conflict_costs_all_or_only_what_conflicts() {
 }
 
 #[test]
-fn order_decides_who_waits() {
+fn queue_order_determines_which_job_waits() {
     // The first job takes two of the four nodes. The second one needs four, and the third one two for a short time.
     let workload = case(4, vec![job(0, 100, 2, 2), job(1, 10, 4, 4), job(2, 10, 2, 2)]);
     let table = [
@@ -181,7 +181,7 @@ fn a_large_gang_starves_only_without_a_reservation() {
 }
 
 #[test]
-fn the_two_node_case_is_stuck_only_for_those_who_place_the_parts_alone() {
+fn the_two_node_case_deadlocks_only_if_parts_are_placed_independently() {
     let share = |name: &str, pairs: usize| {
         let stuck = (0..100).filter(|seed| {
             let workload = workload::two_node(pairs, *seed);
@@ -247,7 +247,7 @@ fn every_unit_of_capacity_is_accounted_for_at_every_event() {
 }
 
 #[test]
-fn the_world_refuses_what_is_too_much() {
+fn the_simulator_rejects_overcommitment() {
     let unit = vec![cpus(1), cpus(1)];
     let workload = Workload { nodes: vec![cpus(1), cpus(2)], ..case(0, vec![Job { parts: unit, ..job(0, 5, 2, 2) }]) };
     let mut world = World::new(&workload, 1, 100 * SECOND_US, 1);
@@ -267,7 +267,7 @@ fn the_world_refuses_what_is_too_much() {
 }
 
 #[test]
-fn a_seed_fixes_a_run() {
+fn a_simulation_is_deterministic_for_a_seed() {
     let workload = mixed_workload();
     for (name, ..) in strategy::ALL {
         let figures = |seed| {
@@ -287,7 +287,7 @@ fn a_seed_fixes_a_run() {
 }
 
 #[test]
-fn an_unknown_strategy_is_answered_with_those_that_there_are() {
+fn an_unknown_strategy_error_lists_the_valid_strategies() {
     let problem = strategy::find("mesos").err().unwrap();
     assert!(
         problem.contains("\"mesos\"") && problem.contains("hoard-oldest") && problem.contains("minipod"),

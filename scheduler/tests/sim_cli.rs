@@ -45,7 +45,7 @@ fn files(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn help_names_the_studies_and_every_strategy() {
+fn help_lists_the_studies_and_every_strategy() {
     let help = stdout(&["--help"]);
     for word in ["rigid", "mix", "two-node", "packing", "swf", "trace", "hoard-oldest", "opt-seq-inc", "minipod "] {
         assert!(help.contains(word), "{word}: {help}");
@@ -53,7 +53,7 @@ fn help_names_the_studies_and_every_strategy() {
 }
 
 #[test]
-fn a_study_prints_a_table_and_writes_figures_and_charts() {
+fn a_study_prints_a_table_and_writes_measurements_and_charts() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("out.json");
     let plots = directory.path().join("new/plots");
@@ -148,7 +148,7 @@ fn traces_are_read_from_files() {
 }
 
 #[test]
-fn bad_flags_are_answered_with_what_would_be_right() {
+fn invalid_flags_report_the_expected_values() {
     let table: [(&[&str], &str); 7] = [
         (&["rigid", "--strategies", "mesos"], "no strategy is called \"mesos\": want one of hoard, "),
         (&["rigid", "--load", "0"], "want a share above 0"),

@@ -155,7 +155,7 @@ impl World {
 const MAX_WAIT_MS: i64 = RESERVE_AFTER_MS + RUN_MS + 2_000;
 
 #[test]
-fn a_large_pod_gets_its_turn_under_a_stream_of_small_ones() {
+fn a_stream_of_small_pods_does_not_starve_a_large_pod() {
     let mut world = World::new();
     world.warm_up();
     world.add(pod("large", "4", world.now_ms + 3_600_000));
@@ -168,7 +168,7 @@ fn a_large_pod_gets_its_turn_under_a_stream_of_small_ones() {
 }
 
 #[test]
-fn a_large_gang_gets_its_turn_whole_under_a_stream_of_small_ones() {
+fn a_large_gang_is_fully_scheduled_despite_a_stream_of_small_pods() {
     let mut world = World::new();
     world.warm_up();
     let names: Vec<String> = (0..NODES - 2).map(|at| format!("gang-{at}")).collect();
@@ -186,7 +186,7 @@ fn a_large_gang_gets_its_turn_whole_under_a_stream_of_small_ones() {
 }
 
 #[test]
-fn one_large_pod_after_the_other_gets_its_turn() {
+fn several_large_pods_are_scheduled_in_turn() {
     let mut world = World::new();
     world.warm_up();
     let names: Vec<String> = (0..3).map(|at| format!("large-{at}")).collect();
@@ -263,7 +263,7 @@ fn near(app: &str, topology_key: &str) -> Affinity {
 }
 
 #[test]
-fn members_of_a_gang_may_want_to_be_near_to_one_that_comes_later() {
+fn gang_members_can_have_affinity_to_a_later_member() {
     let mut world = World::of(2);
     // The planner tries the members in the order of their uids. So the first two need a member that comes after them.
     for (name, app, wants) in

@@ -1,5 +1,5 @@
-//! Automatic compaction, which removes old revisions from the history. [`Compactor`] decides when to compact and to
-//! which revision, and [`run_compaction_loop`] does it.
+//! Automatic compaction, which removes old revisions from the datastore's MVCC history. [`Compactor`] decides when to
+//! compact and to which revision, and [`run_compaction_loop`] does it.
 
 use crate::machine::Replicator;
 use crate::state::{CommandKind, SharedState, request_command};
@@ -17,15 +17,15 @@ pub enum Retention {
     All,
     /// This many revisions.
     Revisions(i64),
-    /// All revisions that were current within this time.
+    /// All revisions that were current within this period.
     Time(Duration),
 }
 
 /// The maximum check interval. etcd checks less often in its revision mode, but with frequent checks each compaction is
 /// smaller.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// With [`Retention::Time`], the number of checks within the retention time. The interval still stays between 100 ms
-/// and `CHECK_INTERVAL`. Each check records the current revision.
+/// With [`Retention::Time`], the number of checks per retention period. The interval is clamped between 100 ms and
+/// `CHECK_INTERVAL`. Each check records the current revision.
 const SAMPLES: u32 = 10;
 
 /// Decides when to compact, and up to which revision.
@@ -55,8 +55,8 @@ impl Compactor {
         }
     }
 
-    /// Returns the revision to compact to, given the store's `revision` and the revision of its last compaction.
-    /// `None` if there is nothing new to compact. So a compaction that has failed is repeated.
+    /// Returns the revision to compact to, given the store's `revision` and the revision of its last compaction. `None`
+    /// if there is nothing new to compact. A failed compaction is therefore retried.
     pub fn next_target(&mut self, now: Instant, revision: i64, compacted: i64) -> Option<i64> {
         let target = match self.retention {
             Retention::All => return None,
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_that_has_not_happened_is_repeated() {
+    fn a_compaction_that_was_not_applied_is_retried() {
         let mut compactor = Compactor::new(Retention::Time(Duration::from_secs(10)));
         let start = Instant::now();
         let targets = [0, 10, 11].map(|second| compactor.next_target(start + Duration::from_secs(second), 7, -1));

@@ -5,11 +5,11 @@
 //! it no longer remembers, and a second vote under the old id can lose acknowledged writes. So a member with an empty
 //! directory does not take part in Raft until the other members have responded:
 //!
-//! - Each data directory gets a random number when it is created.
+//! - Each data directory is identified by a random *directory number*, chosen when it is created.
 //! - Of the members in the configuration, the one with the smallest id waits until all others report, in two rounds,
 //!   that their directories are empty too. The second round shows that no disk was lost during the first. Then this
 //!   member records the directory number of each member, and bootstraps the cluster.
-//! - Each other member starts when it finds its own directory number in that record.
+//! - Every other member starts when it finds its own directory number in that record.
 //! - If the cluster is running and a directory is not in the record, that directory replaces a lost directory. Its
 //!   member joins under a new id.
 //!
@@ -48,8 +48,9 @@ pub enum FirstStartDecision {
     Replace,
 }
 
-/// Decides for the member `me`, whose data directory is empty and has the number `directory`. `listed` has the ids of
-/// all members in the configuration. `before` and `now` are their responses in the last two polling rounds.
+/// Decides the next step for the member `me`, whose data directory is empty and has the number `directory`. `listed`
+/// contains the ids of all members in the configuration. `before` and `now` are their responses in the last two polling
+/// rounds.
 #[must_use]
 pub fn decide(
     me: u64,
@@ -86,10 +87,11 @@ pub fn decide(
     FirstStartDecision::Bootstrap(others.chain([(me, directory)]).collect())
 }
 
-/// Name of the file with the `DirectoryRecord`. It is in the log's directory, so that it is lost together with the log.
+/// Name of the file that holds the `DirectoryRecord`. It is in the WAL directory, so that it is lost together with the
+/// WAL.
 const FILE: &str = "directory";
 
-/// Reads the record from the log's directory `dir`; `None` if the record is missing or invalid.
+/// Reads the record from the WAL directory `dir`; `None` if the record is missing or invalid.
 ///
 /// # Errors
 /// When disk I/O fails.
@@ -103,10 +105,10 @@ pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<DirectoryRecord>, Disk
     Ok(DirectoryRecord::decode(bytes.as_slice()).ok().filter(|record| record.number != 0))
 }
 
-/// Writes the record to `dir`, durably.
+/// Durably writes the record to `dir`.
 ///
 /// # Errors
-/// When disk I/O fails. The file then has either the old record or the new one, never a partial record.
+/// When disk I/O fails. The file then contains either the old record or the new one, never a partial record.
 pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(), DiskError> {
     let temporary = dir.join(format!("{FILE}.tmp"));
     let file = disk.create(&temporary, 0)?;
@@ -151,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_new_cluster_is_begun_and_only_with_the_directories_it_knows() {
+    fn only_a_new_cluster_bootstraps_and_only_with_its_known_data_directories() {
         let listed = [1, 2, 3];
         let responses = |all: &[(u64, PeerState)]| -> PeerStates { all.iter().cloned().collect() };
         let directories = Directories::from([(1, 10), (2, 20), (3, 30)]);
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_its_number() {
+    fn a_data_directory_keeps_its_id() {
         let root = tempfile::tempdir().expect("a directory");
         let disk = crate::disk::RealDisk;
         assert_eq!(load(&disk, root.path()).expect("read"), None);

@@ -2,12 +2,12 @@
 //! in time. [`Leases`] is part of the replicated state and has no clock. [`LeaseTimers`] decides when leases expire,
 //! and every member has its own.
 //!
-//! Grants, renewals and revocations are entries of the log, so every member knows them. A member starts its own
-//! countdown when it applies a grant or a renewal. Only the leader acts when a countdown reaches zero: it proposes to
-//! remove the lease. The proposal carries the lease's *epoch*, a number that changes with every renewal. A renewal that
-//! is applied first gives the lease a new epoch, and the proposal then does nothing.
+//! Grants, renewals and revocations are Raft log entries, so every member knows them. A member starts its own countdown
+//! when it applies a grant or a renewal. Only the leader acts when a countdown reaches zero: it proposes to remove the
+//! lease. The proposal carries the lease's *epoch*, a number that changes with every renewal. A renewal that is applied
+//! first gives the lease a new epoch, and the proposal then does nothing.
 //!
-//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time. The entry
+//! A *checkpoint* is a log entry with a lease's remaining time. A new leader counts down from that time. The entry
 //! carries the last epoch that the leader knew, so it does not shorten a lease that was renewed in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// The longest time to live, in seconds (etcd's limit).
 pub const MAX_TTL_S: i64 = 9_000_000_000;
 
-/// The shortest time to live, in seconds: etcd's default of one and a half election timeouts, rounded up. Shorter times
+/// The shortest time to live, in seconds: etcd's default of one and a half election timeouts, rounded up. Shorter TTLs
 /// are raised to it.
 pub const MIN_TTL_S: i64 = 2;
 
@@ -40,8 +40,8 @@ pub struct Lease {
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
     leases: BTreeMap<i64, Lease>,
-    /// The highest epoch that any lease has had. Epochs are never reused, so the clocks recognise a lease that was
-    /// granted again under an old id.
+    /// The highest epoch that any lease has had. Epochs are never reused, so the expiry timers recognise a lease that
+    /// was granted again under an old id.
     last_epoch: u64,
 }
 
@@ -51,7 +51,7 @@ impl Leases {
         self.leases.get(&id)
     }
 
-    /// All leases in the order of their ids.
+    /// All leases, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &Lease)> {
         self.leases.iter().map(|(id, lease)| (*id, lease))
     }
@@ -92,8 +92,8 @@ impl Leases {
         self.leases.remove(&id)
     }
 
-    /// Gives a lease its full time to live again, and a new epoch. Returns the time to live in seconds, or `None` if
-    /// the lease does not exist.
+    /// Resets a lease to its full TTL and assigns it a new epoch. Returns the TTL in seconds, or `None` if the lease
+    /// does not exist.
     pub fn renew(&mut self, id: i64) -> Option<i64> {
         let lease = self.leases.get_mut(&id)?;
         self.last_epoch += 1;
@@ -103,7 +103,7 @@ impl Leases {
     }
 
     /// Applies the pairs of [`DueLeases::checkpoint_numbers`]. It records the remaining seconds of each lease, so that
-    /// the lease does not get its full time again after a restart or a change of the leader.
+    /// a restart or leader change does not reset the lease to its full TTL.
     pub fn checkpoint(&mut self, pairs: impl IntoIterator<Item = [i64; 2]>) {
         // Entries written by versions before 0.1.2 carry no epoch.
         let mut known_epoch = u64::MAX;
@@ -139,7 +139,8 @@ impl Leases {
 #[derive(Debug, Default)]
 pub struct LeaseTimers {
     countdowns: HashMap<i64, Countdown>,
-    /// The Raft term in which this member leads; `None` if it does not lead. A new term restarts all countdowns.
+    /// The Raft term in which this member is the leader; `None` if it is not the leader. A new term restarts all
+    /// countdowns.
     term: Option<u64>,
 }
 
@@ -174,7 +175,7 @@ impl DueLeases {
 }
 
 /// The lease checkpoint interval. A lease with a shorter time to live gets no checkpoints. Without checkpoints, each
-/// change of the leader would give a long lease its full time again.
+/// leader change would reset a long lease to its full TTL.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// Maximum number of leases in a proposal. It limits the size of the log entry, and the number of keys that one
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_runs_out_when_its_time_is_over_and_not_before() {
+    fn a_lease_expires_after_its_ttl_and_not_before() {
         let mut leases = Leases::default();
         let mut clock = LeaseTimers::default();
         let start = Instant::now();
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_gives_every_lease_its_time_again() {
+    fn a_new_leader_resets_the_ttl_of_every_lease() {
         let mut leases = Leases::default();
         let mut clock = LeaseTimers::default();
         let start = Instant::now();
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn long_leases_are_checkpointed_and_restarts_go_on_from_there() {
+    fn long_leases_resume_from_their_checkpoint_after_a_restart() {
         let mut leases = Leases::default();
         let mut clock = LeaseTimers::default();
         let start = Instant::now();
@@ -305,8 +306,8 @@ mod tests {
         assert_eq!(restarted.remaining_s(7, leases.get(7).unwrap(), start), Some(601));
     }
 
-    /// Leases 7, 8 and 9 of 1,000 s, and their checkpoints after 400 s. After that decision, 8 is renewed and 9 is
-    /// granted again.
+    /// Leases 7, 8 and 9 with a TTL of 1,000 s, and the checkpoints proposed after 400 s. Before these are applied,
+    /// lease 8 is renewed and lease 9 is granted again.
     fn overtaken_checkpoints() -> (Leases, Vec<[i64; 2]>) {
         let mut leases = Leases::default();
         let mut clock = LeaseTimers::default();

@@ -296,7 +296,7 @@ impl Serve {
     }
 }
 
-/// The definition of the command line.
+/// The clap command definition.
 #[must_use]
 pub fn command() -> clap::Command {
     <Cli as clap::CommandFactory>::command()
@@ -352,8 +352,8 @@ async fn serve(args: &Serve) -> Result<(), String> {
     let client_tls = args.client_tls()?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("signal handlers: {error}"))?;
 
-    // The addresses are bound first, so that an unusable address is reported immediately. Clients get no response
-    // before the state is ready.
+    // The addresses are bound first, so that an unusable address is reported immediately. Clients get no response until
+    // the state is ready.
     let clients = bind("--listen-client", args.listen_client).await?;
     let peers = match args.listen_peer {
         Some(address) => Some(bind("--listen-peer", address).await?),
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_have_a_second_at_least() {
+    fn intervals_must_be_at_least_one_second() {
         for (text, seconds) in
             [("5s", 5), ("10m", 600), ("1h", 3_600), ("+5s", 5), ("5", 5), ("1m30s", 90), ("5d", 432_000)]
         {
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_fit_together() {
+    fn flag_combinations_are_validated() {
         use clap::CommandFactory as _;
         Cli::command().debug_assert();
     }

@@ -1,9 +1,9 @@
-//! The protobuf encoding of etcd's frequent messages, written by hand. A decoded message borrows its keys and values
-//! from the input and does not copy them.
+//! Hand-written protobuf encoding of etcd's most frequent messages. A decoded message borrows its keys and values from
+//! the input and does not copy them.
 //!
-//! A put passes through the API, the log and the state machine as the bytes that the client has sent. No code encodes
-//! the request again. Rare messages use etcd-client's generated code instead. Field numbers are those of etcd's
-//! `rpc.proto` and `kv.proto`.
+//! A put passes through the API, the log and the state machine as the bytes that the client sent, and is never
+//! re-encoded. Rare messages use etcd-client's generated code instead. Field numbers are those of etcd's `rpc.proto`
+//! and `kv.proto`.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub struct DecodeError {
     pub problem: &'static str,
 }
 
-/// The maximum nesting of transactions. It limits the recursion of all functions that process them.
+/// The maximum nesting depth of transactions. It limits the recursion of all functions that process them.
 pub const MAX_TXN_DEPTH: usize = 32;
 
 /// Reads fields one after the other.
@@ -55,7 +55,7 @@ impl<'a> Fields<'a> {
         Err(self.malformed("a number has no end"))
     }
 
-    /// The number of bytes that were not read yet.
+    /// The number of unread bytes.
     pub(crate) fn left(&self) -> usize {
         self.rest.len()
     }
@@ -128,7 +128,7 @@ pub struct Range<'a> {
     pub sort_target: i64,
     /// Whether the member may respond from its own state, which can be older than the leader's.
     pub serializable: bool,
-    /// Whether to leave out the values.
+    /// Whether to omit the values.
     pub keys_only: bool,
     /// Whether to return only the number of keys.
     pub count_only: bool,
@@ -223,7 +223,7 @@ pub struct Txn<'a> {
 pub struct Compaction {
     /// The oldest revision that stays readable.
     pub revision: i64,
-    /// Whether to respond only after the space is free.
+    /// Whether to respond only after the space has been freed.
     pub physical: bool,
 }
 
@@ -426,9 +426,9 @@ pub struct WatchCreate<'a> {
     pub start_revision: i64,
     /// Whether to send progress responses while there are no events.
     pub progress_notify: bool,
-    /// Whether to leave out puts.
+    /// Whether to filter out put events.
     pub no_put: bool,
-    /// Whether to leave out deletes.
+    /// Whether to filter out delete events.
     pub no_delete: bool,
     /// Whether events contain the previous version of the key.
     pub prev_kv: bool,
@@ -447,7 +447,7 @@ pub enum WatchRequest<'a> {
     Create(WatchCreate<'a>),
     /// Cancels the watch with this id.
     Cancel(i64),
-    /// Asks for a progress response.
+    /// Requests a progress response.
     Progress,
 }
 
@@ -528,7 +528,7 @@ pub struct KeyValue<'a> {
     pub create_revision: i64,
     /// The revision that wrote this version.
     pub mod_revision: i64,
-    /// The number of versions since the key was created, from 1; 0 in a tombstone.
+    /// The number of versions since the key was created, starting at 1; 0 in a tombstone (a deletion marker).
     pub version: i64,
     /// The value.
     pub value: &'a [u8],
@@ -679,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_refused_and_never_panics() {
+    fn truncated_messages_are_rejected_without_a_panic() {
         let mut whole = Vec::new();
         put_bytes(&mut whole, 1, b"key");
         put_bytes(&mut whole, 2, b"value");

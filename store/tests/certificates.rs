@@ -86,7 +86,7 @@ async fn members_use_tls_and_reject_untrusted_peers() {
     known.sort();
     assert_eq!(known, ["a", "b", "c"], "no stranger has become a member");
 
-    // A member with a certificate that the same CA has issued later can join.
+    // A member can join with a certificate that the same CA issued later.
     let mut late = Server::new(root.path(), "d");
     late.args = vec!["--join".to_owned(), format!("https://{peer_address}")];
     with_certificate(&mut late, &ours, "d", &ours);
@@ -138,7 +138,7 @@ async fn members_use_replaced_certificates_without_a_restart() {
     })
     .await;
 
-    // The new files have another CA too.
+    // The replacement files also come from a different CA.
     certs::generate(&renewed, &both, 1).expect("certificates");
     std::fs::remove_dir_all(&used).expect("removed");
     std::fs::rename(&renewed, &used).expect("renamed");
@@ -146,12 +146,12 @@ async fn members_use_replaced_certificates_without_a_restart() {
 }
 
 #[test]
-fn files_and_addresses_are_checked_before_anything_is_begun() {
+fn files_and_addresses_are_validated_before_startup() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().join("certs");
     certs::generate(&dir, &members("a=https://127.0.0.1:1"), 1).expect("certs");
 
-    // Existing certificates are not replaced, and a member's name cannot lead to another directory.
+    // Existing certificates are not replaced, and a member name cannot be used for path traversal.
     assert!(certs::generate(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
 
     // A call that fails on its second member leaves no files of the first behind.

@@ -152,7 +152,7 @@ async fn a_wrong_directory_is_refused() {
     assert!(stderr.contains("no member \"only\", only other"), "{stderr}");
 
     server.args = vec!["--join".to_owned(), "http://127.0.0.1:1".to_owned()];
-    // The directory already has a member's log, so it starts without a response from the address.
+    // The directory already contains a member's log, so the member starts even though the address is unreachable.
     server.start();
     server.client().await;
     let mut second = Server::new(root.path(), "only");
@@ -164,7 +164,7 @@ async fn a_wrong_directory_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_saved_snapshot_becomes_a_store() {
+async fn a_datastore_is_restored_from_a_saved_snapshot() {
     let root = tempfile::tempdir().expect("a directory");
     let mut server = filled_store(root.path()).await;
     server.start();

@@ -1,4 +1,4 @@
-//! Tests of the datastore's etcd API: expiring leases, progress of watches, limits, alarms, slow watchers and
+//! Tests of the datastore's etcd API: lease expiry, watch progress, limits, etcd's NOSPACE alarm, slow watchers and
 //! snapshots. `differential.rs` tests the rest by comparing the datastore with etcd 3.4. For the cases here, such a
 //! comparison is impossible or too slow.
 
@@ -45,7 +45,7 @@ fn refused<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
 }
 
 #[tokio::test]
-async fn leases_run_out_and_take_their_keys_in_one_revision() {
+async fn an_expired_lease_deletes_its_keys_in_one_revision() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let granted = ours.client.grant(&PbLeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap();
     assert_eq!(granted.ttl, 2, "the shortest there is");
@@ -125,7 +125,7 @@ async fn progress_comes_after_the_events_that_it_covers() {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_says_so_to_its_watchers() {
+async fn a_stopping_server_notifies_its_watchers() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let mut watch = Watch::open(&ours, &all()).await;
     assert!(watch.next().await.created);
@@ -170,7 +170,7 @@ async fn a_watch_from_the_compacted_revision_misses_nothing() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
+async fn a_stalled_client_misses_no_events_and_blocks_no_other_client() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let mut slow = Watch::open(&ours, &all()).await;
     assert!(slow.next().await.created);
@@ -205,7 +205,7 @@ async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
 async fn a_client_that_disconnects_without_reading_leaks_no_watches() {
     let mut ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     // The client connects through a proxy, so that the test can cut the connection. Dropping the client would not close
-    // it while the client still waits to send.
+    // it while the client is still waiting to send.
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy_address = proxy.local_addr().unwrap();
     let server = ours.address;
@@ -218,8 +218,8 @@ async fn a_client_that_disconnects_without_reading_leaks_no_watches() {
     ours.client = RawClient::with_window(proxy_address, 65_535);
     let watch = Watch::open(&ours, &all()).await;
 
-    // Sends until the server reads no more requests. The server may also end the connection, because too many requests
-    // wait there.
+    // Sends until the server stops reading requests. The server may also close the connection, because too many
+    // requests are queued.
     let send_request = || tokio::time::timeout(Duration::from_secs(5), watch.requests.send(all().request()));
     let mut asked = 0;
     while matches!(send_request().await, Ok(Ok(()))) {
@@ -313,7 +313,7 @@ async fn the_quota_raises_an_alarm_that_an_operator_clears() {
 }
 
 #[tokio::test]
-async fn a_long_range_sees_one_revision_while_writers_go_on() {
+async fn a_long_range_sees_one_revision_despite_concurrent_writes() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for batch in 0..100 {
         let op = |i: i32| PbTxnRequestOp {
@@ -355,7 +355,7 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
 }
 
 #[tokio::test]
-async fn a_snapshot_over_the_wire_is_the_state() {
+async fn a_streamed_snapshot_matches_the_state() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for i in 0..500 {
         ours.client.put(&put(&format!("k{}", i % 50), vec![1; 5_000])).await.unwrap();
@@ -391,7 +391,7 @@ async fn unsupported_methods_return_unimplemented() {
 }
 
 #[tokio::test]
-async fn the_health_service_says_whether_the_process_works_and_knows_its_services() {
+async fn the_health_service_reports_process_health_for_known_services() {
     // The test has no types for the health service's messages, so it uses etcd's messages with the same encoding.
     // `PbPutRequest::key` carries the service's name, and `PbAlarmMember::member_id` the status (1 is SERVING).
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
@@ -434,8 +434,8 @@ async fn authenticate_reports_that_auth_is_disabled() {
     let not_enabled = "etcdserver: authentication is not enabled".to_owned();
     assert_eq!(refused(response), (Code::FailedPrecondition, not_enabled));
 
-    // The test decodes the response as another message type, whose field 2 is the text `token`. The real field 2 is the
-    // flag `enabled`, which is sent only if it is true. So decoding succeeds only if authentication is off.
+    // The test decodes the response as another message type, whose field 2 is the string `token`. The real field 2 is
+    // the flag `enabled`, which is sent only if it is true. So decoding succeeds only if authentication is off.
     let status: PbAuthenticateResponse =
         ours.client.unary("/etcdserverpb.Auth/AuthStatus", PbAuthEnableRequest::default()).await.unwrap();
     assert_eq!(status.token, "", "it is off");
@@ -475,7 +475,7 @@ async fn the_client_port_answers_probes_over_plain_http() {
 }
 
 #[test]
-fn commands_that_nobody_can_read_change_nothing() {
+fn undecodable_commands_change_nothing() {
     let mut machine = StateMachine::new();
     let mut rng = common::Rng(3);
     for index in 1..20_000 {

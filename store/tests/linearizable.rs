@@ -1,6 +1,6 @@
 //! Tests the linearizability of three real datastore processes under seeded random faults. Each process has a network
 //! namespace on a bridge, and a small disk that loses unsynced data. The responses to clients and watchers must be
-//! those of one correct store.
+//! indistinguishable from those of a single correct server.
 //!
 //! `MINIPOD_LINEARIZABLE_MINUTES=n` runs the test for longer, and `MINIPOD_LINEARIZABLE_SEED=s` reproduces the faults
 //! of one seed. Needs root.
@@ -59,7 +59,7 @@ fn draw(rng: &mut Rng) -> Fault {
     }
 }
 
-/// The plan of a run.
+/// The parameters of a test run.
 struct Plan {
     seed: u64,
     time: Duration,
@@ -197,7 +197,7 @@ async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -
             other => other,
         };
 
-        // A member may have died of the last fault only now.
+        // The last fault may have crashed a member with some delay.
         for server in &mut cluster.servers {
             if server.has_exited() {
                 server.start();
@@ -279,9 +279,9 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
     let mut checked = 0;
     let reached = history.reached();
     for (key, mut calls) in history.calls {
-        // Resolves the writes without a response. If the value is not in `truth`, the write never happened and is
-        // dropped. Otherwise it had happened when a client first saw its revision or a later one, so that time becomes
-        // its end.
+        // Resolves the writes that got no response. If the value is not in `truth`, the write never happened and is
+        // dropped. Otherwise it had happened by the time a client first saw its revision or a later one, so that time
+        // becomes its completion time.
         calls.retain_mut(|call| match call.op {
             Op::Put(value) | Op::Cas(_, value, Ok(())) if call.maybe => {
                 call.maybe = false;
@@ -349,7 +349,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
     let last = fresh[0].get("k/", None).await.map_err(|error| error.to_string())?;
     let last = last.header().expect("a header").revision();
 
-    // A member that has lost acknowledged entries by a deliberate bug may never catch up.
+    // A member that has lost acknowledged entries because of a deliberate bug may never catch up.
     if plan.injected_bug.is_none() {
         same_hashes(&fresh).await?;
     }
@@ -395,7 +395,7 @@ fn env_number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn three_processes_under_faults_are_one_store() {
+fn three_members_stay_linearizable_under_faults() {
     let seed = env_number("MINIPOD_LINEARIZABLE_SEED").unwrap_or(1);
     let time = env_number("MINIPOD_LINEARIZABLE_MINUTES")
         .map_or(Duration::from_secs(25), |minutes| Duration::from_secs(60 * minutes));
@@ -404,7 +404,8 @@ fn three_processes_under_faults_are_one_store() {
     println!("seed {seed}: {}", summary.unwrap_or_else(|problem| panic!("{problem}\n{again}")));
 }
 
-/// The problem that a run with a deliberate bug reports. A short run may miss the bug, so there are several attempts.
+/// Returns the violation reported by a run with a deliberate bug. A short run may miss the bug, so there are several
+/// attempts.
 fn detect_bug(bug: &'static str, seconds: u64, draw: fn(&mut Rng) -> Fault) -> String {
     let runs =
         (1..=16).map(|seed| start(Plan { seed, time: Duration::from_secs(seconds), injected_bug: Some(bug), draw }));

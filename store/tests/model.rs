@@ -1,6 +1,6 @@
-//! Compares the state machine and the watch hub with a model that keeps a complete map for every revision. The requests
-//! are random. The *hub* distributes events to watchers. It puts responses (*frames*) into each client's response
-//! queue.
+//! Compares the datastore's state machine and watch hub with a reference model that keeps a complete map for every
+//! revision. The requests are random. The *hub* distributes events to watchers. It puts responses (*frames*) into each
+//! client's response queue.
 //!
 //! `MINIPOD_MODEL_SEEDS` (default 60) is the number of runs. A failure prints its seed, and `MINIPOD_MODEL_SEED` reruns
 //! only that one.
@@ -92,7 +92,7 @@ impl MachineAndModel {
                 self.generator.compacted = self.model.compacted;
             }
             _ => {
-                // Entries of Raft itself change nothing.
+                // Raft's internal entries change nothing.
                 self.apply(&[]);
             }
         }
@@ -130,7 +130,8 @@ impl MachineAndModel {
             return;
         }
 
-        // Several leases expire at once. One of them was renewed in time.
+        // Several leases expire at once. One of them was renewed in time. An expiry command carries the lease's
+        // *epoch*, a number that changes on every renewal, so it must skip that lease.
         let other = self.generator.lease();
         let renewed = self.generator.lease();
         let epochs: Vec<i64> = {
@@ -207,11 +208,11 @@ fn hash(machine: &StateMachine) -> (u32, i64) {
 }
 
 #[test]
-fn the_machine_does_what_the_model_does() {
+fn the_state_machine_matches_the_model() {
     for_each_seed(|seed| {
         let mut pair = MachineAndModel::new(seed);
-        // From time to time, the machine compresses old versions, frees compacted ones, or is restored from a snapshot.
-        // None of this must change its state.
+        // From time to time, the state machine compresses old versions, frees compacted ones, or is restored from a
+        // snapshot. None of this may change its state.
         for step in 0..1_500 {
             pair.change();
             for _ in 0..2 {
@@ -258,7 +259,7 @@ fn needed(model: &Model) -> usize {
 }
 
 #[test]
-fn members_agree_whatever_they_went_through() {
+fn members_converge_regardless_of_their_history() {
     for_each_seed(|seed| {
         let mut pair = MachineAndModel::new(seed);
         let mut other = StateMachine::new();
@@ -343,7 +344,7 @@ fn a_broken_snapshot_is_refused_and_changes_nothing() {
             _ => broken[chunk].push(0),
         }
 
-        // If the chunk is cut between two entries, only the last chunk shows that something is missing.
+        // If the chunk is truncated between two entries, only the last chunk shows that something is missing.
         let error = target.restore(&mut broken.into_iter().map(|chunk| Ok(chunk.into()))).err();
         refused += u32::from(error.is_some());
         if error.is_some() {
@@ -357,7 +358,7 @@ fn a_broken_snapshot_is_refused_and_changes_nothing() {
     );
 }
 
-/// One watch in the test of the hub, with the fields that decide which events it should get.
+/// One watch in the hub test, with the fields that decide which events it should get.
 struct ExpectedWatch {
     key: Vec<u8>,
     range_end: Vec<u8>,
@@ -406,7 +407,7 @@ fn decode_events(events: &[bytes::Bytes]) -> Vec<PbEvent> {
     PbWatchResponse::decode(&encoded[..]).unwrap().events
 }
 
-/// A run of the hub. Each frame is compared with the model when a client takes it.
+/// A test run of the hub. Each frame is compared with the model when a client receives it.
 struct HubRun {
     pair: MachineAndModel,
     hub: Hub,
@@ -522,7 +523,7 @@ impl HubRun {
         let revision = self.pair.model.revision();
         self.hub.create(client.stream, &create, revision);
 
-        // The ids of a stream count up. None is used twice unless the client chooses it.
+        // Watch ids within a stream are sequential. None is reused unless the client chooses it.
         let id = client.watching.len() as i64;
         let next = if start == 0 { revision + 1 } else { start };
         let watching = ExpectedWatch {
@@ -539,7 +540,7 @@ impl HubRun {
         client.watching.insert(id, watching);
     }
 
-    /// Takes one frame of a client and compares it with the model.
+    /// Pops a client's next frame and compares it with the model.
     fn check_next_frame(&mut self, index: usize) {
         let Some(client) = self.clients.get_mut(index) else { return };
         let Some(frame) = pop(&client.response_queue) else { return };
@@ -600,7 +601,7 @@ impl HubRun {
         }
     }
 
-    /// Takes the remaining fragments of a response. They directly follow the first one.
+    /// Pops the remaining fragments of a response. They directly follow the first one.
     fn check_remaining_fragments(&mut self, index: usize, id: i64, mut received: usize) {
         let client = &mut self.clients[index];
         let watching = client.watching.get_mut(&id).unwrap();
@@ -659,7 +660,7 @@ impl HubRun {
 }
 
 #[test]
-fn watchers_see_what_the_model_saw() {
+fn watch_events_match_the_model() {
     let all = std::cell::RefCell::new(BTreeMap::<&str, u64>::new());
     for_each_seed(|seed| {
         let mut run = HubRun::new(seed);
@@ -679,7 +680,7 @@ fn watchers_see_what_the_model_saw() {
     }
 }
 
-/// The seed of the first of 20 runs that fails.
+/// The first of 20 seeds whose run fails.
 fn first_failing_seed(run: impl Fn(u64)) -> Option<u64> {
     (1..=20).find(|seed| std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(*seed))).is_err())
 }

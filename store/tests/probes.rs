@@ -54,7 +54,7 @@ fn leader() -> Core<HashChain, u64> {
 }
 
 #[test]
-fn many_late_answers_to_heartbeats_get_one_probe_in_each_tick() {
+fn many_late_heartbeat_responses_trigger_one_probe_per_tick() {
     let mut core = leader();
     for _ in 0..3 {
         let mut sent = Sent::default();

@@ -55,7 +55,7 @@ async fn wait_for_same_state(servers: &[&Server]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_dies_and_comes_back() {
+async fn a_leader_crashes_and_rejoins() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
     let first = leader(&servers.iter().collect::<Vec<_>>()).await;
@@ -110,8 +110,8 @@ async fn members_join_and_leave() {
         server.args = vec!["--join".to_owned(), format!("http://{}", only.peer)];
         server.start();
 
-        // The test kills the new member as soon as the cluster knows it. After a restart, the member must continue to
-        // join.
+        // The test kills the new member as soon as the cluster knows it. After a restart, the member must resume
+        // joining.
         until("the cluster knows of the new member", async || {
             let members = client.member_list().await.map_err(|error| error.to_string())?;
             let known = members.members().len();
@@ -213,7 +213,7 @@ async fn voters(client: &mut Client) -> BTreeSet<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_acknowledged_write_outlives_the_disk_of_a_member_that_comes_up_first() {
+async fn an_acknowledged_write_survives_disk_loss_on_the_member_that_restarts_first() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
     let mut client = servers[0].client().await;
@@ -276,11 +276,12 @@ async fn the_last_member_with_its_data_has_the_last_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_begins_when_all_its_members_are_there() {
+async fn a_new_cluster_bootstraps_once_all_members_are_up() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = unstarted_cluster(root.path());
 
-    // The third member may have data that these two have lost. So they wait, log that, and can be stopped.
+    // The third member may have data that these two have lost. So they wait, log the reason, and can still be shut
+    // down.
     servers[..2].iter_mut().for_each(Server::start);
     until("the first one says who is missing", async || {
         let log = servers[0].log();
@@ -358,7 +359,7 @@ async fn a_member_removed_while_offline_is_notified() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_links_stayed_open_when_it_was_removed_is_told() {
+async fn a_removed_member_with_open_connections_is_notified() {
     let root = tempfile::tempdir().expect("a directory");
     let servers = cluster(root.path());
     let first = leader(&servers.iter().collect::<Vec<_>>()).await;

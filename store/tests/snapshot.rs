@@ -1,4 +1,4 @@
-//! Tests snapshot files: corruption, failed writes, and how a replica recovers from them.
+//! Tests the datastore's Raft snapshot files: corruption, failed writes, and how a replica recovers from them.
 
 use crate::sim::machine::HashChain;
 use crate::support::disk::{Fault, SimDisk};
@@ -164,12 +164,12 @@ fn a_read_during_the_start_waits_for_no_tick() {
 }
 
 #[test]
-fn no_snapshot_comes_before_a_damaged_one() {
+fn no_snapshot_is_taken_at_an_index_before_a_damaged_one() {
     let disk = SimDisk::default();
     let (files, _) = store(&disk);
     damage(&disk, &files[1]);
     let mut core = open_only(&disk).expect("open with a damaged snapshot");
-    // Asks for a snapshot, as Raft does for a follower that needs entries from before the log.
+    // Requests a snapshot, as Raft does for a follower that needs entries that were already trimmed from the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     assert!(core.snapshot_job().is_none(), "the log after it may be gone already");
     core.advance(&mut CountingSink::default()).expect("advance");
@@ -177,7 +177,7 @@ fn no_snapshot_comes_before_a_damaged_one() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_written_stops_nothing() {
+fn a_failed_snapshot_write_does_not_stop_the_datastore() {
     let disk = SimDisk::default();
     let mut core = open(&disk).expect("open");
     let mut responses = CountingSink::default();
@@ -204,7 +204,7 @@ fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
     let disk = SimDisk::default();
     let mut core = open(&disk).expect("open");
 
-    // Asks for a snapshot, as Raft does for a follower that needs entries from before the log.
+    // Requests a snapshot, as Raft does for a follower that needs entries that were already trimmed from the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     disk.fault_after(0, Fault::Full);
     let job = core.snapshot_job().expect("it is wanted");
@@ -224,8 +224,8 @@ fn log_size_accumulates_across_restarts_until_a_snapshot() {
     let disk = SimDisk::default();
     store(&disk);
 
-    // A snapshot is due when the log has half the size of the last one. Each run writes much less, so the size must add
-    // up over restarts.
+    // A snapshot is due when the log reaches half the size of the last one. Each run writes much less, so the size must
+    // add up over restarts.
     let written = (100..130_u64).any(|operation| {
         let mut core = open(&disk).expect("open");
         core.propose(Bytes::copy_from_slice(&operation.to_le_bytes()), operation);

@@ -1,5 +1,6 @@
 //! Tests the write-ahead log on a disk that loses, tears and fails writes. A *segment* is one file of the log, and a
-//! *marker* records in the log that a snapshot is durable.
+//! *marker* records in the log that a snapshot is durable. An *installed* snapshot is one received from the leader, and
+//! the *epoch* counts the member's starts.
 
 use crate::support::disk::{Fault, SimDisk};
 use crate::support::rng::Rng;
@@ -85,7 +86,7 @@ fn matches_model(found: &minipod_store::wal::RecoveredLog, model: &Model) -> boo
 }
 
 #[test]
-fn what_was_acknowledged_survives_every_crash() {
+fn acknowledged_entries_survive_every_crash() {
     let seeds = std::env::var("MINIPOD_WAL_SEEDS").map_or(2_000, |seeds| seeds.parse().expect("a number of seeds"));
     for seed in 0..seeds {
         let mut rng = Rng::new(seed);
@@ -100,7 +101,7 @@ fn what_was_acknowledged_survives_every_crash() {
             let attempt = make_random_changes(&mut wal, &mut rng, &mut model, &mut term, 60);
             disk.crash(&mut rng);
 
-            // Another crash may come while the log is repaired after the first one.
+            // Another crash may happen during recovery from the first one.
             disk.fault_after(rng.below(4), Fault::Stop);
             if open(&disk).is_err() {
                 assert!(disk.is_stopped(), "seed {seed} round {round}: a clean disk opens");
@@ -124,8 +125,8 @@ fn what_was_acknowledged_survives_every_crash() {
                 model = attempt.unwrap_or(model);
             }
 
-            // After a crash, the entries that were being written may exist without the snapshot's marker, and the other
-            // way round.
+            // After a crash, the entries that were being written may exist without the snapshot's marker, and vice
+            // versa.
             model.snapshot = found.markers.last().map_or(0, |marker| marker.index);
             wal = again;
         }
@@ -133,7 +134,7 @@ fn what_was_acknowledged_survives_every_crash() {
 }
 
 #[test]
-fn a_disk_that_refuses_stops_the_log_and_loses_nothing() {
+fn a_disk_error_stops_the_wal_without_data_loss() {
     for seed in 0..500 {
         for fault in [Fault::Full, Fault::Io] {
             let mut rng = Rng::new(seed);
@@ -147,7 +148,7 @@ fn a_disk_that_refuses_stops_the_log_and_loses_nothing() {
             let attempt = make_random_changes(&mut wal, &mut rng, &mut model, &mut term, 400).expect("the fault comes");
             let again = wal.append(&state(term, 0), &[], &[entry(term, 1, 1)]);
 
-            // The failed operation may be the removal of old segments. That does not stop the log, and is repeated
+            // The failed operation may be the removal of old segments. That does not stop the log, and is retried
             // later.
             if !matches!(again, Err(WalError::Failed { .. })) {
                 assert!(attempt.snapshot > model.snapshot, "seed {seed}: written after {fault:?}: {again:?}");
@@ -173,7 +174,7 @@ fn long_log(disk: &SimDisk) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_damaged_middle_is_refused_and_a_damaged_end_repaired() {
+fn mid_log_corruption_is_rejected_and_a_torn_tail_is_repaired() {
     let disk = SimDisk::default();
     let segments = long_log(&disk);
     let (_, whole) = open(&disk).expect("the undamaged log");
@@ -235,7 +236,7 @@ fn a_missing_segment_and_a_newer_version_are_reported() {
 }
 
 #[test]
-fn old_segments_go_when_two_snapshots_are_past_them() {
+fn old_segments_are_removed_once_two_snapshots_cover_them() {
     let disk = SimDisk::default();
     let mut wal = create(&disk).expect("create");
     let mut largest = 0;
@@ -255,7 +256,7 @@ fn old_segments_go_when_two_snapshots_are_past_them() {
 }
 
 #[test]
-fn an_installed_snapshot_begins_the_log_anew() {
+fn an_installed_snapshot_resets_the_log() {
     let disk = SimDisk::default();
     let mut wal = create(&disk).expect("create");
     wal.append(&state(1, 0), &[], &[entry(1, 1, 10), entry(1, 2, 10)]).expect("append");

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn odd_spaces_are_found_where_yaml_needs_plain_ones() {
+    fn unicode_spaces_are_detected_where_yaml_needs_ascii_spaces() {
         let found = |text: &str| find(text, 9).map(|found| (found.line, found.message));
         let assert_found = |text: &str, line: usize, part: &str| {
             let (position, message) = found(text).unwrap_or_else(|| panic!("nothing in {text:?}"));

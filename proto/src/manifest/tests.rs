@@ -24,7 +24,7 @@ fn refused_manifests() {
 }
 
 #[test]
-fn syntax_is_told_with_its_place() {
+fn syntax_errors_report_their_position() {
     for (text, line) in [
         ("a: [1, 2\n", 2),
         ("a: b\n c: d\n", 2),
@@ -43,7 +43,7 @@ fn syntax_is_told_with_its_place() {
 }
 
 #[test]
-fn several_documents_lists_merges_and_yaml_of_the_old_kind() {
+fn multiple_documents_lists_merge_keys_and_legacy_yaml_are_parsed() {
     let text = "
 # comment
 ---
@@ -91,7 +91,7 @@ items:
 }
 
 #[test]
-fn what_says_nothing_is_as_good_as_absent() {
+fn empty_values_are_treated_as_absent() {
     let plain = "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b}]}}";
     let plain = parse(plain).unwrap();
     let parsed = |metadata: &str, spec: &str, container: &str| {
@@ -199,7 +199,7 @@ metadata: {resourceVersion: \"\"}
 }
 
 #[test]
-fn spaces_of_web_pages_are_named() {
+fn unicode_spaces_pasted_from_web_pages_are_reported() {
     for (text, says) in [
         ("apiVersion:\u{a0}v1\nkind: Pod\n", "line 1: found a no-break space (U+00A0) after \"apiVersion:\""),
         ("```yaml\na: b\n```\n", "line 1: found \"```yaml\", want the lines between the marks of Markdown alone"),
@@ -310,7 +310,7 @@ fn back(object: &Object) {
 }
 
 #[test]
-fn texts_of_every_kind_come_back() {
+fn strings_of_every_kind_round_trip() {
     let texts = [
         "",
         " ",
@@ -498,7 +498,7 @@ fn no_input_makes_it_panic() {
 }
 
 #[test]
-fn random_texts_come_back() {
+fn random_strings_round_trip() {
     let mut random = Random(7);
     for _ in 0..20_000 {
         let length = random.below(10);

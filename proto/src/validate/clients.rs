@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_client_is_refused() {
+    fn client_only_validation_applies_only_to_client_writes() {
         const MIRROR: &str = "kubernetes.io/config.mirror: x";
         for (annotations, resource, divisor, expected) in [
             ("", "limits.cpu", "1m", ""),

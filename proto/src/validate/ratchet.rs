@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_may_leave_a_wrong_field_alone() {
+    fn an_update_may_leave_an_invalid_field_unchanged() {
         let stored = pod(70_000, "x:1");
         assert_eq!(validate::create(&stored).len(), 1);
         assert_eq!(validate::update(&stored, &pod(70_000, "x:2")), []);

@@ -237,7 +237,7 @@ spec:
     }
 
     #[test]
-    fn what_may_change_and_what_not() {
+    fn a_resize_may_change_only_mutable_resources() {
         type Pairs = &'static [(&'static str, &'static str)];
         let table: [(&str, Pairs, Pairs, &str, &str); 12] = [
             ("a", &[("cpu", "2")], &[], "Running", ""),
@@ -267,7 +267,7 @@ spec:
     }
 
     #[test]
-    fn the_quality_of_service_stays() {
+    fn a_resize_cannot_change_the_qos_class() {
         let mut object = manifest::parse(
             "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: x, \
              resources: {limits: {cpu: 1, memory: 1Gi}}}]}}",

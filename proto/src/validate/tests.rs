@@ -88,7 +88,7 @@ fn changed_objects() {
 }
 
 #[test]
-fn debug_containers_are_added_and_stay() {
+fn ephemeral_containers_can_be_added_but_not_removed() {
     let pod = |ephemeral: &str| {
         let text = format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: p, uid: u}}\nspec:\n  volumes: [{{name: v}}]\n  initContainers: \
@@ -160,7 +160,7 @@ fn debug_containers_are_added_and_stay() {
 }
 
 #[test]
-fn what_the_system_set_is_carried_over() {
+fn system_set_fields_are_carried_over() {
     let old = one(
         "apiVersion: v1\nkind: Pod\nmetadata: {name: p, uid: u, generation: 3}\nspec: {nodeName: node-a, priority: 7, containers: [{name: a, image: x}]}",
         "old",
@@ -231,7 +231,7 @@ fn sizes() {
 }
 
 #[test]
-fn objects_of_nothing_do_not_panic() {
+fn empty_objects_do_not_panic() {
     for kind in Kind::ALL {
         let mut object = Object::empty(kind);
         assert!(!create(&object).is_empty(), "{kind} without a name");

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_warnings() {
+    fn warnings_match_the_table() {
         let pod = |container: &str, spec: &str| {
             format!(
                 "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{containers: [{{name: c, {container}}}], {spec}}}}}"

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_come_and_go() {
+    fn bits_are_inserted_and_removed() {
         let mut bits = BitSet::default();
         for id in [0, 63, 64, 200, 64] {
             bits.set(id, true);

@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_condition_has_the_phrases_that_programs_search() {
+    fn the_condition_has_the_phrases_that_tools_match_on() {
         let short = |resources: &[&str]| {
             let of = |name: &&str| Shortfall { resource: (*name).to_owned(), requested: 2, free: 1 };
             Reason::Insufficient(resources.iter().map(of).collect())

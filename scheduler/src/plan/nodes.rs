@@ -336,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shapes_join_what_is_nearly_the_same_size() {
+    fn nodes_of_nearly_equal_size_share_a_shape() {
         let mib = |n: i64| n << 20;
         assert_eq!(Shape::new([4000, mib(16000)]), Shape::new([3990, mib(15990)]));
         assert_ne!(Shape::new([4000, mib(16000)]), Shape::new([4000, mib(15000)]));

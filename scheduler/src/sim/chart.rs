@@ -451,7 +451,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_short() {
+    fn numbers_are_formatted_compactly() {
         let all = [
             (0.0, "0"),
             (0.1, "0.1"),
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_from_outside_is_escaped() {
+    fn external_strings_are_escaped() {
         let chart =
             lines("a < b", "\"c\" & d", &Axis::linear("<x>"), &Axis::log("y"), &[("s>".into(), vec![(1.0, 2.0)])]);
         assert!(

@@ -272,7 +272,7 @@ mod tests {
     const NODE: Amounts = Amounts([4000, 4000, 0]);
 
     #[test]
-    fn the_bound_is_of_the_scarcest_resource() {
+    fn the_scarcest_resource_sets_the_bound() {
         let pods = [Amounts([1000, 100, 0]); 9];
         assert_eq!(lower_bound(&pods, NODE), 3);
         assert_eq!(lower_bound(&[Amounts([100, 4001, 0])], NODE), 2);
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn spread_strands_what_packing_keeps_whole() {
+    fn spreading_fragments_capacity_that_packing_preserves() {
         // With four small pods, the profile `spread` puts one on each node, so no node is left for a large pod.
         let filling = |filler| {
             let mut filling = Filling::new(filler, &[NODE; 4], 1);
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_of_a_case_by_hand() {
+    fn packing_metrics_match_a_hand_computed_case() {
         // Each pod takes three quarters of a node. So there is one on each node, and a quarter of the capacity is
         // stranded.
         let pods = [Amounts([3000, 3000, 0]); 8];

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn distributions_have_their_moments() {
+    fn distributions_have_the_expected_moments() {
         let mut rng = Rng::new(7);
         let near = |(mean, variance): (f64, f64), want: (f64, f64)| {
             assert!((mean - want.0).abs() < 0.03 * want.0.abs().max(1.0), "mean {mean}, want {}", want.0);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_is_a_sequence() {
+    fn the_same_seed_gives_the_same_sequence() {
         let draw = |seed| (0..4).map(|_| 0).scan(Rng::new(seed), |rng, _: i32| Some(rng.bits())).collect::<Vec<_>>();
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));

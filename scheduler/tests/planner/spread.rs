@@ -114,7 +114,7 @@ fn constraints_of_the_pod_replace_the_default() {
 }
 
 #[test]
-fn new_pods_are_taken_in_the_order_of_their_arrival() {
+fn new_pods_are_scheduled_in_arrival_order() {
     let mut planner = planner();
     planner.observe(node("a", "4", "4Gi"));
     planner.observe(node("b", "4", "4Gi"));
@@ -207,7 +207,7 @@ impl Model {
 }
 
 #[test]
-fn every_way_of_searching_finds_the_least_crowded_node() {
+fn every_search_method_finds_the_least_crowded_node() {
     let mut steps_with_indexes = 0;
     for seed in 0..24 {
         let mut rng = Rng::new(seed);

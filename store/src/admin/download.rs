@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// A snapshot that was saved completely.
+/// A successfully saved snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SavedSnapshot {
     /// The file's length, in bytes.
@@ -16,7 +16,8 @@ pub struct SavedSnapshot {
 }
 
 /// A snapshot that is being saved to a file. The data goes to a temporary file, which is renamed only after everything
-/// has arrived and is on disk. An older file with the final name stays until then. Only the file's owner can read it.
+/// has arrived and is on disk. Until then, any existing file with the final name is left intact. Only the file's owner
+/// can read it.
 #[derive(Debug)]
 pub struct SnapshotDownload {
     /// The temporary file, `<file>.part`. Dropping the download removes it.
@@ -33,7 +34,7 @@ pub(super) fn file_error(operation: &'static str, path: &Path) -> impl FnOnce(io
 }
 
 impl SnapshotDownload {
-    /// Starts to save a snapshot to `file`.
+    /// Starts saving a snapshot to `file`.
     ///
     /// # Errors
     /// When the temporary file cannot be created in the directory of `file`.
@@ -41,8 +42,8 @@ impl SnapshotDownload {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".part");
         let temporary = file.with_file_name(name);
-        // The snapshot contains Secrets, so the file must have mode 0600. `open` sets the mode only of a new file, so a
-        // file left by an interrupted download is removed first.
+        // The snapshot contains Secrets, so the file must have mode 0600. `open` sets the mode only when it creates the
+        // file, so a file left by an interrupted download is removed first.
         let _ = std::fs::remove_file(&temporary);
         let created = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
         let out = created.map_err(file_error("create", &temporary))?;
@@ -64,8 +65,8 @@ impl SnapshotDownload {
     /// that the snapshot came from, for error messages.
     ///
     /// # Errors
-    /// When the snapshot is corrupt or cannot be written. No new file is left then, unless only the final sync of the
-    /// directory has failed.
+    /// When the snapshot is corrupt or cannot be written. No new file is left behind, unless only the final directory
+    /// sync failed.
     pub fn finish(mut self, endpoint: &str) -> Result<SavedSnapshot, RemoteError> {
         if !std::mem::take(&mut self.check).digest_matches() {
             let problem = "its digest does not fit what arrived: it was cut off or changed on the way";
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_is_found_however_the_stream_is_cut() {
+    fn the_digest_is_found_however_the_stream_is_chunked() {
         let content: Vec<u8> = (0..1_000_u32).flat_map(u32::to_le_bytes).collect();
         let mut whole = content.clone();
         whole.extend_from_slice(&Sha256::digest(&content));

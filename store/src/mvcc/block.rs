@@ -1,9 +1,9 @@
 //! Compressed blocks of old versions in the MVCC store. A *version* is the value of a key after one write, and a
 //! *tombstone* is the version that records a key's removal. Only lagging watchers, snapshots and reads of old revisions
-//! need a version that is no longer current. So such a version may be slow to read (some microseconds), but should take
+//! need a version that is no longer current. So such a version may be slow to read (a few microseconds), but should use
 //! little memory.
 //!
-//! A version is *dead* when a compaction of the history has made it unreadable. Its memory can then be freed.
+//! A version is *dead* when compaction has made it unreadable. Its memory can then be freed.
 
 use super::version::{Revision, Version};
 use crate::wire::{Fields, KeyValue, put_varint};
@@ -22,8 +22,8 @@ pub struct Block {
     /// varints.
     compressed: Box<[u8]>,
     decompressed_len: usize,
-    /// The [`Entry::dead_from`] of the first version. It shows without decompression whether the block has dead
-    /// versions.
+    /// The [`Entry::dead_from`] of the first version. Allows checking for dead versions without decompressing the
+    /// block.
     pub(super) first_dead_from: i64,
 }
 
@@ -83,7 +83,7 @@ impl Block {
         (block, offsets)
     }
 
-    /// The memory that the block takes, in bytes.
+    /// The block's memory usage, in bytes.
     pub fn bytes(&self) -> usize {
         self.compressed.len() + size_of::<Self>()
     }
@@ -119,7 +119,7 @@ impl Decompressor {
     }
 }
 
-/// A version as the revision log keeps it.
+/// A version as stored in the revision log, which lists all versions in write order.
 #[derive(Debug, Clone)]
 pub enum StoredVersion {
     /// Not compressed. A current version shares its bytes with the index.
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn decompressed_versions_are_the_compressed_ones() {
+    fn versions_round_trip_through_compression() {
         let large = vec![7; 100_000];
         let versions = [
             (2, version(1, 0, false, b"")),

@@ -1,9 +1,9 @@
 //! Reads and writes etcd's snapshot file, a bbolt database. `etcdctl snapshot save` writes such a file, and this
 //! datastore sends the same format.
 //!
-//! So etcd can be restored from this datastore's snapshots, and this datastore from those of etcd.
+//! etcd can therefore be restored from this datastore's snapshots, and vice versa.
 //!
-//! A bbolt database consists of *buckets*, which are named B+ trees. Their *leaf* pages have the entries, and their
+//! A bbolt database consists of *buckets*, which are named B+ trees. Their *leaf* pages hold the entries, and their
 //! *branch* pages point to other pages. The bucket `key` has one entry for each version of each key. A *tombstone* is
 //! the version that records a key's removal.
 //!
@@ -29,11 +29,11 @@ const META: u16 = 0x04;
 const FREELIST: u16 = 0x10;
 const HEADER_BYTES: usize = 16;
 const ELEMENT_BYTES: usize = 16;
-/// Flag of a leaf's element that contains a bucket.
+/// Marks a leaf element that contains a bucket.
 const IS_BUCKET: u32 = 1;
 /// The maximum depth of a tree. No real database is this deep, so a deeper tree is corrupt.
 const MAX_DEPTH: usize = 32;
-/// The file is sent in chunks. Leaves are added to a chunk until it has this many bytes.
+/// The file is sent in chunks. Leaves are added to a chunk until it reaches this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The maximum length of a chunk. Each chunk is a message, and clients accept 4 MiB by default.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
@@ -74,8 +74,7 @@ fn meta(id: u64, root: u64, pages: u64, txid: u64) -> Vec<u8> {
         body.extend(number.to_le_bytes());
     }
 
-    // The fields are: the page of the root bucket, that bucket's sequence number, the page of the freelist, the length
-    // of the file in pages, and the transaction id.
+    // Fields: root bucket page, root bucket sequence number, freelist page, file length in pages, transaction id.
     for number in [root, 0, 2, pages, txid] {
         body.extend(number.to_le_bytes());
     }
@@ -90,7 +89,7 @@ fn meta_checksum(bytes: &[u8]) -> u64 {
     fnv1a(bytes.iter().copied())
 }
 
-/// etcd's key of a version: the revision, `_`, the order within it, and `t` for a tombstone.
+/// The bbolt key under which etcd stores a version: the revision, `_`, the order within it, and `t` for a tombstone.
 fn revision_key(at: Revision, is_tombstone: bool) -> Vec<u8> {
     let mut key = at.main.to_be_bytes().to_vec();
     key.push(b'_');
@@ -172,7 +171,7 @@ impl Store {
     }
 }
 
-/// An etcd snapshot file whose pages are not planned yet.
+/// An etcd snapshot export whose page layout has not been computed yet.
 pub struct PendingExport {
     log: Log,
     leases: Vec<(u32, Vec<u8>, Vec<u8>)>,
@@ -270,8 +269,8 @@ fn plan_leaves(log: &Log, next_page: &mut u64) -> Vec<Leaf> {
     leaves
 }
 
-/// Writes one level of branch pages above `nodes`, and returns the new pages as nodes. A node is the first key of a
-/// page and the page's number.
+/// Writes one level of branch pages above `nodes`, and returns the new pages as nodes. A node is a page's first key and
+/// its page number.
 fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) -> Vec<(Vec<u8>, u64)> {
     // No key in a branch is longer than 18 bytes.
     let per_page = (PAGE - HEADER_BYTES) / (ELEMENT_BYTES + 18);
@@ -356,7 +355,7 @@ impl Iterator for Export {
     }
 }
 
-/// The reason why a file cannot be read as an etcd snapshot.
+/// Why a file cannot be read as an etcd snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("etcd snapshot: {0}")]
 pub struct ImportError(String);
@@ -491,17 +490,17 @@ impl<'a> File<'a> {
     }
 }
 
-/// Whether an etcd snapshot file ends with the SHA-256 of the rest. The size of a page is a multiple of 512 bytes, so
-/// 32 extra bytes must be the digest. `etcdctl snapshot save` appends the digest; a copy of a database has none.
+/// Whether an etcd snapshot file ends with the SHA-256 of the rest. The page size is a multiple of 512 bytes, so 32
+/// extra bytes must be the digest. `etcdctl snapshot save` appends the digest; a copy of a database has none.
 #[must_use]
 pub const fn has_digest(file: &[u8]) -> bool {
     file.len() % 512 == 32
 }
 
-/// Reads an etcd snapshot file, with or without a digest at its end. The applied Raft index of the returned state is 0.
+/// Reads an etcd snapshot file, with or without a trailing digest. The applied Raft index of the returned state is 0.
 ///
 /// # Errors
-/// The problem with the file.
+/// When the file is not a valid snapshot.
 pub fn import(file: &[u8]) -> Result<Store, ImportError> {
     let content = match file.split_last_chunk::<32>() {
         Some((content, digest)) if has_digest(file) => {
@@ -526,7 +525,7 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
     let find = |wanted: &[u8]| buckets.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
     if let Some(bucket) = find(b"meta") {
         file.bucket(bucket, &mut |key, value| {
-            // If the etcd was compacting when the snapshot was saved, some versions are already missing. So a scheduled
+            // If etcd was compacting when the snapshot was saved, some versions are already missing. So a scheduled
             // compaction counts as a finished one.
             if key == b"finishedCompactRev" || key == b"scheduledCompactRev" {
                 store.compacted = store.compacted.max(i64::from_be_bytes(number(value, 0)?));
@@ -546,8 +545,8 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
     let Some(bucket) = find(b"key") else { return invalid("it has no bucket \"key\": it is not an etcd's") };
     file.bucket(bucket, &mut |key, value| import_version(&mut store, key, value))?;
 
-    // If all versions of the last revisions were compacted, only the compacted revision shows which revision the etcd
-    // had reached.
+    // If all versions of the last revisions were compacted, only the compacted revision shows which revision etcd had
+    // reached.
     store.revision = store.revision.max(store.compacted);
     Ok(store)
 }
@@ -606,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_exported_is_imported() {
+    fn export_and_import_round_trip() {
         let mut original = store();
         let mut copy = import(&file(&original)).unwrap();
         for store in [&mut original, &mut copy] {

@@ -5,19 +5,18 @@ use super::block::{Decompressor, StoredVersion};
 use super::version::{Revision, Version};
 use std::sync::Arc;
 
-/// Maximum number of versions in a segment, which then takes 16 KiB. Segments are small because a write has to copy the
-/// last segment if a snapshot shares it.
+/// Maximum number of versions in a segment; a full segment occupies 16 KiB. Segments are small because a write has to
+/// copy the last segment if a snapshot shares it.
 const SEGMENT: usize = 512;
 
-/// Versions in the order of their revisions, in shared segments. A clone serves as a snapshot and costs one pointer per
-/// segment.
+/// Versions in revision order, in shared segments. A clone serves as a snapshot and costs one pointer per segment.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     segments: Vec<Arc<Vec<StoredVersion>>>,
     len: usize,
 }
 
-/// Versions in the order of their revisions.
+/// An iterator over versions in revision order.
 #[derive(Debug)]
 pub struct Versions<'a> {
     segment: std::slice::Iter<'a, StoredVersion>,
@@ -72,7 +71,7 @@ impl Log {
         Versions { segment: segment.get(begin..).unwrap_or_default().iter(), later, blocks: Decompressor::default() }
     }
 
-    /// The version at a position of the history.
+    /// The version at a given position.
     pub fn get(&self, at: Revision) -> Option<&StoredVersion> {
         let segment = self.segments.get(self.segment_of(at))?;
         segment.binary_search_by_key(&at, StoredVersion::at).ok().and_then(|index| segment.get(index))
@@ -107,7 +106,7 @@ impl Log {
             .fold((0, 0), |(uncompressed, own), (more, own_more)| (uncompressed + more, own + own_more))
     }
 
-    /// Removes the versions at `dead`, which must be sorted. Joins segments that have become sparse.
+    /// Removes the versions at `dead`, which must be sorted. Merges segments that have become sparse.
     pub fn remove(&mut self, dead: &[Revision]) {
         let mut rest = dead;
         let mut touched: Option<(usize, usize)> = None;
@@ -138,7 +137,7 @@ impl Log {
         }
     }
 
-    /// Joins neighbours among the segments `first..end` that together fill at most half a segment. Otherwise sparse
+    /// Merges neighbours among the segments `first..end` that together fill at most half a segment. Otherwise sparse
     /// segments would accumulate.
     fn join(&mut self, first: usize, end: usize) {
         let candidates: Vec<_> = self.segments.drain(first.min(end)..end).collect();
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_is_gone_and_the_rest_is_found() {
+    fn removed_entries_are_gone_and_the_rest_are_found() {
         let mut log = Log::default();
         for main in 0..5_000 {
             log.push(version(main, 0));

@@ -1,5 +1,5 @@
 //! Mutual TLS between datastore members. Both sides present a certificate from the same certificate authority. The
-//! certificate of the serving member must contain the host that the other member has connected to.
+//! server's certificate must match the host that the client dialled.
 //!
 //! Each new connection uses the current content of the files, so a renewal needs no restart.
 
@@ -17,10 +17,10 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-/// Time limit for the TLS handshake of a client.
+/// Timeout for an incoming TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of handshakes at the same time. The limit is high, so that clients which connect and then send
-/// nothing do not delay the handshakes of members.
+/// Maximum number of concurrent handshakes. The limit is high, so that clients which connect and then send nothing do
+/// not delay the handshakes of members.
 const MAX_HANDSHAKES: usize = 10_000;
 
 /// The PEM files of a member.
@@ -69,7 +69,7 @@ impl TlsFiles {
     }
 }
 
-/// The flags for the certificates between members.
+/// The command-line flags for peer TLS.
 const PEER_FLAGS: [&str; 3] = ["--peer-cert-file", "--peer-key-file", "--peer-trusted-ca-file"];
 
 /// Why the TLS configuration of a member cannot be used.
@@ -113,14 +113,14 @@ pub enum TlsError {
     },
 }
 
-/// A member's certificate and its CA, read and checked.
+/// A member's certificate and CA, loaded and validated.
 #[derive(Debug, Clone)]
 pub struct PeerTls(Arc<Source>);
 
 #[derive(Debug)]
 enum Source {
     Files(Reloaded<Configs>),
-    /// Certificates that a later call of [`PeerTls::set`] provides.
+    /// Certificates provided later through [`PeerTls::set`].
     Memory(OnceLock<Configs>),
 }
 
@@ -165,8 +165,8 @@ impl PeerTls {
         Self(Arc::new(Source::Memory(OnceLock::new())))
     }
 
-    /// Sets the certificates of a configuration that [`Self::unset`] has created, and of its clones. Only the first
-    /// call has an effect.
+    /// Sets the certificates of a configuration created by [`Self::unset`], and of its clones. Only the first call has
+    /// an effect.
     ///
     /// # Errors
     /// When a certificate or the key is not valid PEM.
@@ -184,8 +184,8 @@ impl PeerTls {
         }
     }
 
-    /// Adds TLS to an endpoint. Its connections present this member's certificate, and require from the other side a
-    /// certificate signed by the same CA.
+    /// Adds TLS to an endpoint. Its connections present this member's certificate, and require a peer certificate
+    /// signed by the same CA.
     ///
     /// # Errors
     /// When the endpoint cannot be used with TLS.
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_come_together_or_not_at_all() {
+    fn tls_files_must_be_specified_together() {
         let some = || Some(PathBuf::from("f"));
         assert!(matches!(TlsFiles::from_flags(None, None, None), Ok(None)));
         assert!(matches!(TlsFiles::from_flags(some(), some(), some()), Ok(Some(_))));

@@ -17,7 +17,7 @@ pub struct Log {
     bytes: u64,
     /// The newest snapshot on disk, for followers.
     snapshot: Option<Snapshot>,
-    /// Whether Raft has asked for a snapshot for a follower, and there was no suitable one.
+    /// Whether Raft requested a snapshot for a follower and no suitable one was available.
     snapshot_wanted: Cell<bool>,
 }
 
@@ -26,7 +26,7 @@ pub(super) fn content(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len()) as u64
 }
 
-/// Bytes that an entry takes in memory, with its overhead.
+/// An entry's memory usage in bytes, including overhead.
 fn memory_bytes(entry: &Entry) -> u64 {
     content(entry) + size_of::<Entry>() as u64
 }
@@ -78,7 +78,7 @@ impl Log {
         self.hard.clone_from(hard);
     }
 
-    /// Restarts the log after an installed snapshot.
+    /// Resets the log to start after an installed snapshot.
     pub fn install(&mut self, snapshot: Snapshot) {
         let metadata = snapshot.get_metadata();
         self.start = (metadata.index, metadata.term);
@@ -98,13 +98,13 @@ impl Log {
         }
     }
 
-    /// Sets the snapshot that followers can get.
+    /// Sets the snapshot to send to lagging followers.
     pub fn offer(&mut self, snapshot: Snapshot) {
         self.snapshot = Some(snapshot);
         self.snapshot_wanted.set(false);
     }
 
-    /// Whether Raft has asked for a snapshot for a follower, and there was no suitable one.
+    /// Whether Raft requested a snapshot for a follower and no suitable one was available.
     #[must_use]
     pub fn snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.get()
@@ -162,8 +162,8 @@ impl Storage for Log {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // The entries in memory must continue the snapshot, or the receiver would have a gap. It must also list the
-        // receiver as a member, or the receiver ignores it.
+        // The entries in memory must be contiguous with the snapshot, or the receiver would have a gap. The snapshot
+        // must also list the receiver as a member, or the receiver ignores it.
         let fits = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();
             let conf = metadata.get_conf_state();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_term_replaces_the_end() {
+    fn a_new_term_overwrites_the_log_tail() {
         let mut log = log();
         log.append(vec![entry(3, 9)]);
         assert_eq!((log.last(), log.term(9)), (9, Ok(3)));

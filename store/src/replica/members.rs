@@ -1,4 +1,5 @@
-//! The members of the cluster as of the last applied change. No I/O, and the same result on every member.
+//! The membership of the datastore's Raft cluster as of the last applied change. No I/O, and the same result on every
+//! member.
 //!
 //! A *learner* receives the log but has no vote. A member counts as *started* once it has published its name.
 
@@ -96,7 +97,7 @@ impl Membership {
     }
 
     /// Checks that the started voters are still a quorum after a change. `added` is the number of new voters, which
-    /// have not started yet. `removed` is the id of a voter that leaves.
+    /// have not started yet. `removed` is the id of the voter being removed.
     fn check_quorum(&self, added: usize, removed: Option<u64>) -> Result<(), EtcdError> {
         let voters = || self.members.values().filter(|member| !member.is_learner && Some(member.id) != removed);
         let started = voters().filter(|member| !member.name.is_empty()).count();
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_take_effect_and_tell_raft() {
+    fn membership_changes_apply_and_notify_raft() {
         let mut members = Membership::new([member(1, "a", false)], []);
         let add = change(ChangeKind::Add, member(2, "", true));
         assert_eq!(

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 pub enum Proposal {
     /// A command for the state machine.
     Command(Bytes),
-    /// A change of the membership.
+    /// A membership change.
     Change(ChangeRecord),
 }
 
@@ -93,8 +93,8 @@ impl<W> Proposals<W> {
     }
 }
 
-/// Linearizable reads in progress. One round of Raft confirms all reads that arrived before the round began. The next
-/// round begins when the current one is completed or abandoned.
+/// Linearizable reads in progress. One `ReadIndex` round confirms all reads that arrived before the round began. The
+/// next round begins when the current one is completed or abandoned.
 #[derive(Debug)]
 pub struct Reads<W> {
     /// The number of the last round.
@@ -122,7 +122,7 @@ impl<W> Default for Reads<W> {
 }
 
 impl<W> Reads<W> {
-    /// Whether no read waits for its response.
+    /// Whether there are no pending reads.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
@@ -146,8 +146,9 @@ impl<W> Reads<W> {
         Some(self.round)
     }
 
-    /// Lets the next round begin without a response to the current one. This is necessary when a round takes long or
-    /// the leader changes. Raft drops reads silently while there is no leader, or the leader has committed nothing yet.
+    /// Lets the next round begin without a response to the current one. This is necessary when a round takes too long
+    /// or the leader changes. Raft drops reads silently while there is no leader, or the leader has committed nothing
+    /// yet.
     pub fn give_up_round(&mut self) {
         self.round_ticks = None;
     }
@@ -168,8 +169,8 @@ impl<W> Reads<W> {
 
     /// Records the response to a round: everything that was committed when the round began is at or before `index`.
     ///
-    /// The late response of a round that was abandoned counts too, for the reads that arrived before that round.
-    /// Otherwise no read would ever succeed over a link whose round trip is longer than the time between two rounds.
+    /// A late response to an abandoned round still counts, for the reads that arrived before that round. Otherwise no
+    /// read would ever succeed over a link whose round trip is longer than the time between two rounds.
     pub fn confirm(&mut self, round: u64, index: u64) {
         while let Some((_, reads)) = self.unconfirmed.pop_front_if(|(first, _)| *first <= round) {
             self.confirmed.push_back((index, reads));
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn one_round_answers_all_before_it_and_none_after() {
+    fn a_read_index_round_serves_only_earlier_reads() {
         let mut reads = Reads::default();
         assert_eq!(reads.begin_round(), None, "nobody reads");
         reads.push("a");

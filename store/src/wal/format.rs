@@ -1,5 +1,6 @@
-//! The format of the write-ahead log. No I/O. A *segment* is one file of the log. A *record* is one write to it, with
-//! Raft's state and any number of Raft entries. A *marker* says that a snapshot is durable.
+//! The on-disk format of the datastore's write-ahead log. No I/O. A *segment* is one file of the log. A *record* is one
+//! write to it, with Raft's state and any number of Raft entries. A *marker* records that a snapshot is durable. The
+//! *epoch* counts how many times the member has started.
 //!
 //! ```text
 //! segment  header (64 bytes, alone in the first 512) · records from byte 512 · zeros
@@ -16,13 +17,13 @@
 
 use raft::eraftpb::{Entry, HardState};
 
-/// The version of the format that this code writes and reads.
+/// The format version that this code writes and reads.
 pub const VERSION: u32 = 1;
-/// Offset of the first record. The header has a sector for itself, which no later write touches.
+/// Offset of the first record. The header has a sector to itself, which no later write touches.
 pub const FIRST_RECORD: u64 = 512;
 /// Every record begins at a multiple of this.
 pub const ALIGNMENT: u64 = 16;
-/// Bytes of a record before its payload.
+/// Size of a record's header, in bytes.
 pub const RECORD_HEADER: usize = 16;
 /// Used bytes of a segment's header.
 const HEADER: usize = 64;
@@ -41,9 +42,9 @@ pub struct Identity {
 /// The first bytes of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// The cluster and the member of the log.
+    /// The cluster and member that the log belongs to.
     pub identity: Identity,
-    /// The segment's number in the log, from 1.
+    /// The segment's sequence number, starting at 1.
     pub sequence: u64,
     /// Part of all checksums of this segment, so that the records of another segment are invalid here.
     pub nonce: u64,
@@ -61,7 +62,7 @@ pub enum HeaderError {
 /// The state that every record repeats, so that the last record alone is enough to restore it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
-    /// Term, vote and commit index of Raft.
+    /// Raft's term, vote and commit index.
     pub hard: HardState,
     /// This member's start count, which is part of its proposal ids.
     pub epoch: u64,
@@ -74,7 +75,7 @@ pub struct SnapshotMarker {
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// Whether the snapshot came from the leader. The log before it is no longer valid then.
+    /// Whether the snapshot came from the leader. If so, it invalidates the log before it.
     pub installed: bool,
 }
 
@@ -109,7 +110,7 @@ impl Header {
     /// Reads the header at the beginning of a segment.
     ///
     /// # Errors
-    /// The problem with the header.
+    /// When the header is corrupt or has an unknown format version.
     pub fn decode(segment: &[u8]) -> Result<Self, HeaderError> {
         let bytes = segment.get(..HEADER).ok_or(HeaderError::Damaged)?;
         let mut fields = Fields(bytes);
@@ -134,7 +135,7 @@ impl Header {
     }
 }
 
-/// Length of a record with these parts in a segment, in bytes.
+/// The on-disk length of a record with these markers and entries, in bytes.
 #[must_use]
 pub fn record_len(markers: usize, entries: &[Entry]) -> u64 {
     // The fixed fields take 25 bytes in an entry, 40 in a payload and 17 in a marker.
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_goes_unseen() {
+    fn every_bit_flip_is_detected() {
         let record = Record {
             entries: vec![Entry { term: 1, index: 2, data: b"x".to_vec(), ..Entry::default() }],
             ..Record::default()
@@ -370,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_is_cut_short_panics() {
+    fn truncated_records_never_panic() {
         let bytes = encoded(&sample(), 5, 0);
         for len in 0..bytes.len() {
             let _ = record_at(&bytes[..len], 5, 0);

@@ -44,7 +44,7 @@ fn a_name_is_escaped_as_one_url_value() {
 }
 
 #[test]
-fn numbers_are_short() {
+fn numbers_are_formatted_compactly() {
     assert_eq!([0, 999, 1_005, 1_234_567].map(number), ["0", "999", "1,005", "1,234,567"]);
     assert_eq!([0, 1_536, 100 << 20, 2 << 30].map(memory), ["0 B", "1.5 KiB", "100 MiB", "2 GiB"]);
     assert_eq!([0, 1, 10, 1_200].map(|part| format_percentage(part, 1_000)), ["0%", "<1%", "1%", "120%"]);

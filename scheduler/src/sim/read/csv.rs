@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_shapes_of_nodes() {
+    fn both_node_csv_formats_are_parsed() {
         let shared =
             nodes("sn,cpu_milli,memory_mib,gpu,model\nn-0,32000,262144,0,\n\nn-1,64000,1024,2,P100\n").unwrap();
         assert_eq!(shared.nodes, [Amounts([32000, 262_144, 0]), Amounts([64000, 1024, 2000])]);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn both_shapes_of_pods() {
+    fn both_pod_csv_formats_are_parsed() {
         let shared = "name,cpu_milli,memory_mib,num_gpu,gpu_milli,creation_time,deletion_time\n\
                       p-0,6000,12288,2,460,30,90\np-1,100,5,0,0,10,\n";
         let told = |jobs: Vec<Job>| -> Vec<(u64, u64, [i64; 3], bool)> {

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_processors_are_those_asked_for_and_jobs_that_did_not_run_are_left_out() {
+    fn processor_counts_default_to_the_request_and_jobs_that_never_ran_are_skipped() {
         let text = "1 100 -1 60 -1 -1 -1 8 -1 -1 1 -1 -1 -1 -1 -1 -1 -1\n\
                     2 90 -1 30 4 -1 -1 8 -1 -1 1 -1 -1 -1 -1 -1 -1 -1\n\
                     3 110 -1 0 4 -1 -1 8 -1 -1 5 -1 -1 -1 -1 -1 -1 -1\n\
