@@ -1,4 +1,4 @@
-//! Generates the Rust types of the protocol between replicas from `proto/peer.proto`.
+//! Generates the Rust types for the datastore's peer protocol from `proto/peer.proto`.
 
 fn main() -> std::io::Result<()> {
     println!("cargo:rerun-if-changed=proto/peer.proto");

@@ -28,7 +28,7 @@ pub(crate) struct Bootstrap {
     pub(crate) boot: BootMode,
     /// The members to contact until the replica learns the membership from its log or a snapshot.
     pub(crate) known: Vec<Member>,
-    /// The cluster id that is computed from the list of members; 0 without a list.
+    /// The cluster id derived from `--initial-cluster`; 0 without that flag.
     pub(crate) listed_cluster_id: u64,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Bootstrap {
 pub(crate) enum IdentityLookup {
     /// The member's identity is known.
     Resolved(Bootstrap),
-    /// The data directory is empty, and only the other members of the list can say whether the cluster is new: see
+    /// The data directory is empty, and only the peers in `--initial-cluster` know whether the cluster is new: see
     /// [`bootstrap_or_rejoin`].
     EmptyDirectory(Bootstrap, DirectoryRecord),
 }
@@ -49,7 +49,7 @@ const PROMOTION_PENDING_FILE: &str = "wants-vote";
 /// list.
 const LISTED_IDENTITY_FILE: &str = "stands-for";
 
-/// Finds out from the data directory and the configuration which member this is.
+/// Determines this member's identity from the data directory and the configuration.
 ///
 /// # Errors
 /// When the directory belongs to another member, the list lacks this member, the disk fails, or joining the cluster
@@ -63,9 +63,9 @@ pub(crate) async fn resolve_identity(config: &Config, disk: &dyn Disk) -> Result
             match found {
                 None if bootstrap.known.len() > 1 => {
                     let record = first_start::load_or_create(disk, &wal_dir, random())?;
-                    // The record holds this directory's random number, and the numbers of the cluster's initial
-                    // directories. If this directory is among them, an earlier process decided to bootstrap the cluster
-                    // and exited before it created the log. Otherwise the peers must be queried.
+                    // The record holds this directory's random id (`number`), and the ids of the directories that the
+                    // cluster was bootstrapped with. If this directory is among them, an earlier process decided to
+                    // bootstrap the cluster and exited before it created the log. Otherwise the peers must be queried.
                     if record.directories().get(&bootstrap.identity.member_id) != Some(&record.number) {
                         return Ok(IdentityLookup::EmptyDirectory(bootstrap, record));
                     }
@@ -103,7 +103,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// Polls the peers in `--initial-cluster` until it is known whether their cluster is new. If the cluster is not new,
-/// this member with its empty directory has lost its data, and joins under a new id. [`first_start`] has the rules.
+/// this member with its empty directory has lost its data, and joins under a new id. See [`first_start`] for the rules.
 ///
 /// # Errors
 /// When disk I/O fails, or the cluster rejects the member.
@@ -193,7 +193,7 @@ async fn query_peer(config: &Config, listed: Identity, member: &Member) -> Resul
     Err(last_error)
 }
 
-/// Checks and reads the response of `peer`. `listed` is this member's own listed identity.
+/// Validates and parses the response of `peer`. `listed` is this member's own listed identity.
 fn check_response(cluster_info: &ClusterInfo, listed: Identity, peer: &Member) -> Result<PeerState, String> {
     if ![cluster_info.cluster_id, cluster_info.listed_cluster_id].contains(&listed.cluster_id) {
         return Err(format!(
@@ -220,8 +220,8 @@ fn check_response(cluster_info: &ClusterInfo, listed: Identity, peer: &Member) -
 /// Prepares the startup of a member whose data directory has an identity (`found`) other than its listed identity.
 ///
 /// A member that joined the cluster but stopped before it received the log does not know the membership. The list does
-/// not help if the member joined under a new id. So a member that is still a learner asks the others who belongs to the
-/// cluster. Otherwise it would wait for a leader forever.
+/// not help if the member joined under a new id. So a member that is still a learner fetches the membership from its
+/// peers. Otherwise it would wait for a leader forever.
 async fn continue_listed_member(
     config: &Config,
     bootstrap: Bootstrap,
@@ -325,9 +325,9 @@ fn identity_in_new_cluster(
     Ok(Bootstrap { identity, boot: BootMode::Members(known.clone()), known, listed_cluster_id: cluster_id })
 }
 
-/// Asks the cluster which member this is. If this member was added before, the cluster recognizes it by its addresses.
-/// Otherwise the cluster adds it as a learner. If the member has lost its data, the cluster first removes the member's
-/// old identity, as soon as there is a leader and the old process has been unreachable for a while.
+/// Obtains this member's identity from the cluster. If this member was added before, the cluster recognizes it by its
+/// addresses. Otherwise the cluster adds it as a learner. If the member has lost its data, the cluster first removes
+/// the member's old identity, as soon as there is a leader and the old process has been unreachable for a while.
 ///
 /// `stored_identity` is the identity in the data directory, if the directory has a log. `listed` is the listed identity
 /// of a member that has lost its data. If no member responds, the result depends on these two. With `stored_identity`,
@@ -335,7 +335,7 @@ fn identity_in_new_cluster(
 /// neither, it fails.
 ///
 /// # Errors
-/// When no member responds, or when the member runs elsewhere with its data.
+/// When no member responds, or when the member is running elsewhere with its data.
 async fn join(
     config: &Config,
     peer_urls: &[String],
@@ -350,7 +350,7 @@ async fn join(
     let started_at = Instant::now();
     let mut logged = String::new();
 
-    // The time since which the cluster has refused to remove this member's old identity.
+    // When the cluster first refused to remove this member's old identity.
     let mut refused_at = None;
     loop {
         let error = match try_to_join(config, peer_urls, own_urls, stored_identity, listed).await {
@@ -420,7 +420,7 @@ async fn try_to_join(
         let is_mine = |member: &&Member| is_listed(member) || own_urls.iter().any(|url| member.peer_urls.contains(url));
         let member_id = match (stored_identity, cluster_info.members.iter().find(is_mine)) {
             (Some(stored_identity), _) => stored_identity.member_id,
-            // The cluster's entry for this member has client addresses, or is one of the cluster's first members. So
+            // The cluster's entry for this member has client addresses, or is one of the cluster's initial members. So
             // this member has run before, and has lost its data since.
             (None, Some(mine)) if !mine.client_urls.is_empty() || is_listed(mine) => {
                 let member_id = mine.id;
@@ -481,7 +481,7 @@ fn save_listed_identity(data_dir: &Path, listed: Identity) -> Result<(), DiskErr
     write_small_file(data_dir, LISTED_IDENTITY_FILE, &format!("{:x} {:x}\n", listed.cluster_id, listed.member_id))
 }
 
-/// Writes a small file into a data directory, durably.
+/// Durably writes a small file to the data directory.
 fn write_small_file(data_dir: &Path, name: &str, text: &str) -> Result<(), DiskError> {
     let file = RealDisk.create(&data_dir.join(name), 0)?;
     file.write_at(0, text.as_bytes())?;

@@ -27,14 +27,14 @@ pub struct Transactor {
 pub struct TxnResult {
     /// Whether all comparisons were true.
     pub succeeded: bool,
-    /// The results of the executed operations, in their order.
+    /// The results of the executed operations, in order.
     pub op_results: Vec<OpResult>,
 }
 
 /// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpResult {
-    /// A read, with the keys that it has found.
+    /// A read, with the keys that it found.
     Range(Vec<RangeEntry>),
     /// A put or a delete.
     Changed,
@@ -42,7 +42,7 @@ pub enum OpResult {
     Txn(TxnResult),
 }
 
-/// A key that a read has found.
+/// A key-value pair returned by a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangeEntry {
     /// The key.

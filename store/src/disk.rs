@@ -59,7 +59,7 @@ pub trait DiskFile: Send + Debug {
     /// Writes all of `bytes` at `offset`. They are durable only after [`Self::sync`].
     ///
     /// # Errors
-    /// On an I/O error. Some of the bytes may be written then.
+    /// On an I/O error. The write may have partially succeeded.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<()>;
 
     /// Reads at `offset` until `buffer` is full or the file ends; returns how many bytes were read.
@@ -131,7 +131,7 @@ pub fn read_all(file: &dyn DiskFile, path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// As [`read_all`], but replaces the content of `bytes`. Reusing the memory for many large files saves page faults.
+/// Like [`read_all`], but replaces the content of `bytes`. Reusing the memory for many large files saves page faults.
 ///
 /// # Errors
 /// When disk I/O fails.
@@ -146,7 +146,7 @@ pub fn read_into(file: &dyn DiskFile, path: &Path, bytes: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-/// The file system of this machine.
+/// The real file system.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealDisk;
 
@@ -159,7 +159,7 @@ struct RealFile {
 /// Maximum size of one write when a new file is preallocated, in bytes. Newer kernels keep each write as one unit of
 /// the page cache (a folio), and a later small write makes that whole folio dirty.
 const ZEROS: usize = 16 << 10;
-/// A large file is synced after this many bytes. One sync of 64 MiB makes the syncs of the log wait for about 90 ms.
+/// A large file is synced after this many bytes. Syncing 64 MiB at once stalls WAL syncs for about 90 ms.
 pub(crate) const SYNC_EVERY_BYTES: u64 = 1 << 20;
 /// Removed files of at least this size are freed on a background thread, so that WAL writes are not delayed.
 const SLOW_TO_FREE_BYTES: u64 = 32 << 20;
@@ -227,7 +227,7 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        // The kernel frees a file when its last name and descriptor are gone, which takes long for a large file.
+        // The kernel frees a file when its last link and descriptor are gone, which is slow for a large file.
         let large = File::open(path).ok().filter(|file| file.metadata().is_ok_and(|it| it.len() >= SLOW_TO_FREE_BYTES));
         std::fs::remove_file(path).map_err(|source| DiskError::new("remove", path, source))?;
         if let Some(file) = large {

@@ -48,7 +48,7 @@ table! {
     LeaseNotFound = NotFound, "etcdserver: requested lease not found";
     /// A lease with that id exists.
     LeaseExists = FailedPrecondition, "etcdserver: lease already exists";
-    /// A time to live beyond 9,000,000,000 seconds.
+    /// A TTL above 9,000,000,000 seconds.
     LeaseTtlTooLarge = OutOfRange, "etcdserver: too large lease TTL";
     /// A member with that id exists.
     MemberExists = FailedPrecondition, "etcdserver: member ID already exist";

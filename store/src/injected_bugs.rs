@@ -1,6 +1,6 @@
-//! Fault injection for a real store process, switched on by environment variables: a disk that loses unsynced writes,
-//! and deliberate bugs that the tests must find. They exist only with the feature `injected-bugs`, which no production
-//! build has.
+//! Fault injection for a real datastore process, enabled by environment variables: a disk that loses unsynced writes,
+//! and deliberate bugs that the tests must detect. They exist only with the feature `injected-bugs`, which no
+//! production build enables.
 
 use crate::disk::{Disk, DiskError, DiskFile, RealDisk, Result};
 use crate::replica::InjectedBug;
@@ -29,7 +29,7 @@ pub fn bug() -> Option<InjectedBug> {
     }
 }
 
-/// The writes to one file since its last sync, in order. Each has its offset and its bytes.
+/// The writes to one file since its last sync, in order, as (offset, bytes).
 type Pending = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
 /// A disk that passes written bytes to the kernel only at a sync. It creates, renames and removes files immediately, so

@@ -15,13 +15,13 @@ pub trait Machine: Send + 'static {
 
     /// Applies the committed entry at `index`, which is greater than [`applied`](Machine::applied).
     ///
-    /// An empty command changes only `applied`. The replica passes one for each entry that has nothing for the state:
-    /// the first entry of a new leader, a membership change, or a duplicate proposal. If this version cannot read a
+    /// An empty command changes only `applied`. The replica passes one for each entry that does not affect the state:
+    /// the first entry of a new leader, a membership change, or a duplicate proposal. If this version cannot decode a
     /// command, the result is [`EtcdError::Corrupt`], the same on every member.
     fn apply(&mut self, index: u64, command: &[u8]) -> CommandOutcome;
 
-    /// Called once after each series of `apply` calls, before their outcomes are handed out, so that watchers wake only
-    /// once for a batch.
+    /// Called once after each series of `apply` calls, before their outcomes are delivered, so that watchers wake only
+    /// once per batch.
     fn batch_applied(&mut self) {}
 
     /// Returns the whole state at `applied`, in chunks. The call itself is quick: the iterator encodes the chunks
@@ -31,7 +31,7 @@ pub trait Machine: Send + 'static {
     /// Replaces the state with that of a snapshot. If a chunk is invalid, the state stays unchanged.
     ///
     /// # Errors
-    /// When a chunk cannot be read or does not continue the chunks before it.
+    /// When a chunk cannot be read or is inconsistent with the preceding chunks.
     fn restore(&mut self, chunks: &mut dyn Iterator<Item = std::io::Result<Bytes>>) -> Result<(), RestoreError>;
 }
 
@@ -50,15 +50,15 @@ pub enum RestoreError {
     /// A chunk cannot be read.
     #[error("read chunk {chunk} of the snapshot")]
     Read {
-        /// The chunk's number, from 0.
+        /// The zero-based chunk index.
         chunk: u64,
         /// The cause.
         source: std::io::Error,
     },
-    /// A chunk does not have the right format.
+    /// A chunk is malformed.
     #[error("snapshot chunk {chunk}: {problem}")]
     Malformed {
-        /// The chunk's number, from 0.
+        /// The zero-based chunk index.
         chunk: u64,
         /// What is invalid, and what was expected.
         problem: String,
@@ -88,7 +88,7 @@ pub trait Replicator: Clone + Send + Sync + 'static {
     /// The members as of the last applied change, sorted by id.
     fn members(&self) -> Vec<Member>;
 
-    /// Makes a membership change. Returns the members after it and, for a new member, its id.
+    /// Changes the membership. Returns the resulting members and, if a member was added, its id.
     fn change_members(
         &self,
         change: MemberChange,
@@ -105,9 +105,9 @@ pub struct ReplicaStatus {
     pub cluster_id: u64,
     /// This member's id.
     pub member_id: u64,
-    /// The leader that this member knows; 0 for none.
+    /// The leader's id as known to this member; 0 if unknown.
     pub leader_id: u64,
-    /// Raft's term.
+    /// The Raft term.
     pub term: u64,
     /// The last index that this member knows to be committed.
     pub commit_index: u64,
@@ -136,14 +136,14 @@ pub struct Member {
     pub is_learner: bool,
 }
 
-/// A change of the membership.
+/// A membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberChange {
     /// Adds a member, which gets a new id.
     Add {
         /// The addresses at which the other members reach this member.
         peer_urls: Vec<String>,
-        /// Whether the member is a non-voting learner at first.
+        /// Whether the member starts as a non-voting learner.
         is_learner: bool,
     },
     /// Removes a member. Its id is never reused.
@@ -201,7 +201,7 @@ impl From<ProposeError> for EtcdError {
     }
 }
 
-/// Why a membership change or a transfer of the leadership failed.
+/// Why a membership change or leadership transfer failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// The request is not allowed with the current membership. The reason comes from etcd's error table.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The members' names, each with the member's peer addresses.
+/// Peer addresses by member name.
 pub type Members = BTreeMap<String, Vec<String>>;
 
 /// Scheme, host and port of an address.
@@ -13,7 +13,7 @@ fn authority(url: &str) -> Option<(&str, &str, u16)> {
     (!host.is_empty() && !host.contains('/')).then_some((scheme, host, port))
 }
 
-/// Checks an address of a member: `http://host:port` or `https://host:port`. Returns it without a trailing slash.
+/// Validates a member URL: `http://host:port` or `https://host:port`. Returns it without a trailing slash.
 ///
 /// # Errors
 /// When the address has a different form.
@@ -23,13 +23,13 @@ pub fn parse_url(url: &str) -> Result<String, String> {
     Ok(format!("{scheme}://{host}:{port}"))
 }
 
-/// The host and the port of an address that [`parse_url`] has returned. An IPv6 host is returned without its brackets.
+/// The host and port of a URL returned by [`parse_url`]. An IPv6 host is returned without its brackets.
 #[must_use]
 pub fn host_and_port(url: &str) -> Option<(&str, u16)> {
     authority(url).map(|(_, host, port)| (host.trim_matches(['[', ']']), port))
 }
 
-/// Reads a list of members. A name may appear several times, once for each address of the member.
+/// Parses a member list. A name may appear several times, once for each address of the member.
 ///
 /// # Errors
 /// When an item is not `name=address`. The message contains the item.

@@ -1,4 +1,5 @@
-//! A disk that reads the real files but keeps all writes in memory, to examine a data directory without changing it.
+//! A copy-on-write `Disk` that reads the real files but keeps all writes in memory. Used to examine the datastore's
+//! data directory without changing it.
 
 use crate::disk::{Disk, DiskError, DiskFile, RealDisk, Result, read_all};
 use std::collections::{BTreeMap, BTreeSet};

@@ -26,7 +26,7 @@ pub struct SpaceState<'a> {
     pub is_leader: bool,
     /// The ids of all members.
     pub members: &'a [u64],
-    /// The active alarms, each as a member's id and a kind.
+    /// The active alarms, as (member id, type).
     pub alarms: &'a [(u64, i32)],
     /// The size of the state, in bytes.
     pub bytes: u64,
@@ -65,7 +65,8 @@ pub async fn run_alarm_clearing_loop<R: Replicator>(replicator: R, shared: Arc<S
             is_leader: status.leader_id == status.member_id,
             members: &members,
             alarms: &alarms,
-            // This includes compacted versions whose memory is not free yet. A later check sees the smaller size.
+            // This includes compacted versions whose memory has not been freed yet. A later check sees the smaller
+            // size.
             bytes: shared.bytes(),
             quota_bytes,
         };

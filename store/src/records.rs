@@ -10,7 +10,7 @@ use prost::Message as _;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member as it is stored.
+/// The stored form of a member.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MemberRecord {
     /// See [`machine::Member`].
@@ -44,22 +44,22 @@ impl From<machine::Member> for MemberRecord {
     }
 }
 
-/// Raft's configuration as it is stored.
+/// The stored form of Raft's configuration (`ConfState`).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ConfRecord {
-    /// Members with a vote.
+    /// Voting members.
     #[prost(uint64, repeated, tag = "1")]
     pub voters: Vec<u64>,
-    /// Members without a vote.
+    /// Non-voting members.
     #[prost(uint64, repeated, tag = "2")]
     pub learners: Vec<u64>,
-    /// The voters of the previous configuration, while Raft is replacing it.
+    /// The voters of the previous configuration, during a joint consensus transition.
     #[prost(uint64, repeated, tag = "3")]
     pub voters_outgoing: Vec<u64>,
-    /// Voters that become learners when the replacement is complete.
+    /// Voters that become learners when the transition completes.
     #[prost(uint64, repeated, tag = "4")]
     pub learners_next: Vec<u64>,
-    /// Whether Raft leaves this transition (joint consensus) by itself, as soon as possible.
+    /// Whether Raft leaves joint consensus automatically, as soon as possible.
     #[prost(bool, tag = "5")]
     pub auto_leave: bool,
 }
@@ -84,7 +84,7 @@ pub struct SessionRecord {
     /// The member.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
-    /// The member's start count. Proposal numbers restart from 1 in each epoch.
+    /// How many times the member has started. Proposal numbers restart from 1 in each epoch.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// All proposals before this number are settled.
@@ -98,7 +98,7 @@ pub struct SessionRecord {
 /// The header of a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotMeta {
-    /// The cluster whose state it is.
+    /// The cluster that the snapshot belongs to.
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
     /// The index of the last log entry that the snapshot includes.
@@ -127,7 +127,7 @@ pub struct DirectoryRecord {
     /// The directory's random number. It is never 0.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The data directories of the cluster's first members; empty until they are known.
+    /// The data directories of the cluster's initial members; empty until they are known.
     #[prost(message, repeated, tag = "2")]
     pub initial: Vec<InitialDirectory>,
 }
@@ -149,7 +149,7 @@ pub struct ChangeRecord {
     /// The kind of change.
     #[prost(enumeration = "ChangeKind", tag = "1")]
     pub kind: i32,
-    /// The member after the change; for a removal or a promotion only its id counts.
+    /// The member after the change; for a removal or a promotion only its id is used.
     #[prost(message, optional, tag = "2")]
     pub member: Option<MemberRecord>,
 }
@@ -168,18 +168,18 @@ pub enum ChangeKind {
     Update = 3,
     /// A learner is promoted to voter.
     Promote = 4,
-    /// A started member announces its name and its addresses for clients.
+    /// A started member announces its name and client URLs.
     Publish = 5,
 }
 
 /// Identifies the proposal in a log entry. It is stored in the entry's context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProposalId {
-    /// The member that has proposed it.
+    /// The proposing member.
     pub member_id: u64,
-    /// That member's start count.
+    /// How many times that member has started.
     pub epoch: u64,
-    /// The number of the proposal since that start, from 1.
+    /// The proposal's sequence number within the epoch, starting at 1.
     pub number: u64,
     /// All proposals before this number are settled: completed or abandoned.
     pub low_watermark: u64,
@@ -244,8 +244,8 @@ struct Session {
 }
 
 impl Sessions {
-    /// Records that a proposal is applied now. Returns false if it must not be applied: it was applied before, its
-    /// member has abandoned it, or a proposal from a later start of its member was applied.
+    /// Marks a proposal as applied. Returns false if it must not be applied: it was applied before, its member has
+    /// abandoned it, or a proposal from a later epoch of that member was applied.
     pub fn admit(&mut self, id: &ProposalId) -> bool {
         let session = self.by_member.entry(id.member_id).or_default();
         if id.epoch < session.epoch {

@@ -13,7 +13,7 @@ impl From<MemberInfo> for StoreMember {
 }
 
 impl From<MemberStatus> for StoreMemberStatus {
-    /// The status without the member's id, which [`StoreMember`] has.
+    /// The status without the member's id, which is in [`StoreMember`].
     fn from(status: MemberStatus) -> Self {
         let alarms = status.alarms.into_iter();
         Self {

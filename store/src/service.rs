@@ -57,9 +57,9 @@ pub enum Cluster {
         /// The addresses at which others can reach this member.
         peer_urls: Vec<String>,
     },
-    /// A new cluster with these members. The list is the same on all of them, and has this member under its name.
+    /// A new cluster with these members. The list is the same on all of them, and includes this member.
     New {
-        /// The members' names, each with the member's peer addresses.
+        /// Peer addresses by member name.
         members: BTreeMap<String, Vec<String>>,
         /// Distinguishes clusters that have the same members.
         token: String,
@@ -73,7 +73,7 @@ pub enum Cluster {
     },
 }
 
-/// The configuration of a store.
+/// The datastore's configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The data directory.
@@ -84,7 +84,7 @@ pub struct Config {
     pub cluster: Cluster,
     /// TLS between members; `None` for unencrypted HTTP.
     pub peer_tls: Option<PeerTls>,
-    /// The addresses for clients.
+    /// The URLs advertised to clients.
     pub client_urls: Vec<String>,
     /// The heartbeat interval and election timeout.
     pub timing: RaftTiming,
@@ -154,10 +154,10 @@ pub enum StoreError {
     MemberDataLost {
         /// The member.
         member_id: u64,
-        /// The address of the member that has reported this.
+        /// The address of the member that reported this.
         url: String,
     },
-    /// The data directory is empty, and another process runs with the member's data.
+    /// The data directory is empty, and another process is running with the member's data.
     #[error(
         "member {member_id:x} runs elsewhere with its data, {url} says, and the data directory here is empty: name the right directory, or end \
          the other process first"
@@ -165,10 +165,10 @@ pub enum StoreError {
     RunsElsewhere {
         /// The member.
         member_id: u64,
-        /// The address of the member that has reported this.
+        /// The address of the member that reported this.
         url: String,
     },
-    /// Another process uses the directory.
+    /// Another process is using the directory.
     #[error("{} is in use by another process: end it first, or name another directory", dir.display())]
     InUse {
         /// The directory.
@@ -177,7 +177,7 @@ pub enum StoreError {
     /// The directory cannot be locked.
     #[error("lock {}", file.display())]
     Lock {
-        /// The lock's file.
+        /// The lock file.
         file: PathBuf,
         /// The cause.
         #[source]
@@ -231,12 +231,12 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// Lets only the owner read the log and the snapshots of a data directory, because they contain the cluster's Secrets
-/// as plain text.
+/// Restricts a data directory's log and snapshots to their owner, because they contain the cluster's Secrets in
+/// plaintext.
 pub(crate) fn restrict_permissions(dir: &Path) -> Result<(), StoreError> {
     for inner in [wal_dir(dir), snapshot_dir(dir)] {
         RealDisk.create_dir(&inner)?;
-        // An older release may have created the directories readable for other users.
+        // An older release may have created the directories readable by other users.
         if let Err(error) = std::fs::set_permissions(&inner, Permissions::from_mode(0o700)) {
             tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the store, Secrets with it");
         }
@@ -250,11 +250,10 @@ pub(crate) fn random() -> u64 {
 }
 
 impl Store {
-    /// Opens the store. If its directory is empty, a new store starts there. Must be called within a tokio runtime.
+    /// Opens the store. If its directory is empty, a new store is created there. Must be called within a tokio runtime.
     ///
     /// If the configuration lists several members and the directory is empty, the replica starts later, in the
-    /// background: first the responses of the other members have to show whether the cluster is new. Until then the
-    /// store has no leader.
+    /// background, once the peers' responses show whether the cluster is new. Until then the store has no leader.
     ///
     /// # Errors
     /// When the directory is corrupt or belongs to another cluster, or when the cluster to join does not respond.
@@ -313,8 +312,8 @@ impl Store {
         })
     }
 
-    /// An etcd client within this process. It passes the same messages as over TCP directly to the server's functions.
-    /// For a small write, a connection with HTTP/2 would cost more than the store's own work.
+    /// An in-process etcd client. It passes the same messages as over TCP directly to the server's functions. For a
+    /// small write, an HTTP/2 connection would cost more than the store's own work.
     ///
     /// # Errors
     /// When the client cannot be created.
@@ -331,7 +330,7 @@ impl Store {
         })
     }
 
-    /// A handle with which code in this process executes transactions, without an etcd client.
+    /// A handle for in-process transactions that bypass the etcd client.
     #[must_use]
     pub fn transactor(&self) -> Transactor {
         Transactor::new(Arc::clone(&self.api))
@@ -343,7 +342,7 @@ impl Store {
         &self.replica
     }
 
-    /// The state.
+    /// The state machine's state, as shared with readers.
     #[must_use]
     pub const fn shared(&self) -> &Arc<SharedState> {
         &self.shared
@@ -361,7 +360,7 @@ impl Store {
         Arc::clone(self.api.watches())
     }
 
-    /// Adds this datastore's gauges to a registry. [`Config::metrics`] has the other metrics.
+    /// Adds this datastore's gauges to a registry. The other metrics are in [`Config::metrics`].
     pub fn register_gauges(&self, registry: &Registry) {
         metrics::register_gauges(self, registry, self.quota_bytes);
     }
@@ -399,7 +398,7 @@ impl Store {
         self.tasks.spawn(self.peer_server().serve(listener, others));
     }
 
-    /// A handle with which another task can begin to serve the other members at any time.
+    /// A handle that lets another task start the peer server later.
     #[must_use]
     pub fn peer_server(&self) -> PeerServer {
         let replica = self.replica.clone();
@@ -425,7 +424,7 @@ impl Store {
     }
 }
 
-/// Serves a store to its other members.
+/// The gRPC server for the datastore's other members.
 #[derive(Debug, Clone)]
 pub struct PeerServer {
     replica: Replica,
@@ -458,7 +457,8 @@ fn server() -> Server {
         // Closes the connection and watches of a client that has disappeared.
         .http2_keepalive_interval(Some(Duration::from_secs(30)))
         .http2_keepalive_timeout(Some(Duration::from_secs(20)))
-        // Many small calls share a connection. With the default window of 64 KiB they would wait for each other.
+        // Many small calls share a connection. With the default HTTP/2 flow control window of 64 KiB they would wait
+        // for each other.
         .initial_stream_window_size(1 << 20)
         // API servers relay users' streams over the connections between members. With a large window, a stalled stream
         // does not block Raft's messages.
@@ -519,7 +519,7 @@ async fn start_later(
     machine: StateMachine,
     (starter, member_state): (ReplicaStarter, watch::Sender<MemberState>),
 ) -> bool {
-    // Cancel safe: if the wait is cancelled, the next start continues from the files that it has written.
+    // Cancel safe: if the wait is cancelled, the next start resumes from the files written so far.
     let bootstrap = tokio::select! {
         bootstrap = bootstrap::bootstrap_or_rejoin(config, &*disk, bootstrap, &record) => bootstrap,
         () = starter.stop_requested() => {
@@ -552,7 +552,7 @@ async fn start_later(
 }
 
 /// Announces this member's name and addresses to the cluster. If the member has added itself as a learner, which cannot
-/// vote, this also makes it a voter.
+/// vote, this also promotes it to voter.
 async fn announce(replica: Replica, config: Config) {
     replica.publish(&config.name, config.client_urls).await;
     if bootstrap::is_promotion_pending(&config.data_dir) && become_voter(&replica).await {

@@ -1,6 +1,6 @@
 //! Snapshots on disk. A snapshot is the datastore's state as of one entry of the Raft log, and is named after that
-//! entry's index and term. Its *header* has the replica's own data ([`SnapshotMeta`]), such as the members. The
-//! *chunks* after the header have the state machine's data.
+//! entry's index and term. Its *header* holds replication metadata ([`SnapshotMeta`]), such as the members. The
+//! *chunks* after the header hold the state machine's data.
 //!
 //! ```text
 //! file   "MPODSNAP" version:u32 meta_len:u32 meta crc:u32 · chunk* · end
@@ -19,7 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The version of the format that this code writes and reads.
+/// The format version that this code writes and reads.
 pub const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"MPODSNAP";
 /// The state machine produces chunks of 1 MiB, or a longer one for a single large value. A chunk that claims more bytes
@@ -27,7 +27,7 @@ const MAGIC: [u8; 8] = *b"MPODSNAP";
 const MAX_CHUNK: usize = 16 << 20;
 /// Maximum length of the encoded [`SnapshotMeta`], in bytes. A header that claims more is corrupt.
 const MAX_META: usize = 64 << 20;
-/// Writes are combined until they have this many bytes.
+/// The write buffer size, in bytes.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// Why a snapshot cannot be written or read.
@@ -43,7 +43,7 @@ pub enum SnapshotError {
         file: PathBuf,
         /// The offset in the file, in bytes.
         offset: u64,
-        /// The problem there.
+        /// A description of the corruption.
         what: &'static str,
     },
     /// The file has a format version that this binary does not know.
@@ -59,9 +59,9 @@ pub enum SnapshotError {
     Cluster {
         /// The file.
         file: PathBuf,
-        /// The cluster of the file.
+        /// The cluster id in the file.
         found: u64,
-        /// This cluster.
+        /// This cluster's id.
         expected: u64,
     },
 }
@@ -98,7 +98,7 @@ impl Snapshots {
         Ok(Self { disk, dir: dir.to_owned(), cluster_id })
     }
 
-    /// Writes a snapshot, durably. Returns the size of its file in bytes.
+    /// Durably writes a snapshot. Returns the size of its file in bytes.
     ///
     /// # Errors
     /// When disk I/O fails. No incomplete snapshot is left behind.
@@ -110,7 +110,7 @@ impl Snapshots {
             Ok(bytes)
         });
         if written.is_err() {
-            // Frees the space. An error of the removal is ignored, because the caller needs the error of the write.
+            // Free the space. Ignore cleanup errors, so that the caller gets the original write error.
             let _ = self.disk.remove(&temporary);
         }
 
@@ -199,7 +199,7 @@ impl Snapshots {
         Ok((file, len))
     }
 
-    /// Starts to receive a snapshot's file. `tag` distinguishes files that arrive at the same time.
+    /// Starts receiving a snapshot file. `tag` distinguishes concurrent transfers.
     ///
     /// # Errors
     /// When disk I/O fails.
@@ -233,7 +233,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Removes the incomplete files that a crash has left. Call this only at startup, before anything is written.
+    /// Removes incomplete files left by a crash. Call this only at startup, before anything is written.
     ///
     /// # Errors
     /// When disk I/O fails.
@@ -272,7 +272,7 @@ fn end_crc(count: u64, bytes: u64, head_crc: u32) -> u32 {
     hasher.finalize()
 }
 
-/// Appends to a file with large writes.
+/// A buffered, append-only file writer.
 #[derive(Debug)]
 struct Appender {
     file: Box<dyn DiskFile>,
@@ -328,10 +328,10 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Checks the whole file and makes it a snapshot of this member, durably.
+    /// Verifies the whole file and durably adds it to this member's snapshots.
     ///
     /// # Errors
-    /// When disk I/O fails, or when the file is corrupt or belongs to another cluster. The file is removed then.
+    /// When disk I/O fails, or when the file is corrupt or belongs to another cluster. The file is then removed.
     pub fn finish(self) -> Result<SnapshotMeta, SnapshotError> {
         let Self { snapshots, path, out } = self;
         let result = out.finish().and_then(|_| {
@@ -361,7 +361,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens a snapshot file of any cluster.
+    /// Opens a snapshot file without checking its cluster id.
     ///
     /// # Errors
     /// When disk I/O fails, or when the header is corrupt or has another format version.

@@ -1,4 +1,4 @@
-//! The state machine, which applies the commands of the Raft log to the keys and leases, and [`SharedState`], through
+//! The datastore's state machine, which applies Raft log commands to the keys and leases, and [`SharedState`], through
 //! which other threads read them. One of those threads is the *watch hub*, which sends changes to watching clients.
 
 use crate::etcd_error::EtcdError;
@@ -15,7 +15,7 @@ use std::thread::Thread;
 const KEYS_PER_STEP: usize = 2_048;
 
 /// The kinds of commands in the log. A command is one byte for its kind, then its body. The body is either a request
-/// exactly as the client has encoded it, or a list of 64-bit numbers.
+/// exactly as the client encoded it, or a list of 64-bit numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CommandKind {
@@ -39,7 +39,7 @@ pub enum CommandKind {
     /// Ids of leases, each with its remaining seconds. For the first pair, see
     /// [`crate::lease::DueLeases::checkpoint_numbers`].
     LeaseCheckpoint = 9,
-    /// Three numbers: 1 to raise the alarm or 0 to clear it, the member's id, and the kind of alarm.
+    /// Three numbers: 1 to raise an etcd alarm or 0 to clear it, the member's id, and the alarm type, such as NOSPACE.
     Alarm = 10,
 }
 
@@ -74,7 +74,7 @@ fn numbers<const N: usize>(body: &[u8]) -> Result<impl Iterator<Item = [i64; N]>
 #[derive(Debug, Default)]
 pub struct SharedState {
     store: RwLock<Store>,
-    /// The watch hub's thread. The state machine wakes it after each group of applied commands.
+    /// The watch hub's thread. The state machine wakes it after each batch of applied commands.
     hub: OnceLock<Thread>,
     /// How many times a snapshot has replaced the state.
     restores: AtomicU64,
@@ -83,7 +83,7 @@ pub struct SharedState {
 }
 
 impl SharedState {
-    /// Locks the state for reading. Callers have to release the lock soon, because the next write waits for it.
+    /// Locks the state for reading. Callers must release the lock quickly, because the next write waits for it.
     pub fn read(&self) -> RwLockReadGuard<'_, Store> {
         self.store.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -132,8 +132,8 @@ impl SharedState {
     }
 
     /// Compresses at least `min_bytes` of versions that are no longer current, or nothing if there are fewer such
-    /// bytes. Returns whether it has compressed any. Only the thread that calls [`Self::sweep`] may do this, because no
-    /// version may be freed meanwhile.
+    /// bytes. Returns whether anything was compressed. Only the thread that calls [`Self::sweep`] may do this, because
+    /// no version may be freed meanwhile.
     pub fn compress(&self, min_bytes: usize) -> bool {
         let restores = self.restores();
         let Some(chosen) = self.read().to_compress(min_bytes) else { return false };
@@ -146,12 +146,12 @@ impl SharedState {
         true
     }
 
-    /// Updates the size for [`Self::bytes`]. Call this after every change of the state.
+    /// Updates the size for [`Self::bytes`]. Call this after every state change.
     pub(crate) fn update_size(&self, store: &Store) {
         self.bytes.store(store.bytes(), Ordering::Relaxed);
     }
 
-    /// Sets the thread that wakes when the state has changed. Only the first call has an effect.
+    /// Sets the thread to wake when the state changes. Only the first call has an effect.
     pub fn wake_with(&self, thread: Thread) {
         let _ = self.hub.set(thread);
     }
@@ -330,7 +330,7 @@ fn revoke(store: &mut Store, id: i64) -> Result<(), EtcdError> {
 }
 
 /// Removes expired leases, with all their keys in one revision. A lease with a new epoch was renewed in the meantime
-/// and stays.
+/// and is kept.
 fn expire(store: &mut Store, leases: impl Iterator<Item = [i64; 2]>) {
     let mut keys = std::collections::BTreeSet::new();
     for [id, epoch] in leases {

@@ -1,10 +1,10 @@
 //! Sends the same random operations to this datastore and to Debian's etcd 3.4. Responses, errors and events must be
 //! equal.
 //!
-//! One test uses the etcd API with a replica in memory, and another one the whole store on a disk. `MINIPOD_DIFF_OPS`
-//! (default 3,000) is the number of operations, and `MINIPOD_DIFF_SEED` determines them. A failure prints both.
+//! One test uses the etcd API with an in-memory replica, and another the complete datastore on disk. `MINIPOD_DIFF_OPS`
+//! (default 3,000) is the number of operations, and `MINIPOD_DIFF_SEED` is the random seed. A failure prints both.
 //!
-//! These differences to etcd 3.4 are known, so the tests avoid or ignore them:
+//! These differences from etcd 3.4 are known, so the tests avoid or ignore them:
 //! - The ids and the term in headers. Also the header's revision in watch responses, because the number of revisions in
 //!   one response is not specified.
 //! - The order of keys with equal values in a sort of more than 12 keys. Go's sort is not stable there, ours is.
@@ -15,9 +15,9 @@
 //! - The order of lease ids and of a lease's keys. etcd lists leases by their expiry, and keys in no order.
 //! - The remaining time of a lease, by up to two seconds.
 //! - Hashes, because they depend on the storage format.
-//! - A transaction that removes a key with a delete without an upper end, and then puts the key with its old value or
+//! - A transaction that removes a key with a delete without an upper bound, and then puts the key with its old value or
 //!   lease. etcd panics.
-//! - Negative start revisions of watches. etcd takes them for very large ones.
+//! - Negative start revisions of watches. etcd interprets them as very large ones.
 
 use crate::common::requests::Requests;
 use crate::common::{Etcd, EtcdApiServer, FullStore, RawClient, TEST_TIMEOUT, WatchCreate, env_number, watch_cancel};
@@ -154,7 +154,7 @@ struct Pair {
 struct Run {
     generator: Requests,
     ours: RawClient,
-    /// The number of this datastore's watches that lag.
+    /// The number of lagging watches in this datastore.
     lagging: Box<dyn Fn() -> usize>,
     etcd: Etcd,
     pairs: Vec<Pair>,
@@ -483,7 +483,7 @@ async fn compare(ops: u64, ours: RawClient, lagging: Box<dyn Fn() -> usize>) {
     }
 
     run.settle().await;
-    // Waits a little longer, because superfluous events would come late.
+    // Waits a little longer, because spurious events would arrive late.
     tokio::time::sleep(Duration::from_millis(300)).await;
     run.settle().await;
     let seconds = start.elapsed().as_secs_f64();

@@ -144,7 +144,7 @@ async fn snapshots_are_interchangeable_with_etcd() {
     let mine = ours.client.ttl(&PbLeaseTimeToLiveRequest { id: 42, keys: true }).await.unwrap();
     assert_eq!((left.granted_ttl, left.keys.len()), (3_600, mine.keys.len()));
 
-    // Imports a snapshot of the etcd, after more changes there.
+    // Makes more changes in etcd, then imports its snapshot.
     let put = PbPutRequest { key: b"new".to_vec(), value: b"there".to_vec(), lease: 42, ..Default::default() };
     etcd.client.put(&put).await.unwrap();
     let back = dir.path().join("back.db");

@@ -99,7 +99,7 @@ fn options(servers: &[Server]) {
     );
 }
 
-/// Tests a mirror: it reads all keys at one revision, and continues with a watch from there.
+/// Tests `etcdctl make-mirror`, which reads all keys at one revision, and continues with a watch from there.
 async fn check_mirror(servers: &[Server]) {
     let root = tempfile::tempdir().expect("a directory");
     let mut other = Server::new(root.path(), "mirror");
@@ -140,7 +140,7 @@ fn maintenance(servers: &[Server]) {
     }
 
     // `endpoint status --cluster` is not tested. etcdctl 3.4 sends a whole URL as :authority there, which violates RFC
-    // 9113 8.3.1, and the store's HTTP/2 library ends such streams.
+    // 9113 8.3.1, and the store's HTTP/2 library resets such streams.
     assert_eq!(count(&output_of(servers, &["endpoint", "health", "--cluster"])), servers.len());
     assert_eq!(output_of(servers, &["alarm", "disarm"]), "");
     assert_eq!(output_of(servers, &["defrag"]).matches("Finished").count(), servers.len());
@@ -199,7 +199,7 @@ async fn etcdctl_drives_three_processes() {
     })
     .await;
 
-    // Every member has announced its addresses for clients by now. `--cluster` needs them.
+    // Every member has announced its client URLs by now. `--cluster` needs them.
     maintenance(&servers);
     let leader = client.status().await.expect("status").leader();
     let members = client.member_list().await.expect("members");

@@ -1,5 +1,5 @@
-//! Runs simulated clusters through random faults. A seed reproduces them exactly. `MINIPOD_SIM_SEEDS=n` runs more
-//! seeds, and `MINIPOD_SIM_SEED=s` runs only this one.
+//! Runs simulated datastore clusters through random faults. A seed reproduces them exactly. `MINIPOD_SIM_SEEDS=n` runs
+//! more seeds, and `MINIPOD_SIM_SEED=s` runs only this one.
 
 use crate::sim::world::{SimStats, run};
 use minipod_store::replica::InjectedBug;

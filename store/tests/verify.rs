@@ -20,7 +20,7 @@ async fn snapshots_that_contradict_each_other_are_found() {
     let report = minipod_store::admin::verify(&server.dir).expect("it is whole");
     assert_eq!(report.keys, 7);
 
-    // Replaces the newest snapshot by one with an additional key. The file itself is valid, but replaying the log on
+    // Replaces the newest snapshot with one with an additional key. The file itself is valid, but replaying the log on
     // top of the older snapshot gives a state without that key.
     let newest = server.snapshots().pop().expect("a snapshot");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);

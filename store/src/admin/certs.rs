@@ -28,7 +28,7 @@ const CA_VALIDITY_DAYS: u32 = 36_500;
 /// Why certificates could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
-    /// A file cannot be read or written. Existing files of a member are never replaced.
+    /// A file cannot be read or written. A member's existing files are never replaced.
     #[error("{operation} {}", file.display())]
     File {
         /// The failed operation.
@@ -170,7 +170,7 @@ fn write_all(files: &[NewFile]) -> Result<(), CertsError> {
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
     });
     if written.is_err() {
-        // The caller needs the error of the write, not that of a removal.
+        // Report the original write error, and ignore cleanup errors.
         created.into_iter().for_each(|path| drop(std::fs::remove_file(path)));
     }
 

@@ -1,4 +1,5 @@
-//! Prints the records of a data directory's write-ahead log.
+//! Prints the records of the datastore's write-ahead log, for `minipod-store dump`. In the output, `epoch` is the
+//! number of times that the member has started.
 
 use super::error::AdminError;
 use crate::disk::RealDisk;
@@ -8,11 +9,11 @@ use raft::eraftpb::EntryType;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Passes every record of the log to `show`, each as one line. A last line has the ids of the cluster and the member.
+/// Calls `show` with one line per log record, and a final line with the cluster and member ids.
 ///
 /// # Errors
 /// When the directory has no log, or the log is corrupt. In the second case, `show` has already received the records of
-/// the segments before the corrupt segment.
+/// all segments before the corrupt one.
 pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), AdminError> {
     let dir = wal_dir(data_dir);
     if !dir.is_dir() {

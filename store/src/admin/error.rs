@@ -1,4 +1,4 @@
-//! Errors of the admin commands, which verify, dump and restore data directories and snapshot files.
+//! Errors of the datastore's admin commands, which verify, dump and restore data directories and snapshot files.
 
 use crate::disk::DiskError;
 use crate::machine::RestoreError;
@@ -16,16 +16,16 @@ pub enum AdminError {
     /// The replica cannot be opened.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
-    /// The configuration is invalid, or another process uses the directory.
+    /// The configuration is invalid, or another process is using the directory.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The directory has no store.
+    /// The directory does not contain a datastore.
     #[error("{} has no store: there is no log in {}", dir.display(), wal_dir(dir).display())]
     Empty {
         /// The directory.
         dir: PathBuf,
     },
-    /// The directory already has a store.
+    /// The directory already contains a datastore.
     #[error("{} has a store already: name an empty directory", dir.display())]
     NotEmpty {
         /// The directory.
@@ -49,7 +49,7 @@ pub enum AdminError {
         #[source]
         source: ImportError,
     },
-    /// The two snapshots of a directory lead to different states when the log is replayed on top of each.
+    /// The directory's two snapshots yield different states when the log is replayed on top of each.
     #[error(
         "{}: snapshot {} and the log after it come to revision {} with hash {}, snapshot {} to revision {} with hash {}: the directory \
          contradicts itself; restore a saved snapshot, or, in a cluster, remove this member, empty its data directory and join it again",

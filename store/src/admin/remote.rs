@@ -15,7 +15,7 @@ pub use super::download::{SavedSnapshot, SnapshotDownload};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a call.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for calls that read all keys. Such calls take a few seconds for each gigabyte before they respond.
+/// Timeout for calls that read all keys, which takes a few seconds per gigabyte.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a call to a member failed, or why its response cannot be used.
@@ -28,7 +28,7 @@ pub enum RemoteError {
     Address {
         /// The address as it was given.
         endpoint: String,
-        /// The problem with it.
+        /// Why it is invalid.
         problem: String,
     },
     /// The certificates cannot be used.
@@ -56,7 +56,7 @@ pub enum RemoteError {
         #[source]
         source: Box<etcd_client::Error>,
     },
-    /// The member does not respond in time.
+    /// The member did not respond in time.
     #[error("{operation} at {endpoint}: no answer within {seconds} s")]
     Timeout {
         /// The failed operation.
@@ -94,11 +94,11 @@ pub struct MemberInfo {
     pub id: u64,
     /// The member's name; empty until the member has started.
     pub name: String,
-    /// The addresses for clients.
+    /// The URLs that clients connect to.
     pub client_urls: Vec<String>,
     /// Whether the member is a learner, which has no vote.
     pub is_learner: bool,
-    /// The addresses for the other members.
+    /// The URLs that other members connect to.
     pub peer_urls: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ impl From<&etcd_client::Member> for MemberInfo {
 /// An active etcd alarm, as shown by `etcdctl alarm list`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Alarm {
-    /// The id of the member that has raised it.
+    /// The id of the member that raised it.
     pub member_id: u64,
     /// `NOSPACE` or `CORRUPT`.
     pub kind: String,
@@ -130,9 +130,9 @@ pub struct MemberStatus {
     pub member_id: u64,
     /// The id of the leader, as far as the member knows; 0 if it knows no leader.
     pub leader_id: u64,
-    /// The version of etcd that the member behaves like.
+    /// The etcd version that the member is compatible with.
     pub version: String,
-    /// Raft's term.
+    /// The Raft term.
     pub term: u64,
     /// The index of the last log entry that the member has applied.
     pub applied_index: u64,
@@ -181,7 +181,8 @@ impl std::fmt::Debug for MemberClient {
     }
 }
 
-/// Checks an address and returns it as a URL. A plain `host:port` gets the scheme `https` with TLS, and `http` without.
+/// Validates an address and returns it as a URL. A bare `host:port` gets the scheme `https` with TLS, and `http`
+/// without.
 fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
     let invalid = |problem: &str| RemoteError::Address { endpoint: endpoint.to_owned(), problem: problem.to_owned() };
     let given = endpoint.trim().trim_end_matches('/');
@@ -257,7 +258,7 @@ impl MemberClient {
         }
     }
 
-    /// Wraps a `client` that is already connected to a member. `endpoint` names the member in errors.
+    /// Wraps a `client` that is already connected to a member. `endpoint` identifies the member in errors.
     #[must_use]
     pub fn with(client: Client, endpoint: &str) -> Self {
         Self { client, endpoint: endpoint.to_owned() }
@@ -291,10 +292,10 @@ impl MemberClient {
         }
     }
 
-    /// Makes the member rewrite its files, so that values which a compaction has removed are also erased from the disk.
+    /// Makes the member rewrite its files, so that compacted values are also erased from the disk.
     ///
     /// # Errors
-    /// When the member does not respond within five minutes, which is enough for some gigabytes.
+    /// When the member does not respond within five minutes, which is enough for several gigabytes.
     pub async fn defragment(&self) -> Result<(), RemoteError> {
         let mut client = self.client.maintenance_client();
         self.call_with_timeout(Duration::from_secs(300), "defragment", client.defragment()).await.map(drop)
@@ -313,7 +314,8 @@ impl MemberClient {
     /// Adds a voting member. Returns all members.
     ///
     /// # Errors
-    /// When the cluster refuses, or when there is no response. Without a response, the member may have been added.
+    /// When the cluster rejects the change or does not respond. In the latter case, the member may still have been
+    /// added.
     pub async fn add_member(&self, peer_urls: Vec<String>) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
         let changed = self.call("add a member", client.member_add(peer_urls, None)).await?;
@@ -323,7 +325,8 @@ impl MemberClient {
     /// Removes a member. Returns the remaining members.
     ///
     /// # Errors
-    /// When the cluster refuses, or when there is no response. Without a response, the member may have been removed.
+    /// When the cluster rejects the change or does not respond. In the latter case, the member may still have been
+    /// removed.
     pub async fn remove_member(&self, id: u64) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
         let changed = self.call("remove a member", client.member_remove(id)).await?;
@@ -356,7 +359,7 @@ impl MemberClient {
         })
     }
 
-    /// The hash of all keys and their history up to `revision`. 0 stands for the current revision.
+    /// The hash of all keys and their history up to `revision`. 0 means the current revision.
     ///
     /// # Errors
     /// When the member does not respond, or when the revision is compacted or does not exist yet.
@@ -366,7 +369,7 @@ impl MemberClient {
         Ok(StateHash { hash: response.hash(), compacted: response.compact_version() })
     }
 
-    /// Starts to read the member's whole state, as a snapshot file in chunks.
+    /// Starts streaming a snapshot of the member's entire state.
     ///
     /// # Errors
     /// When the member does not respond.

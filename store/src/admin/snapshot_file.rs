@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// A summary of a verified snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotReport {
-    /// Whether the file has this datastore's own format, like the files in a data directory's `snap/`. Otherwise it has
+    /// Whether the file is in minipod's native format, like the files in a data directory's `snap/`. Otherwise it is in
     /// etcd's format.
     pub is_own: bool,
     /// Whether a checksum covers the file's content. A plain copy of an etcd database file has no checksum.
@@ -37,7 +37,7 @@ pub struct SnapshotReport {
 }
 
 impl std::fmt::Display for SnapshotReport {
-    /// Writes one `name value` pair on each line.
+    /// Writes one `name value` pair per line.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let form = if self.is_own { "minipod" } else { "etcd" };
         let checked = if self.is_checked { "yes" } else { "no" };
@@ -46,7 +46,8 @@ impl std::fmt::Display for SnapshotReport {
     }
 }
 
-/// Loads a saved snapshot into memory, as a restore would, and returns a description of its content. Changes no file.
+/// Loads a saved snapshot into memory, as a restore would, and returns a summary of its contents. Does not modify any
+/// file.
 ///
 /// # Errors
 /// When the file cannot be read or is corrupt. The error describes the corruption and its position.
@@ -76,13 +77,13 @@ pub fn verify_snapshot(file: &Path) -> Result<SnapshotReport, AdminError> {
 /// Members that are restored from the same snapshot with the same list of members form one cluster. That cluster has a
 /// new id, so it rejects a member that still has its old directory.
 ///
-/// Clients may have seen revisions after the snapshot, which are lost now. So this function raises the revision by
-/// `bump_revision` and compacts all history before the new revision. Such clients then get the error "compacted" and
-/// list their keys again, instead of waiting for the store to reach their revision. If `bump_revision` is 0, the
-/// revision and the history stay as they are.
+/// Clients may have seen revisions after the snapshot, which the restore discards. So this function raises the revision
+/// by `bump_revision` and compacts all history before the new revision. Such clients then get a "compacted" error and
+/// relist, instead of waiting for the store to reach their revision. If `bump_revision` is 0, the revision and the
+/// history stay as they are.
 ///
 /// # Errors
-/// When the directory already has a store, or when the snapshot is corrupt.
+/// When the directory already contains a datastore, or when the snapshot is corrupt.
 pub fn restore(
     saved: &Path,
     data_dir: &Path,

@@ -16,17 +16,17 @@ use std::sync::Arc;
 /// A summary of a verified data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDirReport {
-    /// The cluster and the member.
+    /// The cluster and member ids.
     pub identity: Identity,
     /// The number of records in the log.
     pub records: u64,
-    /// Index and term of each snapshot. All these snapshots passed the check for corruption.
+    /// Index and term of each snapshot. All of them passed the integrity check.
     pub snapshots: Vec<(u64, u64)>,
     /// The index of the last log entry that this directory knows to be committed.
     pub applied: u64,
-    /// The index of the last entry of the log.
+    /// The index of the last log entry.
     pub last: u64,
-    /// Raft's term.
+    /// The Raft term.
     pub term: u64,
     /// The store's revision.
     pub revision: i64,
@@ -39,7 +39,7 @@ pub struct DataDirReport {
 }
 
 impl std::fmt::Display for DataDirReport {
-    /// Writes one `name value` pair on each line.
+    /// Writes one `name value` pair per line.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(
             f,
@@ -68,7 +68,7 @@ impl OutputSink<()> for NullSink {
 /// that snapshot, and both states must be equal.
 ///
 /// # Errors
-/// When the directory has no store, is in use, or is corrupt, or when two snapshots lead to different states.
+/// When the directory contains no datastore, is in use, or is corrupt, or when two snapshots lead to different states.
 pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
     let overlay = Overlay::default();
     let disk: Arc<dyn Disk> = Arc::new(overlay);

@@ -1,7 +1,6 @@
 //! Stateless validation of etcd API requests.
 //!
-//! A transaction has two *branches*: the operations for the case that all its comparisons are true (`success`), and
-//! those for the other case (`failure`).
+//! A transaction has two *branches*: `success` runs if all its comparisons are true, and `failure` otherwise.
 
 use crate::etcd_error::EtcdError;
 use crate::wire::{Op, Put, Range, Txn};
@@ -26,7 +25,7 @@ pub fn range(range: &Range<'_>) -> Result<(), EtcdError> {
     if is_known { Ok(()) } else { Err(EtcdError::InvalidSortOption) }
 }
 
-/// Checks a put: the key must not be empty, and `ignore_value` and `ignore_lease` exclude a value and a lease.
+/// Checks a put: the key must not be empty, `ignore_value` forbids a value, and `ignore_lease` forbids a lease.
 ///
 /// # Errors
 /// The first validation error.
@@ -109,7 +108,7 @@ impl<'a> Intervals<'a> {
 /// key. The two branches of a nested transaction may change the same key, because only one of them is executed.
 ///
 /// As in etcd, a delete without an upper bound (`range_end` is a zero byte) is not checked against the puts. The
-/// transaction simply executes such a delete and the puts in their order.
+/// transaction simply executes such a delete and the puts in order.
 fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, EtcdError> {
     let mut all = Changes::default();
     for op in ops {

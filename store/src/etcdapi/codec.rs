@@ -1,5 +1,5 @@
-//! A gRPC codec without message types: requests arrive as bytes, and responses are already encoded. This file also
-//! replaces tonic's error codes where those of etcd's gRPC library differ.
+//! A gRPC codec without message types: requests arrive as bytes, and responses are already encoded. This file also maps
+//! tonic's error codes to etcd's where they differ.
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::TryFutureExt as _;
@@ -66,12 +66,12 @@ impl Decoder for RawCodec {
     }
 }
 
-/// The beginning of tonic's error text for a message that is too large. The error's code is OUT_OF_RANGE, which etcd's
-/// clients would mistake for the error "revision has been compacted".
+/// The prefix of tonic's error for an oversized message. The error's code is OUT_OF_RANGE, which etcd's clients would
+/// mistake for the error "revision has been compacted".
 const TOO_LARGE: &str = "Error, decoded message length too large: ";
 
-/// Converts tonic's error for a message that is too large into etcd's error, which has the code RESOURCE_EXHAUSTED. Any
-/// other status stays as it is.
+/// Converts tonic's error for an oversized message into etcd's error, which has the code RESOURCE_EXHAUSTED. Any other
+/// status is returned unchanged.
 pub fn with_etcds_code(status: Status) -> Status {
     match status.message().strip_prefix(TOO_LARGE) {
         Some(sizes) if status.code() == Code::OutOfRange => {

@@ -18,7 +18,7 @@ use tonic::metadata::MetadataMap;
 use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Request, Response, Status};
 
-/// The names that the health service knows. The empty name is the whole server.
+/// The service names that health checks accept. The empty name means the whole server.
 const SERVICE_NAMES: [&str; 7] = [
     "",
     "etcdserverpb.KV",

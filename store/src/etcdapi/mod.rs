@@ -1,12 +1,12 @@
-//! The etcd API: gRPC services on top of a replica and its state.
+//! The datastore's etcd-compatible API: gRPC services on top of a Raft replica and its state machine.
 //!
 //! KV and Watch carry most of the traffic, so they read and write the encoded messages themselves (`kv`, `watch`, with
 //! `codec`). Lease, Cluster and Maintenance implement the traits that etcd-client generates (`services`). Auth only
-//! reports that authentication is disabled. Lock and Election do not exist, so tonic returns UNIMPLEMENTED. `probes`
-//! serves health checks over plain HTTP.
+//! reports that authentication is disabled. Lock and Election are not implemented, so tonic returns UNIMPLEMENTED.
+//! `probes` serves health checks over plain HTTP.
 //!
-//! Each store runs one task, [`EtcdApi::run_lease_loop`]. While this member is the leader, the task proposes to expire
-//! leases and to checkpoint them (to store their remaining time).
+//! Each member runs one background task, [`EtcdApi::run_lease_loop`]. While this member is the leader, the task
+//! proposes lease expiries and checkpoints (which persist a lease's remaining TTL).
 
 pub mod check;
 mod codec;
@@ -29,7 +29,7 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
-/// The version in Status responses. It begins with the version of etcd that this datastore behaves like, because
+/// The version in Status responses. It begins with the etcd version that this datastore is compatible with, because
 /// clients use it to detect features.
 pub const VERSION: &str = "3.5.13+minipod";
 
@@ -38,7 +38,7 @@ const LEASE_TICK: Duration = Duration::from_millis(250);
 /// The scan interval while there are no leases. It is shorter than any lease's TTL, see [`crate::lease::MIN_TTL_S`].
 const TICK_WITHOUT_LEASES: Duration = Duration::from_secs(1);
 
-/// Number of bytes by which a received message may be larger than `max_request_bytes`, as in etcd.
+/// How far a received message may exceed `max_request_bytes`, as in etcd.
 const REQUEST_OVERHEAD_BYTES: usize = 512 << 10;
 
 /// The limits of the etcd API.
@@ -51,7 +51,7 @@ pub struct EtcdApiConfig {
     /// The quota: the maximum size of the state, in bytes. A request that would exceed it raises etcd's NOSPACE alarm,
     /// and from then on the store refuses to add data. 0 means no limit.
     pub quota_bytes: u64,
-    /// Settings of the watches.
+    /// Watch settings.
     pub watch: WatchConfig,
 }
 
@@ -130,7 +130,7 @@ impl<R: Replicator> EtcdApi<R> {
     fn stopping(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut stopping = self.stopping.subscribe();
         async move {
-            // An error means that the API was dropped. That ends the calls too.
+            // An error means that the API was dropped, which also closes the streams.
             let _ = stopping.wait_for(|stopping| *stopping).await;
         }
     }
@@ -140,8 +140,8 @@ impl<R: Replicator> EtcdApi<R> {
         &self.watches
     }
 
-    /// Proposes to expire and to checkpoint leases while this member is the leader. Returns when a proposal fails
-    /// because the replica has stopped.
+    /// Proposes lease expiries and checkpoints while this member is the leader. Returns when a proposal fails because
+    /// the replica has stopped.
     pub async fn run_lease_loop(self: Arc<Self>) {
         let mut tick = tokio::time::interval(LEASE_TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -161,7 +161,8 @@ impl<R: Replicator> EtcdApi<R> {
         }
     }
 
-    /// Proposes a command unless `numbers` is empty. Returns false if the replica has stopped.
+    /// Proposes a lease command with the arguments `numbers`, unless there are none. Returns false if the replica has
+    /// stopped.
     async fn propose_for_leases(&self, kind: CommandKind, numbers: Vec<i64>) -> bool {
         if numbers.is_empty() {
             return true;
@@ -170,7 +171,7 @@ impl<R: Replicator> EtcdApi<R> {
         match self.replicator.propose(number_command(kind, numbers)).await {
             Ok(_) => {}
             Err(crate::machine::ProposeError::Stopped) => return false,
-            // The next tick repeats an expiry or a checkpoint. If both take effect, the second one changes nothing.
+            // The next tick retries the expiry or checkpoint. If both attempts are applied, the second is a no-op.
             Err(error) => tracing::debug!(?kind, %error, "a proposal for leases has failed"),
         }
 
@@ -255,7 +256,7 @@ impl<R: Replicator> EtcdApi<R> {
         }
 
         let member = self.replicator.status().member_id;
-        // Alarm kind 1 is NOSPACE. The numbers of the alarm command are: 1 for "raise", the member, and the kind.
+        // Alarm kind 1 is NOSPACE. The alarm command's arguments are: 1 for "raise", the member, and the kind.
         let is_raised = self.shared.read().alarms().any(|alarm| alarm == (member, 1));
         if !is_raised {
             tracing::warn!(

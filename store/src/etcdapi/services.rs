@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 type RpcResult<T> = Result<Response<T>, Status>;
 type RpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Reads the id and the time to live from the response to a lease command.
+/// Extracts the lease id and TTL from a lease command's response.
 fn lease_numbers(body: &[u8]) -> (i64, i64) {
     // LeaseGrantResponse and LeaseKeepAliveResponse have these two fields in common.
     PbLeaseGrantResponse::decode(body).map(|response| (response.id, response.ttl)).unwrap_or_default()
@@ -53,7 +53,7 @@ fn random_id() -> i64 {
     (RandomState::new().hash_one(Instant::now()) & i64::MAX as u64).max(1) as i64
 }
 
-/// `etcdserverpb.Lease`. It holds an `Arc`, because its streams live longer than the call that starts them.
+/// `etcdserverpb.Lease`. It holds an `Arc`, because its streams outlive the call that starts them.
 #[derive(Debug)]
 pub struct LeaseService<R>(pub Arc<EtcdApi<R>>);
 
@@ -101,7 +101,7 @@ impl<R: Replicator> LeaseService<R> {
             async move { api.renew(request?.id).await }
         });
 
-        // If the server stops, end the stream with an error. After the client's last request, end it normally.
+        // If the server stops, close the stream with an error. After the client's last request, close it normally.
         let api = Arc::clone(&self.0);
         let stopping = self.0.stopping();
         let last = futures_util::stream::once(std::future::ready(()))
@@ -227,7 +227,7 @@ impl<R: Replicator> EtcdApi<R> {
     }
 }
 
-/// Runs long work on a separate thread, so that it delays no other calls.
+/// Runs slow work on a separate thread, so that it does not block other calls.
 async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     // This fails only if the runtime shuts down or `work` panics.
     tokio::task::spawn_blocking(work).await.map_err(|_| EtcdError::Stopped.into())
@@ -290,7 +290,7 @@ impl<R: Replicator> EtcdApi<R> {
             header: Some(self.header(revision)),
             version: VERSION.to_owned(),
             // The quota applies to the keys and values in memory, so both `db_size` fields report their size. The
-            // metrics have the size on disk.
+            // on-disk size is available as a metric.
             db_size: bytes,
             leader: status.leader_id,
             raft_index: status.commit_index,
@@ -304,8 +304,8 @@ impl<R: Replicator> EtcdApi<R> {
         }))
     }
 
-    /// Rewrites this member's files, so that values which a compaction has removed are also erased from the disk.
-    /// Unlike in etcd, this is not needed to get below the quota, because the quota counts only the state in memory.
+    /// Rewrites this member's files, so that compacted values are also erased from the disk. Unlike in etcd, this is
+    /// not needed to get below the quota, because the quota counts only the state in memory.
     async fn defragment(&self, request: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
         self.wait_for_sweep().await?;

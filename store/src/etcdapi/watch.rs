@@ -1,4 +1,5 @@
-//! The etcd service Watch. It passes a client's requests to [`crate::watch`], and encodes the events for the client.
+//! The Watch service of the datastore's etcd API. It passes a client's requests to [`crate::watch`], and encodes the
+//! events for the client.
 //!
 //! A [`Frame`] is one response before it is encoded. The field numbers are those of `WatchResponse` in etcd's
 //! rpc.proto.
@@ -90,11 +91,11 @@ impl<R: Replicator> EtcdApi<R> {
         let (end, ended) = oneshot::channel();
 
         // The reader task owns the stream and its watches. When the call ends, tonic drops the responses and with them
-        // `ended`. The task notices that through `end.closed()`, and ends too.
+        // `ended`. The task notices that through `end.closed()`, and exits.
         let reader = Reader { api: Arc::clone(self), stream, requests: request.into_inner(), end };
         tokio::spawn(reader.run(requires_leader));
 
-        // If the `Reader` ends the stream, its error status follows the last frame.
+        // If the `Reader` closes the stream, its error status follows the last frame.
         let last = futures_util::stream::once(ended).filter_map(async |end| end.ok().map(Err));
         Ok(Box::pin(frames.chain(last)))
     }
@@ -129,7 +130,7 @@ struct Reader<R> {
     api: Arc<EtcdApi<R>>,
     stream: WatchStream,
     requests: Streaming<Bytes>,
-    /// Sends the reason to the client, if the server ends the stream.
+    /// Delivers the error status to the client if the server closes the stream.
     end: oneshot::Sender<Status>,
 }
 
@@ -164,7 +165,8 @@ impl<R: Replicator> Reader<R> {
                     Ok(Some(request)) => if let Err(reason) = self.handle_request(&request) {
                         break reason;
                     },
-                    // The client sends no more requests. As in etcd, its watches continue until it ends the call.
+                    // The client has half-closed the stream. As in etcd, its watches continue until it cancels the
+                    // call.
                     Ok(None) => has_more_requests = false,
                     Err(status) => match with_etcds_code(status) {
                         too_large if too_large.code() == Code::ResourceExhausted => break too_large,

@@ -1,4 +1,5 @@
-//! Compaction, which removes old versions of keys, and the hash that shows whether two members have the same state.
+//! MVCC compaction, which removes old versions of keys, and the hash that shows whether two members have the same
+//! state.
 //!
 //! A compaction only makes versions unreadable, or *dead*. The *sweep* frees their memory later, in small steps.
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 impl Store {
     /// Makes `revision` the oldest one that can be read. [`Store::sweep`] frees the memory later.
     ///
-    /// These versions stay: all from `revision` on, and for each key the one that was valid at `revision`.
+    /// Keeps all versions from `revision` on, and for each key the one that was valid at `revision`.
     ///
     /// # Errors
     /// [`EtcdError::Compacted`] if that revision or a later one was compacted before, or [`EtcdError::FutureRevision`].
@@ -63,7 +64,8 @@ impl Store {
     }
 
     /// Hashes everything that can be read up to `revision` (0 means the current revision). Returns the hash and the
-    /// revision that it covers. For a given revision, members have the same hash if they have compacted equally far.
+    /// revision that it covers. For a given revision, members have the same hash if they have compacted to the same
+    /// revision.
     ///
     /// # Errors
     /// [`EtcdError::Compacted`] or [`EtcdError::FutureRevision`].

@@ -6,10 +6,11 @@ use super::superseded::Garbage;
 use super::{Store, Version};
 use std::sync::Arc;
 
-/// Versions that were chosen to be compressed.
+/// A batch of versions selected for compression.
 #[derive(Debug)]
 pub struct CompressionJob {
-    /// The queue of the [`Store`] that has the versions: 0 for `replaced`, 1 for `short_lived`.
+    /// The [`Store`] queue that holds the versions: 0 for `replaced` (superseded in a later revision), 1 for
+    /// `short_lived` (tombstones, and versions superseded within their own transaction).
     queue: usize,
     /// Each version with the first revision at which a compaction makes it unreadable.
     versions: Vec<(i64, Version)>,
@@ -24,8 +25,7 @@ pub struct CompressedVersions {
 }
 
 impl CompressionJob {
-    /// Compresses the versions. This takes some microseconds for each of them, so the store should not be locked
-    /// meanwhile.
+    /// Compresses the versions. This takes a few microseconds per version, so the store should not be locked meanwhile.
     pub fn compress(self) -> CompressedVersions {
         let (block, offsets) = Block::new(&self.versions);
         let block = Arc::new(block);
@@ -38,8 +38,8 @@ impl CompressionJob {
 }
 
 impl Store {
-    /// Chooses versions to compress: the oldest ones that are no longer current, together at least `min_bytes` long.
-    /// `None` if no queue has that many uncompressed bytes.
+    /// Chooses versions to compress: the oldest ones that are no longer current, totalling at least `min_bytes`. `None`
+    /// if no queue has that many uncompressed bytes.
     pub fn to_compress(&self, min_bytes: usize) -> Option<CompressionJob> {
         [&self.replaced, &self.short_lived].into_iter().enumerate().find_map(|(queue, superseded)| {
             let uncompressed = |garbage: Garbage| match self.log.get(garbage.at) {
@@ -51,8 +51,8 @@ impl Store {
         })
     }
 
-    /// Replaces the chosen versions with their compressed form. [`Store::sweep`] must not have run since they were
-    /// chosen, because they must still be the first uncompressed versions of their queue.
+    /// Replaces the chosen versions with their compressed form. [`Store::sweep`], which frees compacted versions, must
+    /// not have run since they were chosen, because they must still be the first uncompressed versions of their queue.
     pub fn put_compressed(&mut self, compressed: CompressedVersions) {
         let CompressedVersions { queue, versions, block } = compressed;
         let queue = if queue == 0 { &mut self.replaced } else { &mut self.short_lived };

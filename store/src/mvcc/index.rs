@@ -11,7 +11,8 @@ use std::ops::Bound;
 #[derive(Debug, Clone)]
 pub struct History {
     latest: Version,
-    /// The positions of the older versions. The revision log has their content.
+    /// The positions of the older versions. Their content is in the revision log, which lists all versions in write
+    /// order.
     older: Vec<Revision>,
 }
 
@@ -48,8 +49,8 @@ pub enum Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    /// Reads the range of a request. Without an end it is one key. An end of one zero byte means every key from `key`
-    /// on.
+    /// Interprets a request's key range. An empty `range_end` selects a single key, and a single zero byte selects
+    /// every key from `key` on.
     pub fn of(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
             [] => Keys::One(key),
@@ -93,7 +94,7 @@ impl Index {
         }
     }
 
-    /// The memory of the index in bytes, without the versions' content.
+    /// The index's memory usage in bytes, excluding the versions' content.
     pub fn memory(&self) -> usize {
         let entry_len = size_of::<(Box<[u8]>, History)>();
         let older_len = |history: &History| history.older.capacity() * size_of::<Revision>();

@@ -1,15 +1,15 @@
-//! Reports the MVCC store's memory usage, for tests.
+//! Reports the MVCC store's memory usage, for tests. A *version* is the value of a key after one write.
 
 use super::Store;
 
-/// The memory of each part of the state, in bytes. The allocator adds some bytes to each allocation.
+/// Memory usage of each part of the state, in bytes, excluding allocator overhead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryUsage {
     /// Versions that are not compressed.
     pub uncompressed: usize,
     /// Compressed versions.
     pub compressed: usize,
-    /// The revision log, without the versions' content.
+    /// The revision log (all versions in write order), excluding the versions' content.
     pub log: usize,
     /// The keys, and the positions of their versions.
     pub index: usize,
@@ -18,7 +18,7 @@ pub struct MemoryUsage {
 }
 
 impl Store {
-    /// The memory that each part of the state takes. Reads the whole state.
+    /// Measures the memory usage of each part of the state. Scans the entire state.
     pub fn memory(&self) -> MemoryUsage {
         let (uncompressed, log) = self.log.memory();
         let replaced = self.replaced.memory();

@@ -3,10 +3,10 @@
 //! Each write of a key adds a *version*. A removal adds a version too, the *tombstone*. Each transaction that writes
 //! gets the next *revision*. A *compaction* drops the history before a revision.
 //!
-//! [`Store`] has two views of all versions: the revision log (`log`) in the order of revisions, and an index by key
-//! (`index`). The two views share the encoded bytes. Watches and snapshots read the log, ranges read the index. `txn`
-//! implements writes, and `range` reads. Compaction has two steps: it rejects older revisions immediately, and
-//! [`Store::sweep`] frees their memory incrementally. Clients cannot see the sweep's progress.
+//! [`Store`] has two views of all versions: the revision log (`log`) in revision order, and an index by key (`index`).
+//! The two views share the encoded bytes. Watches and snapshots read the log, ranges read the index. `txn` implements
+//! writes, and `range` reads. Compaction has two steps: it rejects older revisions immediately, and [`Store::sweep`]
+//! frees their memory incrementally. Clients cannot see the sweep's progress.
 //!
 //! A version that is no longer current waits in a queue (`superseded`) until a compaction makes it unreadable.
 //! Meanwhile the module `compress` packs it with other such versions into a compressed `block`.
@@ -41,7 +41,7 @@ use log::Log;
 use std::collections::BTreeSet;
 use superseded::{Garbage, SupersededQueue};
 
-/// Memory that a version takes besides its bytes: its entries in log and index. An estimate for the quota.
+/// Estimated per-version overhead of the log and index entries, for quota accounting.
 const VERSION_OVERHEAD_BYTES: u64 = 96;
 
 /// The state of the store.
@@ -55,7 +55,7 @@ pub struct Store {
     /// tombstones, and versions that were replaced or removed in their own transaction.
     short_lived: SupersededQueue,
     pub(crate) leases: Leases,
-    /// The active alarms, each as a member's id and a kind (1 is NOSPACE, 2 is CORRUPT).
+    /// The active etcd alarms, as (member id, type). Type 1 is NOSPACE and 2 is CORRUPT.
     alarms: BTreeSet<(u64, i32)>,
     revision: i64,
     compacted: i64,
@@ -66,7 +66,7 @@ pub struct Store {
     keys: usize,
     /// A reused buffer for encoding versions.
     scratch: Vec<u8>,
-    /// A deliberate bug, which the tests must find: a lease that was renewed in time expires anyway.
+    /// A deliberate bug that the tests must detect: a lease that was renewed in time expires anyway.
     #[cfg(feature = "injected-bugs")]
     pub expires_early: bool,
 }
@@ -112,13 +112,13 @@ impl Store {
         self.applied = index;
     }
 
-    /// The size of the state for the quota, in bytes: the uncompressed size of all kept versions, plus an estimated
+    /// The size of the state for the quota, in bytes: the uncompressed size of all retained versions, plus an estimated
     /// overhead for each.
     pub fn bytes(&self) -> u64 {
         self.bytes + self.log.len() as u64 * VERSION_OVERHEAD_BYTES
     }
 
-    /// The number of kept versions.
+    /// The number of retained versions.
     pub fn versions(&self) -> usize {
         self.log.len()
     }
@@ -151,7 +151,7 @@ impl Store {
         &self.leases
     }
 
-    /// The active alarms, each as a member's id and a kind (1 is NOSPACE, 2 is CORRUPT).
+    /// The active etcd alarms, as (member id, type). Type 1 is NOSPACE and 2 is CORRUPT.
     pub fn alarms(&self) -> impl Iterator<Item = (u64, i32)> {
         self.alarms.iter().copied()
     }
@@ -218,8 +218,8 @@ impl Store {
             None => 0,
         };
 
-        // The tombstone must be queued after the version that it replaces, because the sweep frees versions in the
-        // order of the queue. If the sweep freed the tombstone first, the key would exist again.
+        // The tombstone must be queued after the version that it replaces, because the sweep frees versions in queue
+        // order. If the sweep freed the tombstone first, the key would reappear.
         if is_tombstone {
             self.short_lived.push(tombstone_garbage);
         }

@@ -1,7 +1,7 @@
 //! Reads from the MVCC store: etcd's Range with all its options.
 //!
-//! The *bounds* of a request are its filters for the revisions of keys, such as `min_mod_revision`. [`Range`] explains
-//! the numbers for sort orders and sort targets.
+//! A request's *bounds* are its revision filters, such as `min_mod_revision`. [`Range`] documents the numeric values of
+//! sort orders and sort targets.
 
 use super::block::{Decompressor, StoredVersion};
 use super::index::Keys;
@@ -10,7 +10,7 @@ use crate::etcd_error::EtcdError;
 use crate::wire::{self, Range};
 use std::cmp::Ordering;
 
-/// A range read in steps. The store may change between the steps, but the read sees only one revision.
+/// An incremental range read. The store may change between steps, but the read sees a single revision.
 #[derive(Debug, Default)]
 pub struct Scan {
     /// The revision that is read, and the store's revision when the read began; `None` before the first step.
@@ -30,7 +30,7 @@ pub struct RangeResult {
     pub versions: Vec<Version>,
     /// The number of keys in the range, regardless of limit and bounds.
     pub count: i64,
-    /// Whether the limit has cut off some keys.
+    /// Whether the limit truncated the result.
     pub more: bool,
     keys_only: bool,
 }
@@ -112,7 +112,7 @@ impl Store {
 }
 
 /// How many keys the read must collect before the limit applies. A read with a sort order or bounds needs all keys.
-/// Otherwise the limit plus one is enough: the extra key shows that the limit has cut off the result.
+/// Otherwise the limit plus one is enough: the extra key shows that the limit truncated the result.
 fn keys_to_collect(request: &Range<'_>) -> usize {
     if request.count_only {
         return 0;

@@ -1,7 +1,8 @@
 //! Serializes the MVCC store to snapshot chunks, and restores it from them.
 //!
-//! A snapshot has the leases, the alarms, and all versions of all keys in the order of their revisions. A restore
-//! builds the index by key from the versions. These are the kinds of chunks, in their order:
+//! A snapshot contains the leases (each with an *epoch*, a number that changes on every renewal), the etcd alarms such
+//! as NOSPACE, and all versions of all keys in revision order. A restore rebuilds the key index from the versions. The
+//! chunk types are, in order:
 //!
 //! ```text
 //! first   magic "minipod-store-1\n", then applied, revision, compacted, last lease epoch (8 bytes each, big endian)
@@ -61,7 +62,8 @@ impl Iterator for Versions {
         let mut chunk = Vec::with_capacity(MAX_CHUNK_BYTES);
         chunk.push(b'V');
         for version in self.log.from(next.main).skip_while(|version| version.at < next) {
-            // 17 bytes precede each version: main, sub, tombstone and length.
+            // 17 bytes precede each version: revision (`main`), order within the revision (`sub`), tombstone flag and
+            // length.
             if chunk.len() > 1 && chunk.len() + version.encoded().len() + 17 > MAX_CHUNK_BYTES {
                 self.next = Some(version.at);
                 return Some(chunk.into());
@@ -84,7 +86,7 @@ impl Iterator for Versions {
     }
 }
 
-/// A state that is built from chunks.
+/// Rebuilds a store from snapshot chunks.
 #[derive(Debug, Default)]
 pub struct Restore {
     store: Store,
@@ -96,7 +98,7 @@ impl Restore {
     /// Adds the next chunk.
     ///
     /// # Errors
-    /// The problem with the chunk.
+    /// When the chunk is invalid.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
         if self.ended {
             return Err("there is a chunk after the end".to_owned());

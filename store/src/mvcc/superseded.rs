@@ -1,4 +1,4 @@
-//! The versions of keys that are no longer current, in the order in which compactions free them.
+//! The MVCC store's queue of superseded key versions, in the order in which compactions free them.
 //!
 //! A version is *dead* when a compaction has made it unreadable. Example: a key is written at revisions 5 and 9. The
 //! first version has `dead_from` 9, because reads of the revisions 5 to 8 still need it. The parameter `compacted` is
@@ -85,8 +85,8 @@ impl SupersededQueue {
         self.blocks.iter().take_while(move |block| block.first_dead_from <= compacted)
     }
 
-    /// The oldest uncompressed versions that together have at least `min_bytes`. Empty if the queue has fewer
-    /// uncompressed bytes.
+    /// The oldest uncompressed versions that add up to at least `min_bytes`. Empty if the queue has fewer uncompressed
+    /// bytes.
     pub fn to_compress(&self, min_bytes: usize) -> impl Iterator<Item = Garbage> {
         let enough = self.uncompressed_bytes >= min_bytes;
         let mut bytes = 0;
@@ -110,7 +110,7 @@ impl SupersededQueue {
         self.blocks.push_back(block);
     }
 
-    /// The memory of the compressed versions, and that of the queue itself, in bytes.
+    /// Memory usage in bytes: (compressed versions, the queue itself).
     pub fn memory(&self) -> (usize, usize) {
         let queue =
             self.uncompressed.capacity() * size_of::<Garbage>() + self.blocks.capacity() * size_of::<Arc<Block>>();

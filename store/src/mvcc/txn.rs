@@ -54,7 +54,7 @@ impl Store {
     /// Executes a transaction. Appends the fields of a `TxnResponse` without the header.
     ///
     /// # Errors
-    /// The error of an operation. Nothing was changed then.
+    /// When an operation fails. The store is then unchanged.
     pub fn apply_txn(&mut self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let path = self.check_txn(txn)?;
         let mut execution = Execution::write(self);
@@ -63,10 +63,10 @@ impl Store {
         Ok(())
     }
 
-    /// Executes a transaction without writes.
+    /// Executes a read-only transaction.
     ///
     /// # Errors
-    /// The error of an operation.
+    /// When an operation fails.
     pub fn read_txn(&self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let path = self.check_txn(txn)?;
         let mut execution = Execution { start_revision: self.revision, store: Access::Read(self), changes: 0 };
@@ -95,7 +95,7 @@ impl Store {
         let mut path = Vec::new();
         self.decide(txn, &mut path);
 
-        // Like etcd, this reports a problem with a put before one with a range.
+        // As in etcd, put errors take precedence over range errors.
         self.check_ops(txn, &mut path.iter().copied(), &|op| match op {
             Op::Put(put) => self.check_key_exists_if_needed(put).and_then(|()| self.check_lease(put)),
             _ => Ok(()),
@@ -168,13 +168,13 @@ impl Store {
             }
         }
 
-        // If no key exists, the version, the revisions and the lease count as 0. A comparison of the value (target 3)
-        // is false then, even with an empty value.
+        // If no key exists, the version, the revisions and the lease count as 0. A value comparison (target 3) is then
+        // false, even against an empty value.
         any || compare.target != 3 && holds_for(compare, &wire::KeyValue::default())
     }
 }
 
-/// Evaluates a comparison for one key. [`Compare`] explains the numbers of `target` and `result`.
+/// Evaluates a comparison for one key. [`Compare`] documents the numeric values of `target` and `result`.
 fn holds_for(compare: &Compare<'_>, kv: &wire::KeyValue<'_>) -> bool {
     // Each target has its own protobuf field for the operand (4, 5, 6 or 8). An operand in a different field counts as
     // 0.
@@ -223,7 +223,7 @@ impl<'s> Execution<'s> {
     fn writer(&mut self) -> Result<&mut Store, EtcdError> {
         match &mut self.store {
             Access::Write(store) => Ok(store),
-            // Only a transaction without writes gets read access, so this does not happen.
+            // Unreachable: only read-only transactions get read access.
             Access::Read(_) => Err(EtcdError::Corrupt),
         }
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct Revision {
     /// The store's revision.
     pub main: i64,
-    /// The number of the change within the revision, from 0.
+    /// The zero-based index of the change within the revision.
     pub sub: u32,
 }
 
@@ -44,7 +44,7 @@ impl Version {
         Self { at, is_tombstone, encoded: Arc::from(scratch.as_slice()) }
     }
 
-    /// A version from bytes that [`Version::encoded`] has returned.
+    /// Creates a version from bytes returned by [`Version::encoded`].
     pub(super) fn from_encoded(at: Revision, is_tombstone: bool, encoded: &[u8]) -> Self {
         Self { at, is_tombstone, encoded: encoded.into() }
     }

@@ -19,9 +19,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// Waiting messages are combined into one frame until it has this many bytes.
+/// Queued messages are batched into one frame until it reaches this many bytes.
 const FRAME_BYTES: usize = 1 << 20;
-/// Bytes in one chunk of a snapshot.
+/// Snapshot chunk size, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
 /// Timeout for sending a snapshot. Raft tries again with a newer one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -145,7 +145,7 @@ impl Sender {
         }
     }
 
-    /// Combines waiting messages into one frame. Snapshots are sent separately.
+    /// Batches queued messages into one frame. Snapshots are sent separately.
     fn next_frame(&self, first: Message, messages: &mut mpsc::Receiver<Message>, channel: &Channel) -> Frames {
         let mut frame = Frames::default();
         let mut bytes = 0;
@@ -226,8 +226,8 @@ async fn send_snapshot(
     add_identities(request.metadata_mut(), identity, to);
     let response = client(channel).snapshot(request).await;
 
-    // If this member cannot read the file, the receiver gets an incomplete file and rejects it. The read error explains
-    // more than the rejection, so it is checked first.
+    // If this member cannot read the file, the receiver gets an incomplete file and rejects it. The read error is more
+    // informative than the rejection, so it is checked first.
     let bytes = reading.await.map_err(|error| error.to_string())??;
     response.map_err(|status| status.message().to_owned())?;
     Ok(bytes)

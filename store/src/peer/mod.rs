@@ -2,8 +2,8 @@
 //! snapshot has a stream of its own.
 //!
 //! [`Links`] sends, and never blocks: each peer has a bounded queue and a task that drains it. [`server`] receives.
-//! This module also has the calls with which a new member discovers a cluster, joins it, or requests the removal of a
-//! member that lost its data.
+//! This module also provides the calls with which a new member discovers a cluster, joins it, or requests the removal
+//! of a member that lost its data.
 
 mod link;
 pub mod server;
@@ -38,17 +38,17 @@ use tonic::{Code, Request, Status};
 
 /// The version of the protocol. Members of different versions reject each other.
 pub const VERSION: &str = "1";
-/// The length of the queue to one member. Raft has at most 256 appends in progress for a member, and about as many
-/// small messages.
+/// Capacity of each peer's send queue. Raft has at most 256 appends in flight per member, and about as many small
+/// messages.
 const QUEUE_LEN: usize = 512;
-/// The maximum size of a frame, which is one gRPC message with several Raft messages, in bytes. A frame can be a little
-/// longer than Raft's limit for a message, and a single command can have 16 MiB.
+/// The maximum size of a frame, which is one gRPC message with several Raft messages, in bytes. A frame can be slightly
+/// larger than Raft's message size limit, and a single command can be up to 16 MiB.
 const MAX_FRAME_BYTES: usize = 64 << 20;
 /// Timeout for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval and timeout of keepalive pings. They detect a hung member whose kernel keeps the TCP connection alive.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// Timeout for a call with a single request and response.
+/// Timeout for a unary call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connections to all other members.
@@ -186,7 +186,8 @@ async fn connect(url: &str, tls: Option<&PeerTls>) -> Result<Channel, tonic::tra
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_INTERVAL)
         .keep_alive_while_idle(true)
-        // With small windows, each chunk of a snapshot or of a batch would wait for a window update.
+        // With small HTTP/2 flow control windows, each chunk of a snapshot or of a batch would wait for a window
+        // update.
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .connect()
@@ -204,9 +205,9 @@ fn reason_of(status: &Status) -> String {
 /// A member's description of its cluster, returned by the `Introduce` call to a member that wants to join.
 #[derive(Debug, Clone)]
 pub struct ClusterInfo {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: u64,
-    /// Its members.
+    /// The cluster's members.
     pub members: Vec<Member>,
     /// The id of the responding member.
     pub member_id: u64,
@@ -216,7 +217,7 @@ pub struct ClusterInfo {
     /// The random number that identifies the responding member's data directory, while the directory is empty and the
     /// member waits for the others (see [`crate::first_start`]); otherwise 0.
     pub waiting_directory: u64,
-    /// The cluster's initial data directories, as far as the responding member knows them.
+    /// The data directories that the cluster was bootstrapped with, as far as the responding member knows them.
     pub initial: Directories,
 }
 
@@ -296,9 +297,9 @@ pub async fn request_join(
 pub enum ReplaceOutcome {
     /// The lost member is removed.
     Removed,
-    /// The lost member was active recently, so its process may still run and have its data.
+    /// The supposedly lost member was active recently, so it may still be running with its data.
     StillRunning,
-    /// The request went to a member that runs an older release, which does not know such requests.
+    /// The request reached a member that runs an older version, which does not support it.
     Unsupported,
     /// The lost member was not removed, for this reason.
     Failed(String),

@@ -1,5 +1,5 @@
-//! Serves the calls of the other members of the Raft cluster: Raft messages, snapshots, and requests to join or to
-//! change the membership.
+//! The gRPC server for the other members of the datastore's Raft cluster. It handles Raft messages (`Talk`), snapshots
+//! (streamed as `Piece` chunks), cluster discovery (`Introduce`), and requests to join or to change the membership.
 
 use super::proto::peer_server::{Peer, PeerServer};
 use super::proto::{
@@ -32,13 +32,13 @@ pub enum MemberState {
         /// The random number that identifies its data directory.
         directory: u64,
     },
-    /// The member's replica runs.
+    /// The member's replica is running.
     Running {
         /// Its snapshots.
         snapshots: Snapshots,
         /// The cluster id that is computed from `--initial-cluster`; 0 without that flag.
         listed_cluster_id: u64,
-        /// The cluster's initial data directories, as far as this member knows them.
+        /// The data directories that the cluster was bootstrapped with, as far as this member knows them.
         initial: Directories,
     },
 }
@@ -48,7 +48,7 @@ pub enum MemberState {
 pub struct PeerService {
     replica: Replica,
     member_state: watch::Receiver<MemberState>,
-    /// Numbers the arriving snapshots, so that two transfers never write to the same temporary file.
+    /// A counter for incoming snapshots, so that two transfers never write to the same temporary file.
     arrivals: AtomicU64,
 }
 
@@ -61,7 +61,7 @@ impl PeerService {
             .max_encoding_message_size(MAX_FRAME_BYTES)
     }
 
-    /// This member's snapshots. An error while its replica does not run yet.
+    /// This member's snapshots. Fails until the replica is running.
     fn snapshots(&self) -> Result<Snapshots, Status> {
         match &*self.member_state.borrow() {
             MemberState::Running { snapshots, .. } => Ok(snapshots.clone()),
@@ -106,8 +106,8 @@ impl PeerService {
         Ok(from)
     }
 
-    /// The messages of a removed member have no effect. A member that has missed its own removal learns of it only from
-    /// this error.
+    /// Rejects a removed member, whose messages have no effect. A member that has missed its own removal learns of it
+    /// only from this error.
     fn refuse_removed(&self, from: u64) -> Result<(), Status> {
         if self.replica.was_removed(from) {
             return Err(Status::failed_precondition(format!(
@@ -155,7 +155,7 @@ impl PeerService {
         let from = self.check(request.metadata())?;
         let mut frames = request.into_inner();
         while let Some(frame) = frames.message().await? {
-            // The stream may be older than the removal.
+            // The member may have been removed since the stream was opened.
             self.refuse_removed(from)?;
             for bytes in &frame.messages {
                 let message = decode(bytes, from)?;
@@ -187,7 +187,7 @@ impl PeerService {
                 }
             }
 
-            // The channel also closes if the stream breaks. Only `complete_sender` says that the file is complete.
+            // The channel also closes if the stream breaks. Only `complete_sender` signals that the file is complete.
             if complete_receiver.blocking_recv().is_err() {
                 incoming.discard();
                 return Ok(None);

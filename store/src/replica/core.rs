@@ -1,6 +1,8 @@
 //! The deterministic core of a datastore replica: a Raft node without threads, clock or network. Messages, proposals
 //! and ticks change Raft's state. [`Core::advance`] makes the changes durable, applies committed entries, and emits
-//! peer messages and responses. The thread in [`super::run`] drives it, and so does the simulation in the tests.
+//! peer messages and responses. The thread in [`super::run`] drives it, and so does the simulation test.
+//!
+//! Proposals may be retried, so `sessions` records which ones have been applied, in order to skip duplicates.
 
 use super::log::Log;
 use super::members::Membership;
@@ -27,8 +29,7 @@ const PROPOSAL_RETRY_TICKS: u32 = 10;
 pub enum ReplicaReply {
     /// The command was applied.
     Outcome(CommandOutcome),
-    /// The membership change was made or rejected. If it was made: the members after it, and the id of the changed
-    /// member.
+    /// The result of a membership change. On success: the resulting members, and the id of the changed member.
     Change(Result<(Vec<Member>, Option<u64>), MemberError>),
     /// Everything that was committed when the read arrived is applied, up to this index.
     Read(u64),
@@ -51,7 +52,7 @@ pub struct Core<M, W> {
     pub(super) machine: M,
     pub(super) wal: Wal,
     pub(super) snapshots: Snapshots,
-    /// Raft's hard state and the epoch (the number of this member's starts), for the next record of the log.
+    /// Raft's hard state and the epoch (how many times this member has started), for the next WAL record.
     pub(super) state: State,
     pub(super) members: Membership,
     pub(super) sessions: Sessions,
@@ -65,7 +66,7 @@ pub struct Core<M, W> {
     /// While the oldest snapshot on disk has a lower index than this, the replica writes new snapshots to replace it.
     /// [`Self::rewrite_files`] sets this to remove deleted data from the disk.
     pub(super) rewrite_until_index: u64,
-    /// After a failed snapshot: the ticks until the replica tries again for a follower or for `rewrite_until_index`.
+    /// Ticks left before a failed snapshot is retried for a follower or for `rewrite_until_index`.
     pub(super) snapshot_backoff_ticks: u32,
     pub(super) snapshot_bytes: u64,
     /// Bytes of the entries since the newest snapshot.
@@ -159,25 +160,25 @@ impl<M: Machine, W> Core<M, W> {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether this member is the leader and only voter, and has applied its log. Its state is then complete, and a
-    /// read need not ask other members.
+    /// Whether this member is the leader and only voter, and has applied its log. Its state is then up to date, and a
+    /// read need not contact other members.
     #[must_use]
     pub fn is_only_voter_and_current(&self) -> bool {
-        // After a restart the only voter leads immediately, but it still has to apply the entries that it acknowledged
-        // before the restart. It has done so when it applies the first entry of its new term.
+        // After a restart the only voter becomes leader immediately, but it still has to apply the entries that it
+        // acknowledged before the restart. It has done so when it applies the first entry of its new term.
         let has_caught_up = self.node.raft.apply_to_current_term();
         self.is_leader() && has_caught_up && self.conf.voters == [self.id()] && self.conf.voters_outgoing.is_empty()
     }
 
-    /// Whether this member was removed. A removed member continues for a while, because a removed leader still has to
-    /// inform the others.
+    /// Whether this member was removed. A removed member keeps running for a while, because a removed leader still has
+    /// to inform the others.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.members.was_removed(self.id())
     }
 
-    /// Whether this member needs ticks now. The only member of a cluster has no heartbeats and no elections. It needs
-    /// ticks only while a proposal, a read or the next snapshot waits.
+    /// Whether this member needs ticks now. A single-member cluster has no heartbeats and no elections. It needs ticks
+    /// only while a proposal, a read or the next snapshot is pending.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
         let is_alone = self.is_only_voter_and_current() && self.conf.learners.is_empty();
@@ -269,7 +270,7 @@ impl<M: Machine, W> Core<M, W> {
         self.proposals.push(waiter, Proposal::Command(command));
     }
 
-    /// Proposes a membership change, or rejects it immediately if the current members do not allow it.
+    /// Proposes a membership change, or rejects it immediately if the current membership does not allow it.
     pub fn change(&mut self, change: ChangeRecord, waiter: W, out: &mut impl OutputSink<W>) {
         match self.members.check(&change) {
             Ok(()) => drop(self.proposals.push(waiter, Proposal::Change(change))),
@@ -295,8 +296,7 @@ impl<M: Machine, W> Core<M, W> {
         out.respond(waiter, ReplicaReply::Change(Err(refused.into())));
     }
 
-    /// Begins a linearizable read. The response comes when everything that was committed before this call is applied
-    /// here.
+    /// Starts a linearizable read. It completes once this member has applied everything committed before the call.
     pub fn read(&mut self, waiter: W) {
         self.reads.push(waiter);
     }

@@ -27,15 +27,15 @@ pub enum ReplicaError {
         #[source]
         source: RestoreError,
     },
-    /// There is no usable snapshot that fits the log.
+    /// No usable snapshot matches the log.
     #[error("no usable snapshot in {}: the log begins after index {start}, and {newest}; restore a backup, or remove this member, empty its \
              data directory and join it again", dir.display())]
     NoSnapshot {
-        /// The snapshots' directory.
+        /// The snapshot directory.
         dir: PathBuf,
         /// The index after which the log begins.
         start: u64,
-        /// The problem with the newest snapshot.
+        /// Why the newest snapshot is unusable.
         newest: String,
     },
     /// The data directory belongs to another member or cluster.
@@ -46,21 +46,21 @@ pub enum ReplicaError {
         dir: PathBuf,
         /// The member that the directory belongs to.
         found: Identity,
-        /// The member that tries to open it.
+        /// The member that is trying to open it.
         expected: Identity,
     },
     /// The log's commit index is beyond its last entry.
     #[error("the log in {} ends with entry {last}, but says that entry {commit} was committed; restore a backup or join the member again",
             dir.display())]
     Commit {
-        /// The log's directory.
+        /// The WAL directory.
         dir: PathBuf,
         /// The index of the log's last entry.
         last: u64,
         /// The commit index that the log has recorded.
         commit: u64,
     },
-    /// Raft rejects its settings or a step.
+    /// The Raft library rejected its configuration or an operation.
     #[error("raft: {0}")]
     Raft(#[from] raft::Error),
 }

@@ -19,7 +19,7 @@ pub type Waiter = oneshot::Sender<ReplicaReply>;
 pub enum Input {
     /// A command to propose.
     Propose(Bytes, Waiter),
-    /// A change of the membership to propose.
+    /// A membership change to propose.
     Change(ChangeRecord, Waiter),
     /// A member to remove because its data was lost.
     Replace(u64, Waiter),
@@ -42,12 +42,12 @@ pub enum Input {
     Stop,
 }
 
-/// Maximum number of requests that wait for the thread. Additional requests are rejected. etcd's limit is 5,000.
+/// Maximum number of queued requests. Additional requests are rejected. etcd's limit is 5,000.
 const MAX_WAITING: usize = 8_192;
-/// Maximum size of the commands that wait, in bytes.
+/// Maximum total size of queued commands, in bytes.
 const MAX_WAITING_BYTES: usize = 64 << 20;
-/// Limits for waiting messages from other members: their number, and the bytes of their entries. More messages are
-/// dropped, and Raft sends them again.
+/// Limits on queued peer messages: their count, and the total size of their entries. Excess messages are dropped, and
+/// Raft resends them.
 const MAX_MESSAGES: usize = 4_096;
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
@@ -73,8 +73,8 @@ impl Inbox {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an input without checking the limits. Only an input that finds the queue empty wakes the thread, which then
-    /// takes all inputs.
+    /// Adds an input without checking the limits. The thread is woken only if the queue was empty, since it drains all
+    /// inputs at once.
     fn push(&self, mut waiting: MutexGuard<'_, Waiting>, input: Input) {
         let was_empty = waiting.inputs.is_empty();
         waiting.inputs.push(input);
@@ -104,7 +104,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Adds a message from another member, or drops it if too many wait.
+    /// Adds a message from another member, or drops it if too many are queued.
     pub fn deliver(&self, message: Message) {
         let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         let mut waiting = self.lock();
@@ -125,8 +125,8 @@ impl Inbox {
         }
     }
 
-    /// Moves all waiting inputs into `inputs`, which must be empty. If there are none, it blocks until one arrives or
-    /// the time `until` has come.
+    /// Moves all queued inputs into `inputs`, which must be empty. If there are none, it blocks until one arrives or
+    /// the deadline `until` passes.
     pub fn take(&self, inputs: &mut Vec<Input>, until: Instant) {
         let mut waiting = self.lock();
         while waiting.inputs.is_empty() {

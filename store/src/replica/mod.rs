@@ -39,8 +39,8 @@ impl slog::Drain for ToTracing {
     type Err = slog::Never;
 
     fn log(&self, record: &slog::Record<'_>, _values: &slog::OwnedKVList) -> Result<(), slog::Never> {
-        // Raft's warnings are normal events of an election, so they get a lower level. The replica itself logs what an
-        // operator should see.
+        // Raft's warnings are routine during elections, so they are logged at a lower level. The replica itself logs
+        // what an operator should see.
         match record.level() {
             slog::Level::Critical | slog::Level::Error => tracing::error!(target: "raft", "{}", record.msg()),
             slog::Level::Warning | slog::Level::Info => tracing::debug!(target: "raft", "{}", record.msg()),

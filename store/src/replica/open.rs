@@ -1,5 +1,8 @@
-//! Opens a replica: restores the newest usable snapshot and reads the log after it. An empty data directory is
-//! initialized first.
+//! Opens a datastore replica: restores the newest usable snapshot and reads the log after it. An empty data directory
+//! is initialized first.
+//!
+//! Besides the state machine (`machine`), a snapshot restores the membership and the `sessions`, which deduplicate
+//! retried proposals. A *marker* is the write-ahead log's record of a snapshot.
 
 use super::core::Core;
 use super::error::ReplicaError;
@@ -18,13 +21,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The log's directory in a data directory.
+/// The WAL directory within a data directory.
 #[must_use]
 pub fn wal_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("wal")
 }
 
-/// The snapshots' directory in a data directory.
+/// The snapshot directory within a data directory.
 #[must_use]
 pub fn snapshot_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("snap")
@@ -62,7 +65,7 @@ impl<M: Machine, W> Core<M, W> {
         let meta = restore(&snapshots, &found, &mut machine, data_dir)?;
         let snapshot_bytes = match snapshots.raw(meta.index, meta.term) {
             Ok((_, len)) => len,
-            // A member that joins has no snapshot yet.
+            // A joining member has no snapshot yet.
             Err(_) => 0,
         };
 
@@ -99,7 +102,7 @@ impl<M: Machine, W> Core<M, W> {
         let mut node = RawNode::new(&config, log, &super::raft_logger())?;
         let me = settings.identity.member_id;
         if conf.voters == [me] {
-            // The only voter needs no other vote, so it does not wait for an election timeout.
+            // A sole voter wins immediately, so it does not wait for an election timeout.
             node.campaign()?;
         }
 
@@ -157,7 +160,7 @@ pub fn initialize<M: Machine>(
         let voters: Vec<u64> = members.iter().map(|member| member.id).collect();
         let meta = SnapshotMeta {
             cluster_id: settings.identity.cluster_id,
-            // The machine of a restored store may have applied entries of another log. Only entries with greater
+            // The state machine of a restored store may have applied entries of another log. Only entries with greater
             // indexes may follow.
             index: machine.applied().max(1),
             term: 1,
@@ -170,16 +173,16 @@ pub fn initialize<M: Machine>(
         markers.push(SnapshotMarker { index: meta.index, term: 1, installed: true });
     }
 
-    // This log is closed again immediately, so it must not preallocate its next segment. The thread for that would
-    // outlive the log, and write the same file as the thread of the reopened log.
+    // This log is closed again immediately, so it must not preallocate its next segment. The preallocation thread would
+    // outlive the log, and write the same file as the reopened log's thread.
     let options = wal::Options { prepare_ahead: false, ..settings.wal.clone() };
     let mut wal = Wal::create(Arc::clone(disk), &wal_dir(data_dir), settings.identity, options)?;
     wal.append(&state, &markers, &[])?;
     Ok(())
 }
 
-/// Restores the newest intact snapshot that the log continues. Returns the snapshot's metadata, which is empty if there
-/// is neither a snapshot nor an entry yet.
+/// Restores the newest intact snapshot that is contiguous with the log. Returns the snapshot's metadata, which is empty
+/// if there is neither a snapshot nor an entry yet.
 fn restore<M: Machine>(
     snapshots: &Snapshots,
     found: &RecoveredLog,
@@ -188,8 +191,8 @@ fn restore<M: Machine>(
 ) -> Result<SnapshotMeta, ReplicaError> {
     let mut newest = String::new();
     for marker in found.markers.iter().rev().filter(|marker| marker.index >= found.start) {
-        // The whole file is checked before the machine changes: if the file is corrupt, the loop tries an older
-        // snapshot, which needs an unchanged machine.
+        // The whole file is checked before the state machine changes: if the file is corrupt, the loop tries an older
+        // snapshot, which needs an unchanged state machine.
         let whole = snapshots.verify(marker.index, marker.term).and_then(|_| snapshots.open(marker.index, marker.term));
         let mut reader = match whole {
             Ok(reader) => reader,

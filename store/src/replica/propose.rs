@@ -1,6 +1,7 @@
 //! Submits a replica's pending proposals and reads to Raft. A *proposal* is a command or membership change for the log.
 //! Outstanding proposals are resubmitted to each new leader. A read *round* is one `ReadIndex` request for the leader's
-//! commit index, which serves all waiting linearizable reads.
+//! commit index, which serves all waiting linearizable reads. Proposals and rounds are tagged with the member's
+//! *epoch*, which increases on every restart.
 
 use super::core::Core;
 use super::members;
@@ -9,12 +10,12 @@ use crate::machine::Machine;
 use crate::records::{Payload, ProposalId};
 use raft::eraftpb::{Entry, Message, MessageType};
 
-/// Maximum total size of the commands that Raft gets in one message, in bytes. The last command in a message may go
-/// beyond this limit.
+/// Maximum total size of the commands passed to Raft in one message, in bytes. The last command in a message may exceed
+/// this limit.
 const BATCH_BYTES: usize = 4 << 20;
 
 impl<M: Machine, W> Core<M, W> {
-    /// Passes waiting work to raft: the proposals that were not yet submitted to the current leader, and a round of
+    /// Passes pending work to Raft: the proposals that were not yet submitted to the current leader, and a round of
     /// reads.
     pub(super) fn submit_to_raft(&mut self) {
         let leader = self.node.raft.leader_id;

@@ -20,7 +20,7 @@ use raft::{ProgressState, ReadState, Ready};
 use raft_prost::Message as _;
 
 /// Maximum size of the applied entries that stay in memory if the cluster has only one member, in bytes. No other
-/// member needs the entries, and a member that joins begins with a snapshot.
+/// member needs the entries, and a joining member starts from a snapshot.
 const KEEP_SINGLE_MEMBER_BYTES: u64 = 64 << 10;
 /// In a cluster with several members, at least this many bytes of applied entries stay in memory, unless
 /// `Settings::keep_bytes` is lower. A busy cluster writes that much in about a second. A follower with a slow disk then
@@ -36,7 +36,7 @@ impl<M: Machine, W> Core<M, W> {
     /// Does all pending work, and returns when Raft has nothing more to do.
     ///
     /// # Errors
-    /// When disk I/O fails or the state is corrupt. The replica must not be used any more then.
+    /// When disk I/O fails or the state is corrupt. The replica must not be used afterwards.
     pub fn advance(&mut self, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         self.submit_to_raft();
         while self.node.has_ready() {
@@ -55,7 +55,7 @@ impl<M: Machine, W> Core<M, W> {
 
     /// Writes the applied index to the log, as the commit index. Normally the commit index is written with the next
     /// entries, but an idle cluster has none. Without this record, a member that restarts after all others are lost
-    /// would not know that the last writes are committed, and could neither show nor back up those writes. A member
+    /// would not know that the last writes are committed, and could neither serve nor back up those writes. A member
     /// that is the only voter needs no record, because it commits its whole log at startup.
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl<M: Machine, W> Core<M, W> {
         Ok(())
     }
 
-    /// Makes the commit index of a configuration change durable before any other member hears of the commit. A removed
+    /// Makes the commit index of a configuration change durable before any other member learns of the commit. A removed
     /// member exits once it knows of its removal. If this member lost the commit index in a crash, it would wait for
     /// the removed member's vote forever.
     fn persist_commit_of_change(&mut self, committed: &[Entry]) -> Result<(), ReplicaError> {
@@ -144,8 +144,8 @@ impl<M: Machine, W> Core<M, W> {
         }
 
         let entries = ready.take_entries();
-        // A new commit index alone needs no sync: it is written with the next record, and Raft can work it out again
-        // after a crash.
+        // A new commit index alone needs no sync: it is written with the next record, and Raft can recover it after a
+        // crash.
         if ready.must_sync() {
             self.written_at = self.ticks;
             self.write(&markers, &entries)?;
@@ -176,7 +176,8 @@ impl<M: Machine, W> Core<M, W> {
         Ok(self.wal.append(&self.state, markers, entries)?)
     }
 
-    /// Replaces the state with a snapshot from the leader. The snapshot is already durable, and the log has its marker.
+    /// Replaces the state with a snapshot from the leader. The snapshot is already durable, and recorded in the WAL by
+    /// a marker.
     fn install(&mut self, meta: &SnapshotMeta, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         let mut reader = self.snapshots.open(meta.index, meta.term)?;
         self.machine.restore(&mut reader).map_err(|source| ReplicaError::Restore { index: meta.index, source })?;
@@ -195,8 +196,9 @@ impl<M: Machine, W> Core<M, W> {
         self.node.mut_store().offer(raft_snapshot(meta));
         tracing::info!(index = meta.index, term = meta.term, "took over a snapshot from the leader");
 
-        // The snapshot may include proposals for which callers on this member still wait. The snapshot does not contain
-        // their results, so these callers get an error.
+        // The snapshot may include proposals that local callers are still waiting for. (The epoch, which increases on
+        // every restart, identifies this process's proposals.) The snapshot does not contain their results, so these
+        // callers get an error.
         let me = self.id();
         let epoch = self.state.epoch;
         let sessions = &self.sessions;
@@ -229,7 +231,7 @@ impl<M: Machine, W> Core<M, W> {
         Ok(())
     }
 
-    /// Applies one entry. Returns the response if a caller on this member waits for it.
+    /// Applies one entry. Returns the response if a caller on this member is waiting for it.
     fn apply_entry(&mut self, entry: &Entry) -> Result<Option<(W, ReplicaReply)>, ReplicaError> {
         let decoded = ProposalId::decode(&entry.context);
         let Some((payload, id)) = decoded else {
@@ -261,7 +263,7 @@ impl<M: Machine, W> Core<M, W> {
         Ok(pending.map(|pending| (pending.waiter, reply)))
     }
 
-    /// Makes a membership change or rejects it. The decision is the same on every member.
+    /// Applies or rejects a membership change. The decision is the same on every member.
     fn apply_change(&mut self, entry: &Entry) -> Result<ReplicaReply, ReplicaError> {
         let conf_change = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         let bytes = if conf_change {

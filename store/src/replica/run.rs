@@ -64,7 +64,7 @@ pub enum ReplicaExit {
     Failed(Arc<str>),
 }
 
-/// The handle of a replica. Clones belong to the same replica.
+/// A handle to a replica. Clones refer to the same replica.
 #[derive(Clone)]
 pub struct Replica {
     inner: Arc<Inner>,
@@ -107,8 +107,8 @@ impl Default for RaftTiming {
 /// The tick interval while nothing needs ticks, so that an idle host wakes less often. Any input interrupts the wait.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maximum size of a command, in bytes: well above the default limit of a request (1.5 MiB), and small enough for one
-/// frame to another member.
+/// Maximum size of a command, in bytes: well above the default request size limit (1.5 MiB), and small enough for one
+/// gRPC message to another member.
 const MAX_COMMAND_BYTES: usize = 16 << 20;
 
 /// Starts a replica's thread once its member identity is known. Until then, every call fails with "no leader".
@@ -186,13 +186,13 @@ impl Replica {
         (replica, starter)
     }
 
-    /// The queue of the replica's thread, for the transport.
+    /// The replica thread's input queue, for the transport.
     #[must_use]
     pub fn inbox(&self) -> &Arc<Inbox> {
         &self.inner.inbox
     }
 
-    /// The cluster and the member; both 0 until the replica starts.
+    /// The cluster and member ids; both 0 until the replica starts.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.inner.identity.get().copied().unwrap_or(Identity { cluster_id: 0, member_id: 0 })
@@ -245,8 +245,8 @@ impl Replica {
         response.await.map_err(|_| ProposeError::Stopped)
     }
 
-    /// Announces this member's name and client addresses to the cluster, and repeats the announcement until the list of
-    /// members shows them or the replica has stopped.
+    /// Announces this member's name and client addresses to the cluster, and retries until the member list shows them
+    /// or the replica has stopped.
     pub async fn publish(&self, name: &str, client_urls: Vec<String>) {
         let id = self.identity().member_id;
         loop {
@@ -271,7 +271,7 @@ impl Replica {
         }
     }
 
-    /// Makes a membership change: on this member if it leads, otherwise through the leader.
+    /// Changes the membership: locally if this member is the leader, otherwise through the leader.
     ///
     /// # Errors
     /// When the change is rejected, cannot be proposed, or times out.
@@ -371,8 +371,8 @@ impl Replicator for Replica {
 
     async fn read_index(&self) -> Result<u64, ProposeError> {
         let published = &self.inner.published;
-        // The state of the only voter contains everything that was ever acknowledged, because it applies a command
-        // before it responds.
+        // A sole voter's state contains everything that was ever acknowledged, because it applies a command before it
+        // responds.
         if published.is_only_voter_and_current.load(Ordering::Acquire) {
             return Ok(published.applied.load(Ordering::Acquire));
         }
@@ -475,7 +475,7 @@ struct Runner<M: Machine> {
     published: Arc<PublishedStatus>,
     transport: Arc<dyn Transport>,
     members_sent: Vec<Member>,
-    /// Set when the replica is asked to stop: a leader may try to transfer its leadership until this time.
+    /// Set when shutdown is requested: the deadline for a leader to transfer its leadership.
     stopping: Option<Instant>,
 }
 
@@ -516,8 +516,8 @@ impl<M: Machine> Runner<M> {
             let mut out = TransportSink(&*transport);
 
             if now >= next_tick {
-                // Ticks that were missed during a stall are not made up for. Many ticks at once could start an
-                // election, although heartbeats from the leader still wait in the queue.
+                // Ticks that were missed during a stall are skipped. Many ticks at once could start an election,
+                // although heartbeats from the leader are still queued.
                 self.core.tick(&mut out);
                 next_tick = now + self.timing.tick;
             }
@@ -531,8 +531,9 @@ impl<M: Machine> Runner<M> {
             self.publish();
             if self.core.is_removed() {
                 let since = *removed_at.get_or_insert(now);
-                // The removed member stays for five election timeouts. In this time the others hear of the removal, and
-                // a restarted member that does not know of the removal yet can still get this member's vote.
+                // The removed member keeps running for five election timeouts. Meanwhile the others learn of the
+                // removal, and a restarted member that does not know of the removal yet can still get this member's
+                // vote.
                 if now > since + self.timing.tick * u32::try_from(5 * self.timing.election_ticks).unwrap_or(50) {
                     return Ok(ReplicaExit::Removed);
                 }
@@ -584,7 +585,7 @@ impl<M: Machine> Runner<M> {
         let metrics = self.core.settings.metrics.clone();
         let started = std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || {
             // On a busy machine, the snapshot must not delay the clients' writes. Linux lowers the priority of this
-            // thread alone. If it refuses, the snapshot is written anyway.
+            // thread alone. If that fails, the snapshot is written anyway.
             let _ = rustix::process::nice(if job.is_awaited { AWAITED_NICE } else { BACKGROUND_NICE });
             let started_at = Instant::now();
             let throttle = |bytes| std::thread::sleep(BACKGROUND_DELAY_PER_KIB.mul_f64(bytes as f64 / 1024.0));

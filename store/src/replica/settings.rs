@@ -1,4 +1,4 @@
-//! The settings of a replica, and the Raft configuration that is derived from them.
+//! A datastore replica's settings, and the Raft configuration derived from them.
 
 use crate::machine::Member;
 use crate::metrics::StoreMetrics;
@@ -8,13 +8,13 @@ use raft::{Config, ReadOnlyOption};
 /// Settings of a replica.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The cluster and the member.
+    /// The cluster and member ids.
     pub identity: Identity,
     /// Ticks without a message from the leader after which a member starts an election. With `random_elections` the
     /// member waits a random time, up to twice as long.
     pub election_ticks: usize,
-    /// Whether the election timeout is random. The simulation in the tests turns this off: its members' clocks already
-    /// tick at different times.
+    /// Whether the election timeout is random. The simulation test turns this off: its members' clocks already tick at
+    /// different times.
     pub random_elections: bool,
     /// A snapshot is due after this many entries.
     pub snapshot_entries: u64,
@@ -22,16 +22,16 @@ pub struct Settings {
     pub keep_bytes: u64,
     /// The timeout of proposals and reads, in ticks.
     pub timeout_ticks: u32,
-    /// Options of the write-ahead log.
+    /// Write-ahead log options.
     pub wal: wal::Options,
     /// Measures how long snapshots take.
     pub metrics: StoreMetrics,
-    /// A deliberate bug, which the tests must find.
+    /// A deliberate bug that the tests must detect.
     #[cfg(feature = "injected-bugs")]
     pub injected_bug: Option<InjectedBug>,
 }
 
-/// Deliberate bugs, which the tests must find.
+/// Deliberate bugs that the tests must detect.
 #[cfg(feature = "injected-bugs")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InjectedBug {
@@ -43,8 +43,8 @@ pub enum InjectedBug {
     AckBeforeSync,
     /// A member serves a linearizable read from its own state, without asking a quorum whether that state is current.
     StaleRead,
-    /// A member that has lost its data starts again under its old id. The simulation in the tests causes this bug by
-    /// skipping [`crate::first_start`].
+    /// A member that has lost its data restarts under its old id. The simulation test injects this bug by skipping the
+    /// empty data directory check in [`crate::first_start`].
     VoteWithoutData,
 }
 
@@ -73,7 +73,7 @@ impl Settings {
 /// How a replica starts when its directory is empty.
 #[derive(Debug, Clone)]
 pub enum BootMode {
-    /// As a member of a new cluster. The list has all members and is the same on each of them.
+    /// As a member of a new cluster. The list contains all members and is the same on each of them.
     Members(Vec<Member>),
     /// As a member that was added to an existing cluster. The leader sends it the state.
     Join,
@@ -96,8 +96,8 @@ pub(super) fn raft_config(settings: &Settings, applied: u64) -> Config {
         max_committed_size_per_ready: 16 << 20,
         check_quorum: true,
         pre_vote: true,
-        // With `true`, raft-rs 0.7.0 has a bug that the simulation in the tests finds: it may add entries to an empty
-        // message for a later index. The follower then acknowledges entries that it does not have. The replica combines
+        // With `true`, raft-rs 0.7.0 has a bug that the simulation test detects: it may add entries to an empty message
+        // for a later index. The follower then acknowledges entries that it does not have. The replica combines
         // proposals into one message itself, so it does not need `batch_append`.
         batch_append: false,
         read_only_option: ReadOnlyOption::Safe,

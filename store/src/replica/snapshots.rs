@@ -1,5 +1,8 @@
 //! Decides when a Raft snapshot of the replica's state is due, and prepares it. Another thread writes the snapshot, and
 //! this module handles the result.
+//!
+//! A snapshot's header holds the membership and the `sessions`, which deduplicate retried proposals. Each completed
+//! snapshot is recorded in the write-ahead log by a *marker*.
 
 use super::core::Core;
 use super::error::ReplicaError;
@@ -14,8 +17,7 @@ use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 /// entries must also reach half the size of the last snapshot, so that a large state is not written repeatedly.
 const SNAPSHOT_LOG_BYTES: u64 = 128 << 20;
 /// After a failed snapshot, the replica waits this many ticks before it writes a snapshot that a follower or
-/// `rewrite_files` needs. On a full disk each attempt uses up the remaining space, so attempts must not follow each
-/// other directly.
+/// `rewrite_files` needs. On a full disk each attempt uses up the remaining space, so attempts must be spaced out.
 const SNAPSHOT_BACKOFF_TICKS: u32 = 50;
 
 /// A snapshot to write outside of the replica's thread.
@@ -23,7 +25,7 @@ pub struct SnapshotJob {
     snapshots: Snapshots,
     meta: SnapshotMeta,
     chunks: Box<dyn Iterator<Item = Bytes> + Send>,
-    /// Whether a follower or a caller waits for the snapshot. Otherwise it only shortens the log.
+    /// Whether a follower or a caller is waiting for the snapshot. Otherwise it only serves to truncate the log.
     pub is_awaited: bool,
 }
 

@@ -10,14 +10,14 @@ use std::path::Path;
 pub struct DumpedRecord {
     /// The segment's file name.
     pub segment: String,
-    /// The record's number in its segment, from 0.
+    /// The record's zero-based index in its segment.
     pub number: usize,
     /// The record.
     pub record: Record,
 }
 
 /// Passes every record of the log in `dir` to `show`, and returns the log's cluster id and member id (`None` if there
-/// is no log). Changes nothing.
+/// is no log). Does not modify any file.
 ///
 /// # Errors
 /// When disk I/O fails or the log is corrupt. `show` has then received the records of the segments before the corrupt

@@ -1,6 +1,6 @@
-//! The write-ahead log of Raft entries. It consists of numbered files, the *segments*, which contain *records*. One
-//! record has the entries of one write and Raft's state, and needs one sync. It can also have *markers*, each of which
-//! says that a snapshot exists at some index. An *installed* snapshot is one that came from the leader.
+//! The write-ahead log of Raft entries. It consists of numbered files, the *segments*, which contain *records*. Each
+//! record holds the entries of one write and Raft's state, and needs one sync. It can also contain *markers*, each of
+//! which states that a snapshot exists at some index. An *installed* snapshot is one that came from the leader.
 //!
 //! Every record is durable before the next one is written. So a crash can tear only the last record, and recovery at
 //! startup removes that record. An invalid record that is followed by a valid record means that the file is corrupt,
@@ -39,7 +39,7 @@ pub enum WalError {
         file: PathBuf,
         /// The offset in the file, in bytes.
         offset: u64,
-        /// The problem there.
+        /// A description of the corruption.
         what: String,
     },
     /// A file has a format version that this binary does not know.
@@ -52,7 +52,7 @@ pub enum WalError {
         /// The version that this binary reads.
         known: u32,
     },
-    /// A segment between others is missing.
+    /// There is a gap in the segment sequence.
     #[error("{} is missing: the log has {before:?} and {after:?} around it; restore the file from a backup", file.display())]
     Missing {
         /// The file that should be there.
@@ -70,7 +70,7 @@ pub enum WalError {
     },
 }
 
-/// Options of a log.
+/// Write-ahead log options.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The length of a segment in bytes. A record that does not fit gets a longer segment.
@@ -79,7 +79,7 @@ pub struct Options {
     pub nonce_seed: u64,
     /// Whether a thread preallocates the next segment ahead of time.
     pub prepare_ahead: bool,
-    /// Measures every sync. With `None` the log reads no clock.
+    /// Records the duration of every sync. With `None`, the log never reads the clock.
     pub sync_seconds: Option<Arc<Histogram>>,
 }
 
@@ -97,7 +97,7 @@ impl Default for Options {
     }
 }
 
-/// A closed segment, which is not written any more.
+/// A closed segment, which receives no more writes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SealedSegment {
     pub(crate) sequence: u64,
@@ -181,7 +181,7 @@ impl Wal {
         Ok(wal)
     }
 
-    /// The cluster and the member of the log.
+    /// The cluster and member that the log belongs to.
     #[must_use]
     pub const fn identity(&self) -> Identity {
         self.identity
@@ -219,8 +219,8 @@ impl Wal {
         done
     }
 
-    /// Like [`Self::append`], but without a sync, so that a crash can lose the record. This is a deliberate bug, which
-    /// the simulation in the tests must find.
+    /// Like [`Self::append`], but without a sync, so that a crash can lose the record. This is a deliberate bug that
+    /// the simulation test must detect.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -346,8 +346,8 @@ impl Wal {
         &self.markers
     }
 
-    /// Removes the segments before the oldest kept snapshot, oldest first. Each removal is durable before the next one,
-    /// so a crash cannot leave a gap between segments.
+    /// Removes the segments before the oldest retained snapshot, oldest first. Each removal is durable before the next
+    /// one, so a crash cannot leave a gap between segments.
     ///
     /// # Errors
     /// When disk I/O fails.
@@ -394,7 +394,7 @@ impl Wal {
     }
 }
 
-/// Creates a segment with its header, durably.
+/// Durably creates a segment with its header.
 fn new_segment(disk: &dyn Disk, dir: &Path, header: &Header, len: u64) -> Result<Box<dyn DiskFile>, DiskError> {
     let file = disk.create(&dir.join(segment_name(header.sequence)), len)?;
     finish_segment(disk, dir, &*file, header)?;

@@ -1,5 +1,6 @@
 //! Reads the write-ahead log at startup. The log consists of numbered files, the *segments*, which are preallocated
-//! with zeros. Each write adds one *record* with a checksum.
+//! with zeros. Each write adds one *record* with a checksum. Besides Raft entries, a record can hold *markers*, which
+//! state that a snapshot is durable. The *spare* is a segment file that is preallocated before it is needed.
 //!
 //! A crash can leave the last record half written, or *torn*. Recovery removes that record. An invalid record anywhere
 //! else means that the log is corrupt, and recovery fails.
@@ -52,7 +53,7 @@ impl Replay {
     /// Adds the next record.
     ///
     /// # Errors
-    /// The reason why the record does not continue the log.
+    /// When the record is inconsistent with the preceding ones.
     pub(super) fn add_record(&mut self, record: Record) -> Result<(), String> {
         self.log.state = record.state;
         for marker in record.markers {
@@ -216,8 +217,8 @@ impl Wal {
     /// Opens the log in `dir`, removes a torn record at its end, and continues after the last valid record.
     ///
     /// # Errors
-    /// When disk I/O fails, or when the log is corrupt, has a gap or has another format version. A log with one of
-    /// these three problems keeps all its records.
+    /// When disk I/O fails, or when the log is corrupt, has a gap or has an unsupported format version. In the last
+    /// three cases, no records are removed.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, RecoveredLog), WalError> {
         let mut sequences = segments(&*disk, dir)?;
         let mut replay = Replay::default();
@@ -308,7 +309,7 @@ fn check_header(path: &Path, header: &Header, sequence: u64, before: Option<Iden
     Err(WalError::Damaged { file: path.to_owned(), offset: 0, what })
 }
 
-/// Overwrites a torn record with zeros, durably. Otherwise a shorter new record would leave some of its bytes behind,
+/// Durably overwrites a torn record with zeros. Otherwise a shorter new record would leave some of its bytes behind,
 /// and they would look like corruption.
 fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
     let mut offset = from;
@@ -321,11 +322,11 @@ fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
     file.sync()
 }
 
-/// The cluster and the member of the log in `dir`, from the header of its first segment; `None` if there is no segment
+/// The cluster and member ids of the log in `dir`, from the header of its first segment; `None` if there is no segment
 /// or that header is corrupt.
 ///
 /// # Errors
-/// When disk I/O fails, or when the log has a gap or another format version.
+/// When disk I/O fails, or when the log has a gap or an unsupported format version.
 pub fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, WalError> {
     let Some(first) = segments(disk, dir)?.first().copied() else { return Ok(None) };
     let path = dir.join(segment_name(first));

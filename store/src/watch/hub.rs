@@ -5,7 +5,7 @@
 //! its client reads too slowly. Both get their events from the revision log, in [`Batch`]es that never split a
 //! revision. Events that do not fit into a response queue are not buffered, but read from the log again later.
 //!
-//! The *revision log* is the MVCC history of all changes. A *stream* is one gRPC call of a client, with any number of
+//! The *revision log* is the MVCC history of all changes. A *stream* is one gRPC `Watch` call, with any number of
 //! watchers and a bounded queue of responses (*frames*). A *replay* delivers old events to lagging watchers. A
 //! *progress response* tells a client that it has all events up to a revision.
 
@@ -16,12 +16,12 @@ use bytes::Bytes;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// The limits of a batch, in versions and in bytes. A batch ends after the revision that reaches either limit. This
+/// Batch size limits, in key versions and in bytes. A batch ends after the revision that reaches either limit. This
 /// limits the size of a frame, and how long the store is locked.
 const BATCH_VERSIONS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
-/// A batch also ends after it has decompressed this many bytes. This takes about a millisecond, in which the store is
-/// locked.
+/// A batch also ends after it has decompressed this many bytes. This takes about a millisecond, during which the store
+/// is locked.
 const BATCH_DECOMPRESSED_BYTES: usize = 1 << 20;
 
 /// Events in order. A batch contains only whole revisions.
@@ -38,7 +38,7 @@ pub struct Batch {
 #[derive(Debug)]
 struct Event {
     version: Version,
-    /// The previous version of the key, if a watcher asked for it.
+    /// The previous version of the key, if a watcher requested it.
     previous: Option<Version>,
     /// The encoded event, without and with the previous version. Each is encoded when a watcher first needs it.
     encoded: [Option<Bytes>; 2],
@@ -60,7 +60,7 @@ impl Event {
 }
 
 impl Batch {
-    /// Reads the log from revision `from` on, up to the limits of a batch.
+    /// Reads the log from revision `from` on, up to the batch size limits.
     pub fn read(store: &Store, from: i64, with_previous: bool) -> Self {
         let mut batch = Batch { from, through: store.revision(), compacted: store.compacted(), events: Vec::new() };
         let mut bytes = 0;
@@ -92,8 +92,8 @@ impl Batch {
     }
 }
 
-/// The first key of a range, and its end. Without an end (`None`) the range has all following keys. An empty end means
-/// only the first key.
+/// The first key of a range, and its end. Without an end (`None`) the range includes all following keys. An empty end
+/// means only the first key.
 type KeyRange = (Box<[u8]>, Option<Box<[u8]>>);
 
 /// One watch.
@@ -128,7 +128,7 @@ struct Stream {
     wants_progress: bool,
 }
 
-/// Deliberate bugs, which the tests must find. etcd has had each of them.
+/// Deliberate bugs that the tests must detect. etcd has had each of them.
 #[cfg(feature = "injected-bugs")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InjectedWatchBug {
@@ -159,7 +159,7 @@ pub struct Hub {
     restores: u64,
     /// A frame is split at this many bytes, if its watcher allows fragments.
     max_fragment_bytes: usize,
-    /// A deliberate bug, which the tests must find.
+    /// A deliberate bug that the tests must detect.
     #[cfg(feature = "injected-bugs")]
     pub injected_bug: Option<InjectedWatchBug>,
 }
@@ -296,8 +296,7 @@ impl Hub {
         self.remove_watcher(handle);
     }
 
-    /// Records that the client has asked for progress. The client gets the response when all watches of the stream are
-    /// synced.
+    /// Records a client's progress request. The client gets the response when all watches of the stream are synced.
     pub fn request_progress(&mut self, stream: u64) {
         if let Some(stream) = self.streams.get_mut(&stream) {
             stream.wants_progress = true;
@@ -489,8 +488,8 @@ impl Hub {
         true
     }
 
-    /// Sends the progress responses that clients have asked for, if all watches of the stream are synced. Call this
-    /// after all new events were delivered.
+    /// Sends the requested progress responses, if all watches of the stream are synced. Call this after all new events
+    /// were delivered.
     pub fn send_requested_progress(&mut self) {
         for stream in self.streams.values_mut().filter(|stream| stream.wants_progress) {
             let mut watchers = stream.watches.values().filter_map(|handle| self.watchers.get(handle));

@@ -1,11 +1,11 @@
-//! Watches: sends the changes of keys to the clients' streams. The changes come from the *revision log*, the
-//! datastore's history of all versions of all keys.
+//! etcd watches: delivers key changes to client streams, as responses called *frames*. The changes come from the
+//! *revision log*, the datastore's history of all versions of all keys.
 //!
-//! One thread runs the [`hub`], which knows all watchers. The thread wakes when the datastore has applied commands, and
-//! reads the new versions from the log. It encodes each event once and adds it to the queue ([`response_queue`]) of
+//! One thread runs the [`hub`], which tracks all watchers. The thread wakes when the datastore has applied commands,
+//! and reads the new versions from the log. It encodes each event once and adds it to the queue ([`response_queue`]) of
 //! each stream that watches the key. Watchers that lag behind get older events from the log, in a *replay*.
 //!
-//! The thread also compresses versions that are no longer current. And it *sweeps*: it frees compacted versions after
+//! The thread also compresses versions that are no longer current, and it *sweeps*: it frees compacted versions after
 //! it has delivered their events.
 
 pub mod hub;
@@ -25,10 +25,10 @@ use std::time::{Duration, Instant};
 /// millisecond.
 const SWEEP_VERSIONS: usize = 256;
 /// Versions that are no longer current are compressed in blocks of this many bytes. Larger blocks would save little
-/// memory and make reads slower: to read one version, the store decompresses its whole block (some microseconds).
+/// memory and make reads slower: to read one version, the store decompresses its whole block (a few microseconds).
 const BLOCK_BYTES: usize = 16 << 10;
 /// After sweeps have freed this many bytes, the store asks the allocator to return unused memory to the kernel. Smaller
-/// amounts are not worth it: returning memory blocks other threads for some milliseconds, and the store soon needs the
+/// amounts are not worth it: returning memory blocks other threads for a few milliseconds, and the store soon needs the
 /// memory again.
 const RELEASE_THRESHOLD_BYTES: u64 = 128 << 20;
 
@@ -49,7 +49,7 @@ impl FreedBytes {
     }
 }
 
-/// Settings of the watches.
+/// Watch settings.
 #[derive(Debug, Clone, Copy)]
 pub struct WatchConfig {
     /// How often an idle watch gets a progress notification, if its client requested them (etcd: 10 minutes).
@@ -141,7 +141,7 @@ impl WatchStream {
         hub.cancel(self.handle, id, revision);
     }
 
-    /// Asks for a progress response for the whole stream.
+    /// Requests a progress response for the whole stream.
     pub fn request_progress(&self) {
         self.watches.hub().request_progress(self.handle);
         self.watches.shared.wake();
@@ -208,7 +208,7 @@ impl HubThread {
                 next_progress = now + config.progress_interval;
             }
             if !busy {
-                // A wake-up that came during this iteration is not lost: `park_timeout` returns immediately then.
+                // A wake-up that came during this iteration is not lost: `park_timeout` then returns immediately.
                 std::thread::park_timeout(next_progress - now);
             }
         }

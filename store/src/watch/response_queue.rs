@@ -1,5 +1,5 @@
 //! The queue of responses (*frames*) for one client's watch stream. The *hub*, the thread that distributes events to
-//! all watchers, fills it. The stream's gRPC task empties it.
+//! all watchers, fills it. The stream's gRPC task drains it.
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 /// the store's history.
 const MAX_BYTES: usize = 8 << 20;
 const MAX_FRAMES: usize = 1_024;
-/// At this many unread responses, the server reads no more requests from the client.
+/// At this many unread responses, the server stops reading requests from the client.
 const MAX_FRAMES_BEFORE_READER_WAITS: usize = 4 * MAX_FRAMES;
 
 /// One `WatchResponse`, without the cluster id, member id and term of its header.
@@ -59,8 +59,8 @@ impl Frame {
     }
 }
 
-/// The queue between the hub and one client's stream. The number of events is limited, so that slow clients do not fill
-/// the memory.
+/// The queue between the hub and one client's stream. The number of events is limited, so that slow clients cannot
+/// exhaust memory.
 #[derive(Debug)]
 pub struct ResponseQueue {
     max_bytes: usize,

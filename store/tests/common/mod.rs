@@ -1,4 +1,4 @@
-//! Shared code of the datastore's tests: a server in this process, a real etcd, and a client for both that sends raw
+//! Shared code for the datastore's tests: an in-process server, a real etcd, and a client for both that sends raw
 //! messages.
 #![allow(dead_code, reason = "every test uses its part")]
 
@@ -30,8 +30,8 @@ use tonic::{Request, Status, Streaming};
 /// machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A replica without other members, disk or faults. So a test with it checks only the etcd API and the state machine.
-/// The first field has the state machine and the index of its last command. The second says whether the leader is lost.
+/// A replica without peers, disk or failures, for testing only the etcd API and the state machine. The first field
+/// holds the state machine and its last command's index. The second is set when the leader is lost.
 #[derive(Clone, Default)]
 pub struct FakeReplica(Arc<Mutex<(StateMachine, u64)>>, Arc<AtomicBool>);
 
@@ -40,7 +40,7 @@ impl FakeReplica {
         with(&mut self.0.lock().unwrap().0)
     }
 
-    /// From now on this replica knows no leader.
+    /// Makes this replica report that there is no leader.
     pub fn lose_leader(&self) {
         self.1.store(true, Ordering::Relaxed);
     }
@@ -113,7 +113,7 @@ impl Drop for EtcdApiServer {
     }
 }
 
-/// The whole store with one replica and a real directory, until this is dropped.
+/// A complete single-member datastore with a real data directory. Runs until dropped.
 pub struct FullStore {
     pub client: RawClient,
     pub address: SocketAddr,
@@ -135,7 +135,7 @@ impl FullStore {
     }
 }
 
-/// A real etcd, until this is dropped.
+/// A real etcd process. Runs until dropped.
 pub struct Etcd {
     pub client: RawClient,
     address: SocketAddr,
@@ -175,7 +175,7 @@ impl Etcd {
 }
 
 impl Etcd {
-    /// The number of etcd's watches that lag.
+    /// The number of lagging watches in etcd.
     pub async fn lagging(&self) -> u64 {
         let mut stream = tokio::net::TcpStream::connect(self.address).await.unwrap();
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
@@ -229,7 +229,7 @@ impl RawClient {
         Self(endpoint.connect_lazy())
     }
 
-    /// A client that accepts only `bytes` bytes of a response before the test reads them.
+    /// A client with an HTTP/2 flow control window of `bytes`, which limits how much unread response data it accepts.
     pub fn with_window(address: SocketAddr, bytes: u32) -> Self {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         Self(endpoint.initial_stream_window_size(bytes).connect_lazy())
@@ -329,7 +329,7 @@ impl Rng {
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
-    /// True in one of `n` cases.
+    /// True with probability 1/`n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }

@@ -73,8 +73,8 @@ impl Model {
         }
     }
 
-    /// The keys of a range at a revision, in the order and up to the number that the request wants. Also returns
-    /// whether there are more keys, and how many the range has.
+    /// The keys of a range at a revision, sorted and limited as requested. Also returns whether there are more keys,
+    /// and how many the range has.
     pub fn range(&self, request: &PbRangeRequest) -> Result<(Vec<PbKeyValue>, bool, i64), ()> {
         let revision = if request.revision > 0 { request.revision } else { self.revision() };
         if revision > self.revision() || revision < self.compacted {

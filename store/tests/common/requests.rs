@@ -78,8 +78,8 @@ impl Requests {
         if self.rng.one_in(3) {
             request.sort_order = self.rng.below(3) as i32;
             request.sort_target = self.rng.below(5) as i32;
-            // etcd's sort is stable only up to 12 keys. So the range has the keys of only one prefix, or keys with
-            // equal values could come in another order than from this datastore.
+            // etcd's sort is stable only up to 12 keys. So the range covers only one prefix. Otherwise etcd and this
+            // datastore could order keys with equal values differently.
             if request.sort_target != 0 {
                 (key, range_end) =
                     if self.rng.one_in(2) { (b"a".to_vec(), b"b".to_vec()) } else { (b"b".to_vec(), b"c".to_vec()) };
@@ -163,8 +163,8 @@ impl Requests {
 
     pub fn txn(&mut self) -> PbTxnRequest {
         let mut txn = self.nested_txn(0);
-        // Avoids a panic of etcd. It happens when a transaction deletes a key and then puts it with `ignore_value` or
-        // `ignore_lease`. etcd rejects most such transactions, but overlooks a delete without an upper end.
+        // Avoids an etcd panic. It happens when a transaction deletes a key and then puts it with `ignore_value` or
+        // `ignore_lease`. etcd rejects most such transactions, but overlooks a delete without an upper bound.
         if ops(&txn).any(|op| matches!(op, PbTxnOpRequest::RequestPut(put) if put.ignore_value || put.ignore_lease)) {
             narrow_open_deletes(&mut txn);
         }
@@ -214,7 +214,7 @@ fn ops(txn: &PbTxnRequest) -> Box<dyn Iterator<Item = &PbTxnOpRequest> + '_> {
     }))
 }
 
-/// Turns deletes without an upper end (`range_end` is a zero byte) into deletes of one key.
+/// Turns deletes without an upper bound (`range_end` is a zero byte) into deletes of one key.
 fn narrow_open_deletes(txn: &mut PbTxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {

@@ -28,7 +28,7 @@ pub struct History {
 }
 
 impl History {
-    /// A function that returns the time in µs at which a revision certainly existed, if it is known. The write of that
+    /// A function that returns the time in µs by which a revision is known to have existed, if any. The write of that
     /// revision had taken effect by then.
     pub fn reached(&self) -> impl Fn(i64) -> Option<u64> + use<> {
         let mut responses = self.reached.clone();
@@ -133,7 +133,7 @@ impl Worker {
 
     async fn get(&mut self, member: &mut Client, key: &str) {
         let started_at = self.now_us();
-        // A read without a response has no effect and shows nothing.
+        // A read without a response has no effect and yields no information.
         if let Some(response) = try_call(member.get(key, None)).await {
             let seen = self.record_read(&response, key);
             self.record(key, started_at, true, Op::Get(seen));
@@ -192,8 +192,8 @@ impl Worker {
         }
     }
 
-    /// Puts a key with a lease that lives longer than the test, unless the client revokes it. Other tests check the
-    /// expiry of leases, with a simulated clock.
+    /// Puts a key with a lease that outlives the test, unless the client revokes it. Other tests check lease expiry,
+    /// with a simulated clock.
     async fn lease(&mut self, member: &mut Client, key: &str) {
         let Some(lease) = try_call(member.lease_grant(86_400, None)).await else { return };
         let new = self.next_value();

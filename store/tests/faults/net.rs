@@ -54,7 +54,7 @@ pub fn member(number: usize) -> File {
     network
 }
 
-/// From now on the member in `network` gets no packets from the member `from`.
+/// Drops all packets from the member `from` to the member in `network`.
 pub fn drop_packets_from(network: &File, from: usize) {
     inside(network, || run("nft", &[&format!("add rule ip cut in ip saddr 10.77.0.{} drop", from + 1)]));
 }

@@ -49,14 +49,14 @@ fn step(state: Value, op: &Op) -> Option<Value> {
     }
 }
 
-/// A position in the search: the calls that are in the order so far, and the key's value after them.
+/// A position in the search: the calls linearized so far, and the key's value after them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Position {
-    /// The index of the first definite call that is not in the order yet.
+    /// The index of the first definite call that has not been linearized yet.
     first: usize,
-    /// The definite calls after `first` that are in the order.
+    /// The definite calls after `first` that have been linearized.
     ahead: Vec<usize>,
-    /// The maybe calls that are in the order.
+    /// The maybe calls that have been linearized.
     maybe: Vec<usize>,
     state: Value,
 }
@@ -64,7 +64,7 @@ struct Position {
 /// After this many positions the search gives up.
 const MAX_POSITIONS: usize = 2_000_000;
 
-/// Looks for a valid order of the calls. The error describes where the longest attempt has stopped.
+/// Searches for a valid linearization of the calls. The error describes where the longest attempt got stuck.
 pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
     calls.sort_by_key(|call| call.started_us);
     let (maybe, definite): (Vec<Call>, Vec<Call>) = calls.into_iter().partition(|call| call.maybe);
@@ -91,7 +91,7 @@ pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
     Err(describe_dead_end(&best, &definite))
 }
 
-/// Pushes every position that has one more call in its order. A call can be next only if it began before all remaining
+/// Pushes every position that linearizes one more call. A call can be next only if it began before all remaining
 /// definite calls ended.
 fn push_next(position: &Position, definite: &[Call], maybe: &[Call], stack: &mut Vec<Position>) {
     let open = |index: &usize| !position.ahead.contains(index);

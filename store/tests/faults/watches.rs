@@ -1,5 +1,5 @@
-//! Watchers that continue through faults, and nine checks of the events that they got. The checks are those of etcd's
-//! robustness tests (`tests/robustness/validate/watch.go`):
+//! The linearizability test's watchers, which resume across injected faults, and nine checks on the events that they
+//! receive. The checks are those of etcd's robustness tests (`tests/robustness/validate/watch.go`):
 //!
 //! - filter: only requested events arrive.
 //! - ordered: revisions never decrease.
@@ -7,7 +7,7 @@
 //! - atomic: the events of one revision arrive in one message.
 //! - bookmarkable: a progress response comes after all events up to its revision.
 //! - resumable: a new stream continues where the last one ended.
-//! - reliable: no event is missing or invented.
+//! - reliable: no event is missing or spurious.
 //! - prev-kv: each event has the key's previous value.
 //! - is-create: each event has the revision that created its key.
 
@@ -30,13 +30,13 @@ pub struct Event {
     pub prev: Option<Version>,
 }
 
-/// The messages to a watcher, in their order.
+/// An entry in a watcher's ordered record of what it received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Item {
     /// The watcher has started a new stream from this revision on.
     Resumed(i64),
     Events(Vec<Event>),
-    /// The server says that it has sent everything up to this revision.
+    /// The server reports that it has sent everything up to this revision.
     Progress(i64),
 }
 
@@ -78,8 +78,8 @@ fn event(event: &etcd_client::Event) -> Event {
     }
 }
 
-/// Watches one member after the other, from revision 2 on, which is the first write. Returns when it has everything up
-/// to the revision in `end` (0: not known yet), or at the time `until`.
+/// Watches each member in turn, from revision 2 on, which is the first write. Returns when it has everything up to the
+/// revision in `end` (0: not known yet), or at the deadline `until`.
 pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, until: Instant) -> Vec<Item> {
     let mut items = Vec::new();
     let mut seen_revision = 1;
@@ -98,7 +98,7 @@ pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, 
         };
 
         items.push(Item::Resumed(seen_revision + 1));
-        // The watcher changes to another member after a while, so that it also resumes without a fault.
+        // The watcher switches to another member after a while, so that it also resumes without a fault.
         let leave = Instant::now() + Duration::from_secs(4);
         let mut timeouts = 0;
         while !is_done(seen_revision) && Instant::now() < leave && timeouts < 4 {

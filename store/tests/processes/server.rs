@@ -14,7 +14,7 @@ pub fn free_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, crate::port::free_port()).into()
 }
 
-/// A store that can be started several times in the same directory.
+/// A `minipod-store` process that can be restarted on the same data directory.
 pub struct Server {
     pub name: String,
     pub dir: PathBuf,
@@ -144,7 +144,7 @@ impl Server {
         panic!("{} does not answer: {last}; its log: {}", self.name, self.log());
     }
 
-    /// The files of the complete snapshots, the oldest first.
+    /// The completed snapshot files, oldest first.
     pub fn snapshots(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.dir.join("snap")).expect("snapshots");
         let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
@@ -153,7 +153,7 @@ impl Server {
         paths
     }
 
-    /// Writes seven keys below `prefix` repeatedly, until two snapshots have replaced the initial one.
+    /// Writes seven keys under `prefix` repeatedly, until two snapshots have replaced the initial one.
     pub async fn write_until_two_snapshots(&mut self, prefix: &str) {
         const INITIAL: &str = "0000000000000001-0000000000000001.snap";
         let mut client = self.client().await;
@@ -193,7 +193,7 @@ fn spawn_in(network: Option<&std::fs::File>, command: &mut Command) -> Child {
     })
 }
 
-/// Three servers of a new cluster, which are not started yet.
+/// Configures a new three-member cluster without starting it.
 pub fn unstarted_cluster(root: &Path) -> Vec<Server> {
     let mut servers: Vec<Server> = ["a", "b", "c"].iter().map(|name| Server::new(root, name)).collect();
     let members: Vec<String> = servers.iter().map(|server| format!("{}=http://{}", server.name, server.peer)).collect();
@@ -203,7 +203,7 @@ pub fn unstarted_cluster(root: &Path) -> Vec<Server> {
     servers
 }
 
-/// Three servers of a new cluster, which are started.
+/// Starts a new three-member cluster.
 pub fn cluster(root: &Path) -> Vec<Server> {
     let mut servers = unstarted_cluster(root);
     servers.iter_mut().for_each(Server::start);

@@ -22,7 +22,7 @@ pub struct Checker {
     states: BTreeMap<u64, ReplicaState>,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// The index of each operation, as a client got it in the acknowledgement.
+    /// The log index of each operation, as acknowledged to its client.
     pub acknowledged: BTreeMap<u64, u64>,
     /// The index at which any replica has applied an operation.
     applied: BTreeMap<u64, u64>,
@@ -31,7 +31,7 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Checks a replica after it has done something.
+    /// Checks a replica's invariants after a simulation step.
     pub fn check_replica(&mut self, core: &Core<HashChain, u64>) -> Result<(), String> {
         let id = core.id();
         let machine = core.machine();

@@ -58,10 +58,10 @@ impl OutputSink<u64> for CollectingSink {
 struct Node {
     disk: SimDisk,
     core: Option<Core<HashChain, u64>>,
-    /// The number of the node's starts. Events of an earlier start are ignored.
+    /// How many times the node has started. Events from an earlier incarnation are ignored.
     incarnation: u64,
     boot: BootMode,
-    /// Set while the node has an empty data directory and asks the others whether the cluster is new.
+    /// Set while the node has an empty data directory and polls its peers to learn whether the cluster is new.
     waiting: Option<Waiting>,
 }
 
@@ -106,10 +106,10 @@ pub struct World {
     reads: BTreeMap<u64, Read>,
     next_operation: u64,
     next_member: u64,
-    /// Whether disks are lost. Such a simulation makes no other membership changes, because a cluster of three survives
-    /// only one member without its data.
+    /// Whether this run simulates disk loss. Such a simulation makes no other membership changes, because a cluster of
+    /// three survives only one member without its data.
     loses_disks: bool,
-    /// The member whose disk was lost, until its successor has a vote.
+    /// The member whose disk was lost, until its successor becomes a voter.
     lost: Option<u64>,
     /// The member that replaces the one in `lost`.
     successor: Option<u64>,
@@ -132,7 +132,7 @@ pub fn run(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> R
     world.run()
 }
 
-/// Whether the error comes from an injected disk fault. The check uses the text that an operator would read.
+/// Whether the error comes from an injected disk fault. The check matches on the message that an operator would read.
 fn disk_failed(error: &str) -> bool {
     error.contains("input/output") || error.contains("no storage space")
 }
@@ -145,8 +145,8 @@ fn others(boot: &BootMode, me: u64) -> Vec<u64> {
     }
 }
 
-/// The record of a listed member's empty data directory, with which it has to ask the others whether the cluster is
-/// new. `None` if the member can start without asking.
+/// The record that identifies a listed member's empty data directory by a random number, if the member must first poll
+/// its peers to learn whether the cluster is new. `None` if it can start right away.
 fn empty_directory(node: &Node, id: u64, number: u64) -> Result<Option<DirectoryRecord>, DiskError> {
     let dir = wal_dir(Path::new(DATA_DIR));
     if others(&node.boot, id).is_empty() || Wal::is_initialized(&node.disk, &dir)? {
@@ -486,7 +486,7 @@ impl World {
         self.with_core(leader, |core, out| core.change(change, waiter, out))
     }
 
-    /// Replaces a disk by an empty one.
+    /// Replaces a disk with an empty one.
     fn lose_disk(&mut self, id: u64) {
         let disk = self.new_disk();
         let wait = 100 + self.rng.below(3_000);
@@ -623,7 +623,7 @@ impl World {
             self.stats.snapshots_installed += 1;
         }
 
-        // The sender of a snapshot learns whether it has arrived, so `deliver_snapshot` decides about its loss.
+        // The sender of a snapshot learns whether it has arrived, so `deliver_snapshot` decides whether it is lost.
         if message.get_msg_type() != MessageType::MsgSnapshot && self.rng.chance(self.loss_per_mille) {
             return;
         }
@@ -685,7 +685,7 @@ impl World {
 
     fn operation(&mut self) -> Result<(), String> {
         let wait = 5 + self.rng.below(if self.in_recovery_phase { 400 } else { 120 });
-        // The operations end some time after the faults, so that all replicas can be compared at the same entry.
+        // Client operations stop some time after the faults, so that all replicas can be compared at the same entry.
         if self.now < FAULT_PHASE_MS + 8_000 {
             self.schedule(wait, Event::Operation);
         }
@@ -767,7 +767,7 @@ impl World {
                 self.nodes[&id].disk.fault_after(after, fault);
             }
             _ => {
-                // All machines lose their power at the same time.
+                // All machines lose power at the same time.
                 let up: Vec<u64> = ids.into_iter().filter(|id| self.nodes[id].core.is_some()).collect();
                 for id in up {
                     self.power_off(id);

@@ -15,7 +15,7 @@ const SECTOR: usize = 512;
 pub enum Fault {
     /// The machine stops in the middle of the operation. Nothing works until [`SimDisk::crash`].
     Stop,
-    /// The disk is full. Half of a write is done.
+    /// The disk is full. A write stores only half of its bytes.
     Full,
     /// An I/O error.
     Io,
@@ -68,7 +68,7 @@ impl SimDisk {
         self.0.lock().expect("the disk's lock")
     }
 
-    /// Injects `fault` into a later operation: the one after the next `count` operations that change something.
+    /// Injects `fault` after `count` more mutating operations.
     pub fn fault_after(&self, count: u64, fault: Fault) {
         let mut state = self.lock();
         state.fault_at = Some((state.operations + count, fault));
@@ -82,7 +82,7 @@ impl SimDisk {
         self.lock().stopped
     }
 
-    /// The number of operations that have changed something.
+    /// The number of mutating operations so far.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
@@ -92,7 +92,7 @@ impl SimDisk {
         self.lock().ignores_syncs = true;
     }
 
-    /// Turns the power off and on. Whether unsynced data survives is random for each sector.
+    /// Simulates a power cycle. Whether unsynced data survives is random for each sector.
     pub fn crash(&self, rng: &mut Rng) {
         let mut state = self.lock();
         let state = &mut *state;
@@ -100,7 +100,7 @@ impl SimDisk {
         state.stopped = false;
         state.fault_at = None;
 
-        // Journaling file systems keep the order of changes to names. So only the last changes can be lost.
+        // Journaling file systems preserve the order of directory changes, so only the most recent ones can be lost.
         let keep = rng.index(state.changes.len() + 1);
         for change in state.changes.drain(..).take(keep) {
             apply(&mut state.durable_names, &change);
@@ -163,7 +163,7 @@ impl SimDisk {
         })))
     }
 
-    /// Counts an operation that changes something, and injects the fault if it is due. The flag beside the error says
+    /// Counts a mutating operation, and injects the fault if it is due. The flag returned with the error indicates
     /// whether a write must still store half of its bytes.
     fn begin_operation(
         &self,

@@ -23,7 +23,7 @@ impl Rng {
         self.next() % bound
     }
 
-    /// True in `per_mille` of 1,000 cases.
+    /// True with probability `per_mille`/1,000.
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }

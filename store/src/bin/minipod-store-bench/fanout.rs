@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// Number of watch streams in a connection. The store and etcd both allow at least this many.
+/// Watch streams per connection. minipod-store and etcd both allow at least this many.
 const STREAMS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 8;
 /// Maximum number of events in a slice. With more events, a thousand watchers would need minutes to read them.

@@ -23,7 +23,7 @@ impl Connection {
         let mut settings = h2::client::Builder::new();
         settings.initial_window_size(4 << 20).initial_connection_window_size(64 << 20);
         let (send, connection) = settings.handshake(socket).await?;
-        // This task ends when the connection closes, for example because the server stops. Every call then fails.
+        // This task exits when the connection closes, for example because the server stops. Every call then fails.
         tokio::spawn(async move { drop(connection.await) });
         Ok(Self { send, address })
     }
@@ -93,7 +93,7 @@ fn check_status(headers: &http::HeaderMap) -> Result<(), Error> {
 
 /// The responses of a call.
 pub struct Stream {
-    /// The sending half. It is only kept because dropping it ends the call.
+    /// The sending half, kept only because dropping it would close the call.
     _send: SendStream<Bytes>,
     receive: RecvStream,
     buffer: BytesMut,

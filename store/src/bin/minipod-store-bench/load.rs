@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Sixteen clients share a connection, as in a busy application.
 const CLIENTS_PER_CONNECTION: usize = 16;
-/// The number of keys that all clients share.
+/// The size of the shared key set.
 pub const KEYS: u64 = 10_000;
 /// The number of keys that a range read returns.
 const RANGE_KEYS: usize = 1_000;

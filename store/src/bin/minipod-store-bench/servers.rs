@@ -19,7 +19,7 @@ pub enum ServerKind {
 }
 
 impl ServerKind {
-    /// The prefix of this server's keys in the output.
+    /// The prefix for this server's measurements in the output.
     pub const fn prefix(self) -> &'static str {
         match self {
             Self::Store => "",
@@ -37,7 +37,7 @@ struct ServerProcess {
     command: Command,
 }
 
-/// The size on disk of all files below a directory, in bytes.
+/// The size on disk of all files under a directory, in bytes.
 fn bytes_below(dir: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(dir)? {
@@ -57,14 +57,14 @@ impl Drop for ServerProcess {
     }
 }
 
-/// The processes of one store or one etcd: a single server, or several replicas.
+/// The processes of one minipod-store or etcd cluster: a single server, or several replicas.
 pub struct Cluster {
     running: Vec<ServerProcess>,
-    /// The leader's address for clients.
+    /// The leader's client address.
     pub leader: SocketAddr,
 }
 
-/// Maximum time until a started cluster has a leader. It is enough for a server that has to read a gigabyte.
+/// How long a starting cluster may take to elect a leader. Long enough for a server to load a gigabyte.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn free_address() -> std::io::Result<SocketAddr> {

@@ -1,5 +1,5 @@
-//! Measures the costs of a large state: its memory, the memory after a compaction, the latency of writes while a
-//! snapshot is read, and the time that a restart takes.
+//! Benchmarks minipod-store and etcd with a large data set: memory usage before and after compaction, write latency
+//! during a snapshot download, and restart time.
 
 use super::grpc::Connection;
 use super::load::{Load, Workload, fill};
@@ -49,7 +49,7 @@ pub async fn measure_start(args: &Args, kinds: &[ServerKind], measurements: &mut
     Ok(())
 }
 
-/// Number of times that a server is killed and started again. The output has the median of the times.
+/// How often each server is killed and restarted. The median restart time is reported.
 const STARTS: usize = 3;
 
 /// Waits, for about five seconds at most, until a server's memory stops shrinking. The allocator returns freed memory
@@ -67,8 +67,8 @@ async fn wait_for_stable_memory(cluster: &Cluster) {
     }
 }
 
-/// Records the memory that the keys need, scaled to a million keys and without the memory of an empty server. One
-/// measurement covers all resident memory, the other only the anonymous part (not backed by a file).
+/// Records memory usage above that of an empty server, scaled to a million keys. One measurement covers all resident
+/// memory, the other only the anonymous part (not backed by a file).
 fn record_memory(
     args: &Args,
     kind: ServerKind,
