@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_byte_costs_no_earlier_message() {
+    fn a_corrupt_byte_does_not_affect_earlier_messages() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("rules");
         for seed in 0..200_usize {
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_file_has_its_intact_changes() {
+    fn a_truncated_file_yields_its_intact_changes() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("rules");
         let mut writer = RulesWriter::new(path.clone());

@@ -263,7 +263,7 @@ async fn a_truncated_response_has_the_records_that_fit() {
 }
 
 #[tokio::test]
-async fn each_endpoint_comes_first_at_times() {
+async fn the_endpoint_order_varies_between_responses() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start_with_services(dir.path());
     for kind in [RecordType::A, RecordType::SRV] {
@@ -278,7 +278,7 @@ async fn each_endpoint_comes_first_at_times() {
 }
 
 #[tokio::test]
-async fn the_form_of_the_answer_follows_the_query() {
+async fn the_response_format_matches_the_query() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start_with_services(dir.path());
     for name in ["web.n.svc.cluster.local", "no.n.svc.cluster.local", "many.n.svc.cluster.local"] {
@@ -302,7 +302,7 @@ async fn the_form_of_the_answer_follows_the_query() {
 }
 
 #[tokio::test]
-async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
+async fn an_unresponsive_nameserver_regains_priority_only_after_it_responds() {
     let first = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     let upstream = vec![first.local_addr().expect("an address"), start_upstream()];
     let server = start(Path::new("/nowhere"), upstream, std::future::pending());

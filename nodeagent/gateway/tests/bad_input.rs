@@ -66,7 +66,7 @@ async fn the_request_head_size_is_limited() {
 }
 
 #[tokio::test]
-async fn no_spelling_of_a_path_passes_its_guard() {
+async fn no_path_encoding_bypasses_an_access_rule() {
     let backend = Backend::start("a");
     let guards = AccessRules { allowed: vec![range("192.0.2.0/24")], ..AccessRules::default() };
     let gateway =
@@ -151,7 +151,7 @@ async fn idle_connections_and_a_hanging_backend_do_not_stop_others() {
 }
 
 #[tokio::test]
-async fn at_the_limit_idle_connections_make_room_and_busy_ones_stay() {
+async fn at_the_limit_idle_connections_are_closed_and_busy_ones_are_kept() {
     let backend = Backend::start("a");
     let limits = Limits { connections: 10, head: NEVER, idle: NEVER, overload_idle: SHORT, ..Limits::default() };
     let gateway = Gateway::with_limits(&shop([route("/", web())], &[backend.address]), limits).await;

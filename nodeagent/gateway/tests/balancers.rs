@@ -14,7 +14,7 @@ use crate::support::{backend::*, client::*, *};
 const REQUEST: &str = "GET / HTTP/1.1\r\nHost: shop.test\r\nX-Forwarded-For: 192.0.2.9\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
-async fn only_a_named_balancer_names_the_client_and_it_must() {
+async fn the_proxy_protocol_is_required_from_listed_balancers_and_only_trusted_from_them() {
     let backend = Backend::start("a");
     let certificate = certificate("tls", HOST);
     let rows = |balancer| {

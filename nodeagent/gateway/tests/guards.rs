@@ -131,7 +131,7 @@ async fn a_password_opens_a_route_until_its_hash_changes() {
 }
 
 #[tokio::test]
-async fn another_backend_decides_about_a_request() {
+async fn an_external_auth_backend_authorizes_requests() {
     let backend = Backend::start("a");
     let auth = Backend::start("auth");
     let guarded = |prefix, external| Route {
@@ -233,7 +233,7 @@ async fn an_auth_server_gets_its_method_and_the_real_host_and_sets_all_its_cooki
 }
 
 #[tokio::test]
-async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
+async fn one_access_rule_may_suffice_but_clients_cannot_spoof_their_user() {
     let backend = Backend::start("a");
     let auth = Backend::start("auth");
     let any = |allowed| AccessRules { allowed: vec![range(allowed)], is_any_enough: true, ..AccessRules::default() };

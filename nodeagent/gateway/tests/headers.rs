@@ -86,7 +86,7 @@ async fn an_ipv4_client_of_a_dual_stack_listener_has_its_own_address() {
 }
 
 #[tokio::test]
-async fn headers_of_one_hop_end_at_the_gateway() {
+async fn hop_by_hop_headers_are_removed() {
     let backend = Backend::start("a");
     let gateway = Gateway::start(&shop([route("/", web())], &[backend.address])).await;
     let request = http::Request::post("/")
@@ -140,7 +140,7 @@ async fn the_backend_gets_the_host_and_the_path_that_were_matched() {
 }
 
 #[tokio::test]
-async fn a_path_changes_only_where_a_guard_needs_it() {
+async fn a_path_is_normalized_only_where_an_access_rule_needs_it() {
     let backend = Backend::start("a");
     let closed = AccessRules { allowed: vec![range("192.0.2.9")], ..AccessRules::default() };
     let mut rows = shop([guarded("/admin", closed), route("/", web())], &[backend.address]);

@@ -39,7 +39,7 @@ async fn upload(stream: &mut SendStream<Bytes>, mut bytes: usize) -> Option<()> 
 }
 
 #[tokio::test]
-async fn an_upload_may_go_on_for_a_moment_after_an_early_answer() {
+async fn an_upload_may_continue_briefly_after_an_early_response() {
     let backend = Backend::start("a");
     let rows = shop([route("/small", Forward { max_body_bytes: Some(1), ..web() })], &[backend.address]);
     let gateway = Gateway::with_limits(&rows, Limits { linger: NEVER, ..Limits::default() }).await;
@@ -94,7 +94,7 @@ async fn stalled_uploads_stop_no_other_while_the_gateway_has_spare_memory() {
 }
 
 #[tokio::test]
-async fn early_hints_reach_the_client_before_the_answer() {
+async fn early_hints_reach_the_client_before_the_response() {
     const HINT: &str = "HTTP/1.1 103 Early Hints\r\nlink: </a.css>\r\n\r\n";
     let backend = scripted(|mut stream| async move {
         let is_slow = read_head(&mut stream).await.is_some_and(|head| head.contains("/slow"));

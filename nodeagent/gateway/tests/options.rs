@@ -169,7 +169,7 @@ async fn a_canary_is_chosen_by_header_then_cookie_then_weight() {
 }
 
 #[tokio::test]
-async fn equal_parts_lead_to_one_endpoint_at_every_gateway_while_it_exists() {
+async fn equal_hash_keys_select_the_same_endpoint_at_every_gateway_while_it_exists() {
     let [a, b, c] = ["a", "b", "c"].map(Backend::start);
     let parts = [
         ("/query", RequestPart::Parameter("Doc".into())),

@@ -115,7 +115,7 @@ async fn old_clients_pipelines_and_expect_work() {
 }
 
 #[tokio::test]
-async fn a_bad_answer_gives_502_and_a_cut_one_fails() {
+async fn an_invalid_response_gives_502_and_a_truncated_one_fails() {
     for (answer, want) in [
         ("nonsense\r\n\r\n", Some(502)),
         ("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", Some(502)),

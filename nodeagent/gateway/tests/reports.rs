@@ -146,7 +146,7 @@ impl Subscriber for SpanRecorder {
 }
 
 #[tokio::test]
-async fn a_routed_request_has_a_span_until_its_head() {
+async fn the_span_of_a_routed_request_lasts_until_the_response_headers() {
     let backend = Backend::start("a");
     let notes = Arc::new(Mutex::new(Vec::new()));
     let dispatch = Dispatch::new(SpanRecorder(Arc::clone(&notes)));

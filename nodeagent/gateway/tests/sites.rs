@@ -55,7 +55,7 @@ async fn an_internal_route_answers_only_at_its_addresses() {
 }
 
 #[tokio::test]
-async fn answers_over_tls_have_hsts_unless_the_app_sets_its_own() {
+async fn tls_responses_have_hsts_unless_the_app_sets_its_own() {
     let backend = Backend::start("a");
     let certificate = certificate("tls", HOST);
     let config = Arc::new(trusting(&[&certificate], "h2"));

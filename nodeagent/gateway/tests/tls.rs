@@ -78,7 +78,7 @@ async fn a_session_resumes_in_both_versions() {
 }
 
 #[tokio::test]
-async fn a_challenge_comes_before_redirects_and_guards() {
+async fn an_acme_challenge_precedes_redirects_and_access_rules() {
     let own = certificate("a/own", HOST);
     let proof = certificate("", HOST);
     let guards = AccessRules { denied: vec![range("0.0.0.0/0")], ..AccessRules::default() };

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_that_change_every_few_hours_are_forgotten_in_the_end() {
+    fn frequently_rotated_credentials_are_eventually_evicted() {
         let image = Digest::from_hash(&[1; 32]);
         let pod_credentials = |number: usize| PodCredentials {
             registry: "r".into(),

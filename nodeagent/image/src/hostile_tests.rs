@@ -106,7 +106,7 @@ fn directories_that_a_path_implies_count_as_entries() {
 }
 
 #[test]
-fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory() {
+fn endless_headers_and_directories_use_bounded_memory() {
     let dir = tempfile::tempdir().expect("tempdir");
     let limits = Limits { metadata_bytes: 1 << 20, directory_bytes: 64 << 10, ..Limits::default() };
     let store = open(dir.path(), limits).expect("a store");
@@ -150,7 +150,7 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
 }
 
 #[test]
-fn a_layer_as_deep_as_paths_go_can_be_refused_and_removed() {
+fn a_layer_of_maximum_path_depth_can_be_refused_and_removed() {
     let dir = tempfile::tempdir().expect("tempdir");
     let deepest = format!("{}file", "d/".repeat(2_000));
     let good = tar_with_long_path(&deepest);

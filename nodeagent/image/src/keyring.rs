@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_takes_no_longer_than_its_length() {
+    fn pattern_matching_takes_linear_time() {
         let label = "a".repeat(10_000);
         assert!(!glob_matches(format!("{}b", "*a".repeat(1_000)).as_bytes(), label.as_bytes()));
         for (pattern, label, want) in

@@ -31,7 +31,7 @@ impl Drop for MountedImage {
 }
 
 #[test]
-fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
+fn implied_directories_inherit_their_attributes_from_lower_layers() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let mode = |path: &str, mode: u32| {

@@ -40,7 +40,7 @@ pub(super) fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
 }
 
 #[test]
-fn an_image_for_other_machines_replaces_none_that_runs_here() {
+fn an_image_for_another_platform_does_not_replace_a_native_one() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let own = archive(&[(architecture(), "")]);
@@ -53,7 +53,7 @@ fn an_image_for_other_machines_replaces_none_that_runs_here() {
 }
 
 #[test]
-fn the_variant_for_all_processors_wins_in_any_order() {
+fn the_baseline_cpu_variant_wins_in_any_order() {
     let own = architecture();
     let baseline = if architecture() == "arm64" { "v8" } else { "v1" };
     for platforms in
@@ -67,7 +67,7 @@ fn the_variant_for_all_processors_wins_in_any_order() {
 }
 
 #[test]
-fn an_index_for_other_machines_names_them() {
+fn the_error_for_an_index_without_a_matching_platform_lists_its_platforms() {
     let dir = tempfile::tempdir().expect("tempdir");
     let error = load(&store(dir.path()), dir.path(), &archive(&[("arm", "v7")]), "").expect_err("nothing fits");
     assert!(error.to_string().contains(r#"only for ["linux/arm/v7"]"#), "{error}");

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_is_a_reference_that_stays_the_same_or_an_error() {
+    fn any_string_parses_to_a_stable_reference_or_an_error() {
         let hex = "0123456789abcdef".repeat(4);
         let digest = format!("@sha256:{hex}");
         let parts = [

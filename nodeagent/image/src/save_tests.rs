@@ -50,7 +50,7 @@ fn everything(top: &Path) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn what_is_saved_is_what_was_loaded_for_us_and_for_others() {
+fn a_saved_image_matches_the_loaded_one_for_minipod_and_other_tools() {
     let dir = tempfile::tempdir().expect("tempdir");
     let first = dir.path().join("first");
     let second = dir.path().join("second");
@@ -120,7 +120,7 @@ fn what_is_saved_is_what_was_loaded_for_us_and_for_others() {
 }
 
 #[test]
-fn a_saved_image_has_the_names_that_it_was_asked_for_by() {
+fn a_saved_image_has_the_requested_names() {
     let dir = tempfile::tempdir().expect("tempdir");
     let here = store(&dir.path().join("here"));
     let image = |content: &str| oci(&[tarball(&[(FILE, "shared", "")]), tarball(&[(FILE, "a", content)])], |_, _| {});

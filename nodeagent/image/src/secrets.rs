@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_by_registry_and_what_is_wrong_with_them() {
+    fn pull_secrets_are_parsed_by_registry_and_errors_are_reported() {
         let secrets: BTreeMap<&str, BTreeMap<String, Vec<u8>>> = [
             ("one", CONFIG, r#"{"auths": {"https://index.docker.io/v1/": {"auth": "YTpi"}, "kept.elsewhere": {}, "r:5000": {"username": "u", "password": "p"}}}"#),
             ("two", OLD_CONFIG, r#"{"r:5000": {"username": "late", "password": "p"}, "old": {"username": "o", "password": "q"}}"#),

@@ -439,7 +439,7 @@ fn digest_mismatches_are_rejected() {
 }
 
 #[test]
-fn bombs_are_stopped_by_what_they_unpack() {
+fn decompression_bombs_are_limited_by_unpacked_size() {
     let dir = tempfile::tempdir().expect("tempdir");
     let limits = Limits { unpacked_bytes: 3 << 20, entries: 20, archive_bytes: 1 << 20, ..Limits::default() };
     let store = open(dir.path(), limits).expect("a store");
@@ -603,7 +603,7 @@ fn a_slow_load_blocks_no_other_operation() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_keeps_no_image() {
+fn a_future_timestamp_does_not_protect_an_image_from_collection() {
     let dir = tempfile::tempdir().expect("tempdir");
     let archive = oci(&[tarball(&[(FILE, "a", "a")])], no_change);
     let mut record = load(&store(dir.path()), dir.path(), &archive, "").expect("load").remove(0);
@@ -649,7 +649,7 @@ fn a_record_of_an_older_agent_is_known_by_its_digest() {
 }
 
 #[test]
-fn what_a_crash_left_is_gone_at_the_next_start() {
+fn crash_leftovers_are_removed_at_the_next_start() {
     let dir = tempfile::tempdir().expect("tempdir");
     let layer = tarball(&[(FILE, "a", "a")]);
     let image = load(&store(dir.path()), dir.path(), &oci(&[layer], no_change), "").expect("load").remove(0);

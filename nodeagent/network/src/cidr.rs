@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_overlap_when_one_has_the_other() {
+    fn ranges_overlap_when_one_contains_the_other() {
         let range = |text: &str| text.parse::<Cidr>().expect("a range");
         for (one, other, want) in [
             ("10.42.1.0/24", "10.42.1.0/24", true),

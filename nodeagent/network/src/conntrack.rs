@@ -161,7 +161,7 @@ mod tests {
     use crate::nfnetlink::encode;
 
     #[test]
-    fn connections_without_an_end_are_known_by_who_opened_them_and_to_which_port() {
+    fn open_connections_are_identified_by_initiator_and_port() {
         // The kernel marks these attributes as nested (NLA_F_NESTED).
         let nested = |kind: u16, parts: &[Vec<u8>]| encode(kind | 1 << 15, &parts.concat());
         for (protocol, is_one) in [(UDP, true), (SCTP, true), (6, false)] {

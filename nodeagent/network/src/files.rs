@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_chooses_whose_resolver() {
+    fn the_dns_policy_selects_the_resolver() {
         let dns = ["10.0.0.10".parse().expect("ip")];
         let node = "nameserver 192.0.2.53\nsearch lan corp\noptions edns0 ndots:2\n";
         let cluster = "nameserver 10.0.0.10\nsearch ns.svc.cluster.local svc.cluster.local cluster.local lan corp\noptions ndots:5\n";

@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_of_the_node_lead_to_pods() {
+    fn host_ports_are_forwarded_to_pods() {
         let config = config("mp0");
         let without = rules(&config, &RuleInputs::default(), true);
         let guard = "iifname \"mp0\" ip daddr 127.0.0.0/8 drop";
@@ -459,7 +459,7 @@ mod tests {
 
     /// Needs root. The network namespace is destroyed with the test's thread.
     #[test]
-    fn this_nft_takes_the_sample_and_keeps_nothing_of_it() {
+    fn the_installed_nft_accepts_the_sample_rules_without_keeping_them() {
         let test = || {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("this test needs root");
             try_sample().expect("the sample");

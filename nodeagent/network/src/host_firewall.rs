@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machines_own_rules_are_read() {
+    fn host_firewall_rules_are_parsed() {
         let chain = |text: &str| Chain { name: "FORWARD", text: text.to_owned() };
         assert!(!chain("-P FORWARD ACCEPT\n").drops_by_default());
         let closed = chain("-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i mp0 -j ACCEPT\n");

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn exhausted_says_so_and_recovers() {
+    fn address_exhaustion_is_reported_and_recovers() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut ipam = Ipam::open(dir.path(), cidr("10.9.0.0/30")).expect("open");
         let only = ipam.reserve("a").expect("reserve");
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_leaves_nothing_that_counts() {
+    fn a_crash_leaves_no_stale_allocation() {
         let dir = tempfile::tempdir().expect("a directory");
         let range = cidr("10.9.0.0/24");
         let mut ipam = Ipam::open(dir.path(), range).expect("open");
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn another_process_is_respected() {
+    fn allocations_of_another_process_are_respected() {
         let dir = tempfile::tempdir().expect("a directory");
         let range = cidr("10.9.0.0/24");
         let mut one = Ipam::open(dir.path(), range).expect("open");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn reconcile_frees_the_dead() {
+    fn reconcile_frees_the_addresses_of_deleted_pods() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut ipam = Ipam::open(dir.path(), cidr("10.9.0.0/24")).expect("open");
         for uid in ["a", "b", "c"] {
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn many_at_once() {
+    fn concurrent_allocations_get_distinct_addresses() {
         let dir = tempfile::tempdir().expect("a directory");
         let ipam = Mutex::new(Ipam::open(dir.path(), cidr("10.9.0.0/24")).expect("open"));
         let all: Vec<Ipv4Addr> = std::thread::scope(|scope| {

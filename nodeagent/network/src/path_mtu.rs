@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_echoes_do_not_make_a_path_narrow() {
+    fn lost_echoes_do_not_lower_the_path_mtu() {
         let mut search = MtuSearch::new(1_420, None);
         for answered in [&[SMALL_BYTES][..], &[], &[], &[], &[SMALL_BYTES], &[SMALL_BYTES, 1_420]] {
             search.record(answered);

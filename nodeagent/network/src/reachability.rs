@@ -207,7 +207,7 @@ mod tests {
     /// Each case has the replies in order (`p`: over the pod network, `n`: only at the node's own address, `-`: none),
     /// then whether the tunnel is used in the end, and the expected reachability.
     #[test]
-    fn a_path_that_does_not_work_is_left() {
+    fn a_failing_path_is_abandoned() {
         for (tunnel, results, uses_tunnel, reach) in [
             (Tunnel::Needed, "", false, "unknown"),
             (Tunnel::Needed, "---------", false, "unknown"),
@@ -253,7 +253,7 @@ mod tests {
 
     /// The two nodes begin to probe at different times. A probe succeeds only while both use the tunnel.
     #[test]
-    fn two_nodes_meet_in_the_tunnel() {
+    fn two_nodes_both_fall_back_to_the_tunnel() {
         for late in 0..24 {
             let mut a = one(&[]);
             let mut b = one(&[]);

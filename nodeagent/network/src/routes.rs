@@ -416,7 +416,7 @@ mod tests {
     /// The bridge of the first node is on this machine. The second node is on another machine, whose network gives
     /// every machine this address.
     #[test]
-    fn two_nodes_of_one_address_are_one_machine_or_lost_to_each_other() {
+    fn two_nodes_with_one_address_share_a_machine_or_are_mutually_unreachable() {
         let local = Hop { is_local: true, ..hop(2) };
         let nodes = ["10.1.0.0/24", "10.42.1.0/24"];
         let nodes = nodes.map(|text| (NodeRoute { pod_cidr: cidr(text), via: ip("10.0.0.1") }, Ok(local)));
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn no_route_takes_the_place_of_the_bridges() {
+    fn no_route_replaces_the_bridge_route() {
         let wire = Link { index: 2, has_neighbours: true, ..Link::default() };
         let nodes = ["10.42.0.0/24", "10.42.0.0/25", "10.42.1.0/24"];
         let nodes = nodes.map(|text| (NodeRoute { pod_cidr: cidr(text), via: ip("10.0.0.7") }, Ok(hop(2))));
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_link_counts_for_all() {
+    fn the_smallest_link_mtu_applies_to_all() {
         let link = |index, mtu| Link { index, mtu, has_neighbours: true, ..Link::default() };
         let node = |n: u8, link| {
             let route = NodeRoute { pod_cidr: cidr(&format!("10.42.{n}.0/24")), via: Ipv4Addr::new(10, 0, n, 1) };

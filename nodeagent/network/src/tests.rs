@@ -183,7 +183,7 @@ fn a_new_sandbox_keeps_the_address() {
 }
 
 #[test]
-fn a_pod_that_goes_leaves_nothing() {
+fn a_removed_pod_leaves_no_network_state() {
     on_a_node(|dir| {
         let network = open(dir);
         // While the test holds the namespace, the veth stays for half a second. A detach that waits for it is slow
@@ -225,7 +225,7 @@ fn a_namespace_that_is_held_loses_its_veth() {
 }
 
 #[test]
-fn reconcile_keeps_only_the_living() {
+fn reconcile_keeps_only_running_pods() {
     on_a_node(|dir| {
         let network = open(dir);
         let spaces: Vec<Netns> = (0..4).map(|_| netns()).collect();
@@ -634,7 +634,7 @@ fn the_tunnel_follows_its_port() {
 }
 
 #[test]
-fn pods_get_through_the_machines_own_rules() {
+fn pod_traffic_passes_the_host_firewall() {
     on_a_node(|dir| {
         let other = netns();
         wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &other);
@@ -666,7 +666,7 @@ fn pods_get_through_the_machines_own_rules() {
 
 /// The node has the rules that version 0.1.1 has left beside Docker. The backend stands for a pod of another node.
 #[test]
-fn node_ports_get_through_the_machines_own_rules_to_other_nodes() {
+fn node_port_traffic_passes_the_host_firewall_to_other_nodes() {
     use minipod_proto::v1::ServiceRoute;
     use minipod_proto::v1::service_route::{Endpoint, Port};
 
@@ -785,7 +785,7 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
 }
 
 #[test]
-fn nobody_sends_a_pod_more_than_the_machines_link_takes() {
+fn packets_to_a_pod_never_exceed_the_host_link_mtu() {
     on_a_node(|dir| {
         let other = netns();
         wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &other);
@@ -807,7 +807,7 @@ fn nobody_sends_a_pod_more_than_the_machines_link_takes() {
 }
 
 #[test]
-fn ports_of_the_node_lead_to_pods() {
+fn host_ports_are_forwarded_to_pods() {
     on_a_node(|dir| {
         let network = open(dir);
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("run ip").success());
@@ -940,7 +940,7 @@ fn a_udp_flow_started_without_rules_reaches_the_pod_after_repair() {
 }
 
 #[test]
-fn exhaustion_is_an_error_and_ends() {
+fn address_exhaustion_is_a_recoverable_error() {
     on_a_node(|dir| {
         let network = Network::open(config(dir, "10.99.0.0/30")).expect("a network");
         let a = netns();
@@ -981,7 +981,7 @@ fn the_namespace_of_a_process() {
 }
 
 #[test]
-fn many_pods_at_once_and_their_time() {
+fn many_pods_attach_concurrently_in_time() {
     on_a_node(|dir| {
         let network = open(dir);
         let spaces: Vec<Netns> = (0..40).map(|_| netns()).collect();

@@ -149,7 +149,7 @@ mod tests {
     use crate::protocol::{EventKind, Run, put_frame};
 
     #[test]
-    fn a_lock_tells_the_living_from_the_dead() {
+    fn a_lock_distinguishes_running_from_dead_supervisors() {
         let dir = tempfile::tempdir().expect("tempdir");
         assert_eq!(liveness(dir.path()).expect("look"), SupervisorLiveness::Never);
         let file = File::create(dir.path().join(files::LOCK)).expect("create");

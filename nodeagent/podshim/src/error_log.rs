@@ -17,7 +17,7 @@ pub fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn control_characters_become_text() {
+    fn control_characters_are_escaped_in_the_error_log() {
         assert_eq!(super::one_line("run \"a\nb\u{1b}\""), r#"run "a\nb\u{1b}""#);
     }
 }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_may_have_any_name() {
+    fn any_process_name_is_parsed() {
         let stat = "7 (a) b (c) S 1 6 5 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4242 1 1";
         assert_eq!(ProcessInfo::read(7, stat), Some(ProcessInfo { pid: 7, parent: 1, session: 5, start_ticks: 4242 }));
         assert_eq!(ProcessInfo::read(7, "7 (x"), None);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_known_by_its_start() {
+    fn a_process_is_identified_by_its_start_time() {
         let me = std::process::id();
         let ticks = start_ticks(me).expect("procfs is mounted");
         assert!(same_process(me, ticks).is_some());

@@ -9,7 +9,7 @@ use crate::support::{Pod, alive, until};
 const WINDOW: Window = Window { rows: 24, columns: 80 };
 
 #[test]
-fn output_from_now_on_and_the_exit_code() {
+fn attach_streams_new_output_and_the_exit_code() {
     let mut pod = Pod::new();
     let script =
         "echo before; while read line; do echo got $line; echo err >&2; [ $line = bye ] && exit 6; done; exit 9";
@@ -50,7 +50,7 @@ fn output_from_now_on_and_the_exit_code() {
 }
 
 #[test]
-fn the_first_user_gets_all_output_since_the_start() {
+fn the_first_client_gets_all_output_since_the_start() {
     let mut pod = Pod::new();
     let from_start = |name: &str| Attach { name: name.into(), stdin: true, from_start: true, ..Attach::default() };
     let numbers: String = (1..=200_000).map(|number| format!("{number}\n")).collect();
@@ -100,7 +100,7 @@ fn the_first_user_gets_all_output_since_the_start() {
 }
 
 #[test]
-fn input_that_ends_with_its_first_user() {
+fn stdin_once_closes_when_the_first_client_disconnects() {
     let mut pod = Pod::new();
     for (name, goes) in [("closes", false), ("goes", true)] {
         let mut spec = pod.spec(name, "cat; echo end");
@@ -229,7 +229,7 @@ fn an_attached_client_that_reads_gets_all_output() {
 }
 
 #[test]
-fn a_user_who_goes_while_input_waits_leaves_nothing_behind() {
+fn a_client_that_disconnects_with_pending_input_leaks_nothing() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("a", "until [ -e /go ]; do sleep 0.02; done; read line; echo got $line; cat >/dev/null");
     spec.stdin = true;
@@ -275,7 +275,7 @@ fn a_client_of_a_previous_run_does_not_close_stdin_of_the_next() {
 }
 
 #[test]
-fn the_process_outlives_its_users_and_they_are_told_its_end() {
+fn the_process_outlives_its_clients_and_they_are_notified_of_its_exit() {
     let mut pod = Pod::new();
     pod.start(pod.spec("a", "sleep 1000"));
     let mut users: Vec<_> = (0..8).map(|_| pod.attach("a", true, None).expect("attached")).collect();
@@ -297,7 +297,7 @@ fn the_process_outlives_its_users_and_they_are_told_its_end() {
 }
 
 #[test]
-fn a_container_among_the_processes_of_another() {
+fn a_container_can_join_the_pid_namespace_of_another() {
     let mut pod = Pod::new();
     pod.start(pod.spec("target", "sleep 1234"));
     let mut spec =

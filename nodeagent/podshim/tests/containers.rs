@@ -27,7 +27,7 @@ fn exit_codes_output_and_environment() {
 }
 
 #[test]
-fn a_container_sees_itself_alone() {
+fn a_container_is_isolated_from_other_processes() {
     let mut pod = Pod::new();
     let (_, output) =
         pod.run("a", "echo $$; hostname; pwd; ps -o comm > /tmp/ps; grep -c . /tmp/ps; cat /proc/1/comm; id -u; umask");
@@ -189,7 +189,7 @@ fn a_start_that_fails_names_its_step() {
 }
 
 #[test]
-fn a_start_is_answered_again_and_not_done_twice() {
+fn a_repeated_start_request_is_idempotent() {
     let mut pod = Pod::new();
     let first = pod.start(pod.spec("a", "echo once; sleep 1000"));
     assert_eq!(pod.start(pod.spec("a", "echo twice")), first);
@@ -318,7 +318,7 @@ fn identity_capabilities_and_limits() {
 
 /// For example, the fine-grained profile of Kubernetes' seccomp tutorial does not allow close_range.
 #[test]
-fn a_filter_has_to_allow_only_what_the_program_wants() {
+fn a_seccomp_filter_needs_to_allow_only_the_syscalls_of_the_command() {
     let mut pod = Pod::new();
     let step = |code: u16, no: u8, k: u32| [&code.to_ne_bytes()[..], &[0, no], &k.to_ne_bytes()].concat();
     let call = u32::try_from(libc::SYS_close_range).expect("a number");
@@ -357,7 +357,7 @@ fn what_the_node_does_not_permit_is_a_warning() {
 }
 
 #[test]
-fn files_of_the_kernel_are_hidden_and_devices_bare() {
+fn kernel_paths_are_masked_and_devices_are_minimal() {
     let mut pod = Pod::new();
     let script = r#"
         wc -c < /proc/interrupts; ls /sys/firmware | wc -l
@@ -687,7 +687,7 @@ fn limits_hold() {
 }
 
 #[test]
-fn sysctls_are_the_sandboxs() {
+fn sysctls_apply_to_the_sandbox() {
     let before = fs::read_to_string("/proc/sys/net/ipv4/ip_forward").expect("ip_forward");
     let sysctl = |name: &str, value: &str| Sysctl { name: name.into(), value: value.into() };
     let sysctls = vec![sysctl("net.ipv4.ip_forward", "1"), sysctl("kernel.msgmax", "4242")];
@@ -699,7 +699,7 @@ fn sysctls_are_the_sandboxs() {
 }
 
 #[test]
-fn output_that_flows_on_after_the_end_is_waited_for() {
+fn output_that_continues_after_exit_is_drained() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     // Another container writes to the first one's stdout, for longer than the supervisor waits for an idle output.
     pod.start(pod.spec("first", "echo $$; until [ -e /go ]; do sleep 0.02; done; exit 7"));

@@ -58,7 +58,7 @@ fn exec_runs_inside_the_container_with_its_privileges() {
 }
 
 #[test]
-fn a_container_full_of_processes_says_so() {
+fn exec_reports_a_container_at_its_pid_limit() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("a", "sleep 1000 & sleep 1000 & echo full; wait");
     spec.limits = Some(Limits { pids_limit: Some(3), ..Limits::default() });
@@ -76,7 +76,7 @@ fn a_container_full_of_processes_says_so() {
 /// The container's cgroup enables controllers for its children, and then accepts no processes itself. With cgroup
 /// version 2, containers with systemd, k3s or Docker do this.
 #[test]
-fn a_container_may_have_moved_its_processes_to_a_group_below() {
+fn exec_works_when_a_container_moved_its_processes_to_a_child_cgroup() {
     let mut pod = Pod::new();
     let script = "cd /sys/fs/cgroup; if [ -e cgroup.subtree_control ]; then \
                   mkdir init && echo 1 >init/cgroup.procs && echo +pids >cgroup.subtree_control || exit 4; fi; \
@@ -143,7 +143,7 @@ fn a_refusal_names_the_reason() {
 }
 
 #[test]
-fn it_ends_with_its_user_and_with_its_container() {
+fn exec_terminates_with_its_client_and_with_its_container() {
     let mut pod = pod_with("sleep 1000");
     let process = pod.exec("a", &["sleep", "1001"], false).expect("runs");
     let pid = process.pid;
@@ -164,7 +164,7 @@ fn it_ends_with_its_user_and_with_its_container() {
 
 /// Like most apps, the container's main process does not reap orphans.
 #[test]
-fn all_that_it_has_started_ends_with_it() {
+fn child_processes_terminate_with_the_exec_process() {
     let mut pod = Pod::new();
     let first = pod.start(pod.spec_of("a", 0, &["sleep", "1000"])).pid;
     let group = Cgroups::detect().expect("cgroups").pod(&pod.root, &pod.uid).child("a.0");
@@ -210,7 +210,7 @@ fn all_that_it_has_started_ends_with_it() {
 }
 
 #[test]
-fn a_slow_reader_holds_back_its_own_program_only() {
+fn a_slow_reader_blocks_only_its_own_process() {
     let mut pod = pod_with("sleep 1000");
     let mut flood = pod.exec("a", &["yes"], false).expect("runs");
     std::thread::sleep(Duration::from_millis(300));
@@ -230,7 +230,7 @@ fn a_slow_reader_holds_back_its_own_program_only() {
 }
 
 #[test]
-fn output_held_open_by_others_does_not_hold_the_end() {
+fn output_held_open_by_other_processes_does_not_delay_the_exit() {
     let pod = pod_with("sleep 1000");
     let mut process = pod.exec("a", &["sh", "-c", "echo out; sleep 1000 & exit 4"], false).expect("runs");
     assert_eq!(process.finish().2, 4);
@@ -286,7 +286,7 @@ fn a_shared_pid_namespace_works_too() {
 }
 
 #[test]
-fn a_terminal_is_the_containers_own_and_has_the_size_that_it_is_told() {
+fn an_exec_terminal_belongs_to_the_container_and_has_the_requested_size() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("a", "sleep 1000");
     spec.user = Some(User { uid: 1000, gid: 1000, groups: vec![] });
@@ -395,7 +395,7 @@ fn a_container_without_terminals_is_refused_one() {
 }
 
 #[test]
-fn a_full_input_does_not_hide_that_the_user_has_gone() {
+fn a_client_disconnect_is_detected_while_stdin_is_full() {
     let pod = pod_with("sleep 1000");
     let mut process = pod.exec("a", &["sleep", "1001"], true).expect("runs");
     let pid = process.pid;

@@ -14,7 +14,7 @@ use crate::support;
 use crate::support::{Agent, Pod, alive, until};
 
 #[test]
-fn a_new_agent_hears_what_happened_without_one() {
+fn a_new_agent_receives_the_events_from_while_no_agent_ran() {
     let mut pod = Pod::new();
     let long = pod.start(pod.spec("long", "sleep 1000"));
     pod.start(pod.spec("short", "sleep 0.3; exit 6"));
@@ -105,7 +105,7 @@ fn a_frozen_pod_ends_at_its_deadline_without_an_agent() {
 }
 
 #[test]
-fn events_are_on_disk_before_they_are_heard() {
+fn events_are_persisted_before_they_are_delivered() {
     let mut pod = Pod::new();
     pod.run("a", "exit 3");
     pod.shim.kill().expect("kill");
@@ -122,7 +122,7 @@ fn events_are_on_disk_before_they_are_heard() {
 }
 
 #[test]
-fn nothing_goes_on_without_its_supervisor() {
+fn no_process_outlives_its_supervisor() {
     for share_pid in [false, true] {
         let mut pod = Pod::with(SandboxSpec { share_pid, ..SandboxSpec::default() });
         let started = pod.start(pod.spec("a", "sleep 1000 & (setsid sleep 1001 &); sleep 1002"));
@@ -190,7 +190,7 @@ fn the_sandbox_ends_with_its_infra_container_and_is_made_anew() {
 }
 
 #[test]
-fn requests_that_do_not_fit_are_refused_and_harmless() {
+fn invalid_requests_are_refused_without_side_effects() {
     let mut pod = Pod::spawn();
     let refused = pod.try_start(pod.spec("early", "true")).expect_err("no sandbox yet");
     assert_eq!(refused.fault(), Fault::Request);
@@ -216,7 +216,7 @@ fn requests_that_do_not_fit_are_refused_and_harmless() {
 }
 
 #[test]
-fn stop_takes_everything() {
+fn stop_cleans_up_the_whole_pod() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     let mut pids = vec![pod.agent.state().pause_pid];
     for name in ["a", "b"] {

@@ -13,7 +13,7 @@ fn run_dir() -> tempfile::TempDir {
 }
 
 #[test]
-fn an_assigned_spare_becomes_the_pods_supervisor() {
+fn an_assigned_prestarted_supervisor_runs_the_pod() {
     let dir = run_dir();
     let mut spare = Spare::start();
     let command_line = || {
@@ -46,7 +46,7 @@ fn an_assigned_spare_becomes_the_pods_supervisor() {
 }
 
 #[test]
-fn a_spare_ends_with_its_agent() {
+fn a_prestarted_supervisor_exits_with_its_agent() {
     let mut spare = Spare::start();
     drop(spare.socket);
     let status = spare.process.wait().expect("wait");
@@ -69,7 +69,7 @@ fn an_invalid_assignment_leaves_no_supervisor() {
 }
 
 #[test]
-fn a_spare_that_dies_releases_its_unread_assignment() {
+fn a_prestarted_supervisor_that_dies_releases_its_unread_assignment() {
     let dir = run_dir();
     let mut spare = Spare::start();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(spare.process.id().cast_signed()), nix::sys::signal::SIGSTOP)
@@ -121,7 +121,7 @@ fn the_first_sandbox_uses_the_prepared_network_namespace() {
 
 /// After a failed sandbox, the prepared resources are gone. The supervisor must then make everything itself.
 #[test]
-fn a_sandbox_that_fails_leaves_a_supervisor_that_can_make_one() {
+fn a_supervisor_can_create_a_sandbox_after_a_failed_attempt() {
     let mut pod = Pod::of_spare();
     let wrong = SandboxSpec { attempt: 1, hostname: "x".repeat(100), ..SandboxSpec::default() };
     pod.create_sandbox(wrong);

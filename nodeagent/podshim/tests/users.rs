@@ -31,7 +31,7 @@ fn status_line(pid: u32, name: &str) -> Vec<u64> {
 }
 
 #[test]
-fn root_inside_is_somebody_else_outside() {
+fn container_root_maps_to_an_unprivileged_host_user() {
     let mut pod = Pod::with(own_users());
     let script = "id -u; cat /proc/self/uid_map /proc/self/gid_map | tr -s ' '; touch /made; chown 5:6 /made; ls -n /made | \
                   awk '{print $3, $4}'; ls -nd / /bin/sh /dev /dev/null | awk '{print $3}' | tr '\\n' ' '; echo; \
@@ -148,7 +148,7 @@ fn nested_containers_need_an_open_procfs() {
 }
 
 #[test]
-fn volumes_show_the_ids_that_the_pod_knows() {
+fn volumes_show_the_ids_of_the_pods_user_namespace() {
     let mut pod = Pod::with(own_users());
     let dir = pod.data.path().join("volumes");
     let location = |name: &str| {

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn more_ingresses_give_a_namespace_no_more_turns() {
+    async fn more_ingresses_do_not_raise_the_queue_share_of_a_namespace() {
         let passwords = Arc::new(PasswordVerifier::default());
         let busy = passwords.hashing.lock().await;
         let mut checks = tokio::task::JoinSet::new();

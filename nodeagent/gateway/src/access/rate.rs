@@ -90,7 +90,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     #[test]
-    fn a_burst_passes_and_then_the_rate() {
+    fn a_burst_is_allowed_and_then_the_rate_limit_applies() {
         let rate = RateLimit { per_minute: 60, burst: 3, exempt: Vec::new() };
         let mut buckets = Generations::default();
         let mut passed = |second: u64| (0..10).filter(|_| buckets.take(1, &rate, second * SECOND).is_ok()).count();

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_of_a_client_changes_its_address() {
+    fn client_headers_cannot_spoof_the_client_address() {
         let pieces = [",", " ", "10.0.0.5", "192.0.2.7", "::1", "[", "]", ":80", "\"", "x", ";"];
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..5_000 {

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_headers_are_found_however_the_head_is_cut() {
+    fn both_framing_headers_are_found_with_any_chunking() {
         let mut random = fastrand::Rng::with_seed(1);
         for (head, want) in [
             ("POST / HTTP/1.1\r\nContent-Length: 4\r\nTRANSFER-ENCODING: chunked\r\n\r\n", true),

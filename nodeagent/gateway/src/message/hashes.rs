@@ -81,7 +81,7 @@ mod tests {
     const PASSWORD: &[u8] = b"open sesame, and be quick";
 
     #[test]
-    fn only_the_password_fits_a_hash_and_no_damaged_hash_fits() {
+    fn only_the_correct_password_matches_and_a_corrupt_hash_never_does() {
         let mut random = fastrand::Rng::with_seed(1);
         for hash in HASHES {
             assert!(verify(PASSWORD, hash), "{hash}");

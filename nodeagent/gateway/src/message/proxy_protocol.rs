@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_names_its_client_and_its_end() {
+    fn a_proxy_header_yields_the_client_address_and_its_length() {
         for (header, client) in valid() {
             let origin = client.map(|client| Origin { client: client.parse().expect("an address"), port: 443 });
             assert_eq!(parse(&[&header[..], b"GET /\r\n"].concat()), Header::Complete(header.len(), origin));

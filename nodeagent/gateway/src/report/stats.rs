@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loud_logs_stay_bounded_and_do_not_flush_a_quiet_one() {
+    fn busy_logs_stay_bounded_and_do_not_evict_a_quiet_one() {
         let registry = Arc::new(Registry::default());
         let long = "/ä".repeat(500);
         let record = |stats: &Stats| {

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_others_share_the_turns_of_a_bad_endpoint() {
+    fn the_traffic_of_a_failed_endpoint_is_spread_over_the_others() {
         let endpoints = [0, 1, 2].map(|port| Endpoint { address: ([10; 4], port).into(), token: port.into() });
         let counts = |token, failed: &[usize], avoided: &[u16]| {
             let failed: Vec<_> = failed.iter().map(|index| endpoints[*index].address).collect();

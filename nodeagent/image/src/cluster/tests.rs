@@ -137,7 +137,7 @@ fn older(version: &ImageVersion) -> ImageVersion {
 }
 
 #[tokio::test]
-async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
+async fn each_archive_format_gives_the_same_image_as_a_single_node_load() {
     let plain = tarball(&[(FILE, "a", "a")]);
     let config = json!({"config": {"Cmd": ["c"]}, "rootfs": {"diff_ids": [sha(&plain)]}}).to_string();
     let manifest = r#"[{"Config":"c.json","Layers":["l/layer.tar"]}]"#;
@@ -220,7 +220,7 @@ async fn a_blob_must_unpack_to_its_layer_even_if_the_holder_has_that_layer() {
 }
 
 #[tokio::test]
-async fn all_architectures_with_blobs_are_described_and_a_foreign_one_displaces_nothing() {
+async fn all_architectures_with_blobs_are_described_and_a_non_native_one_replaces_nothing() {
     let holder = TestNode::new();
     let own = architecture();
     let mut files = files_of(&platform_tests::archive(&[(own, "v9"), (own, "v1"), ("riscv64", "v1"), ("s390x", "v1")]));
@@ -290,7 +290,7 @@ async fn a_wrong_blob_is_read_again_and_never_unpacked() {
 }
 
 #[tokio::test]
-async fn the_cluster_has_to_bring_a_private_layer_itself() {
+async fn a_cluster_image_must_supply_its_private_layers_itself() {
     let holder = TestNode::new();
     let node = TestNode::new();
     let credentials = Credentials { user: "u".into(), password: "p".into() };

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_is_an_address_that_can_be_asked_or_an_error() {
+    fn any_string_parses_to_a_usable_address_or_an_error() {
         let parts = [
             "a", "a.b", "10.0.0.1", "[::1]", ":", ":5000", "/", "//", "v2", "http://", "https://", "@", "?", "#", "%",
             "é", "_", ".", "-", "A", "=", " ",
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirrors_path_may_be_the_beginning_of_names_or_the_place_of_the_api() {
+    fn a_mirror_path_is_a_repository_prefix_or_the_api_root() {
         let read = |text: &str| {
             let all = Address::parse_mirror(text)?;
             Ok::<_, String>(all.into_iter().map(|one| (one.api, one.prefix)).collect::<Vec<_>>())
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn names_begin_with_what_the_mirror_puts_before_them() {
+    fn repository_names_get_the_mirror_prefix() {
         let mirror = Address::parse("a.example/cache").expect("fine");
         assert_eq!(
             (mirror.name(), mirror.repository("library/x")),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_known_by_its_names() {
+    fn local_host_names_are_recognized() {
         for (host, is) in [
             ("localhost", true),
             ("localhost:5000", true),

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_the_operators_is_trusted_for_its_name_and_time() {
+    fn a_configured_certificate_is_trusted_for_its_name_and_validity_period() {
         // An error means that another test has installed the TLS provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let year =

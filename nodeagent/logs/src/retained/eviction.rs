@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_pushes_out_its_own_logs() {
+    fn a_log_flood_evicts_its_own_logs() {
         for (what, pods, limit, expected) in [
             ("all fit", "ax1 ax1!", 2, &[][..]),
             ("the oldest goes", "ax1 ax1 ax1", 2, &[0]),

@@ -265,7 +265,7 @@ fn a_flood_of_pods_stays_within_the_limits_and_does_not_evict_an_earlier_crash()
 }
 
 #[test]
-fn lower_limits_hold_after_a_restart_and_a_full_disk_takes_all_logs() {
+fn lower_limits_apply_after_a_restart_and_a_full_disk_evicts_all_logs() {
     let mut node = TestNode::new(LIMITS);
     for (uid, exit_code) in [("a", 1), ("b", 0), ("c", 0), ("d", 0)] {
         node.run_and_delete(uid, "ns", exit_code);
@@ -340,7 +340,7 @@ async fn an_interrupted_agent_leaves_whole_logs_or_none() {
 }
 
 #[test]
-fn a_failed_copy_and_a_pod_with_nothing_to_tell_leave_no_file() {
+fn a_failed_copy_and_a_pod_with_nothing_to_retain_leave_no_file() {
     let node = TestNode::new(LIMITS);
     node.start("full", "ns");
     fs::create_dir_all(node.retained.dir.join("full")).expect("mkdir");

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_never_means_plain_text() {
+    fn a_corrupt_file_never_disables_encryption() {
         let dir = tempfile::tempdir().expect("a directory");
         let stored = || ViewFile::read(dir.path()).content;
         let mut file = ViewFile::read(dir.path());

@@ -431,7 +431,7 @@ mod tests {
     use crate::encryption::plan::tests::{node_of, peer};
 
     #[test]
-    fn a_frozen_device_goes_after_ten_idle_minutes() {
+    fn a_frozen_device_is_removed_after_ten_idle_minutes() {
         let start = Instant::now();
         let mut idle = None;
         for (seconds, sent, want) in [(0, 5, true), (599, 5, true), (700, 6, true), (1_299, 6, true), (1_300, 6, false)]

@@ -209,7 +209,7 @@ fn policies_of_an_older_api_server_hold() {
 }
 
 #[test]
-fn a_pod_that_is_gone_keeps_a_deleted_policy_until_it_has_ended() {
+fn a_deleted_pod_keeps_a_deleted_policy_until_it_terminates() {
     on_a_node(|dir| {
         let mut node = Node::new(dir);
         node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
@@ -326,7 +326,7 @@ fn random_rule(rng: &mut fastrand::Rng, is_egress: bool) -> Rule {
 }
 
 #[test]
-fn changes_lead_to_the_same_rules_as_a_new_start() {
+fn incremental_changes_give_the_same_rules_as_a_full_rebuild() {
     on_a_node(|_| {
         let mut rng = fastrand::Rng::with_seed(2);
         let mut known = KnownPolicies::default();

@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_lead_to_the_same_frontends_as_a_new_start() {
+    fn incremental_changes_give_the_same_frontends_as_a_full_rebuild() {
         for seed in 0..200 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let mut routing = Routing::new("a");

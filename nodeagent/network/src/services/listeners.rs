@@ -117,7 +117,7 @@ mod tests {
 
     /// Needs root. The network namespace is destroyed with the test's thread.
     #[test]
-    fn only_programs_that_ipv4_clients_reach_are_listeners() {
+    fn only_sockets_reachable_over_ipv4_count_as_listeners() {
         let test = || {
             unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
             for words in ["link set lo up", "address add 192.0.2.1/32 dev lo"] {

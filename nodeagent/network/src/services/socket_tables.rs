@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn any_address_is_read_back_and_no_cut_line_is_a_socket() {
+    fn any_address_round_trips_and_truncated_lines_are_ignored() {
         for seed in 0..200 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let bytes = rng.u128(..).to_be_bytes();

@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_to_no_service_keeps_its_sender_whatever_its_mark() {
+    fn a_non_service_packet_keeps_its_source_address_whatever_its_mark() {
         in_own_network(|layout| {
             for arguments in ["link set lo up", "address add 192.0.2.1/32 dev lo", "address add 192.0.2.2/32 dev lo"] {
                 assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());

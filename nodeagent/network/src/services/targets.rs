@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_range_allows_nobody() {
+    fn an_invalid_source_range_allows_no_client() {
         for (texts, want) in [
             (
                 "10.1.2.3/16 10.1.0.0/24 10.1.7.0/24 10.2.0.0/16 10.2.0.0/16 9.9.9.9/32",

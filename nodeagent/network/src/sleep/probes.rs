@@ -34,7 +34,7 @@ mod tests {
     use crate::tests::{BRIDGE, netns, on_a_node, open};
 
     #[test]
-    fn no_foreign_mark_makes_a_client_a_probe() {
+    fn a_third_party_packet_mark_does_not_classify_a_client_as_a_probe() {
         on_a_node(|dir| {
             let network = open(dir);
             let pod = netns();

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_one_holder_soon_after_each_fault() {
+    fn a_vip_has_one_owner_soon_after_each_failure() {
         for seed in 0..200 {
             let mut link = Link::new(&mut fastrand::Rng::with_seed(seed));
             let first = link.holder_after(4_000);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_current_node_takes_the_address_of_an_outdated_one() {
+    fn only_an_up_to_date_node_takes_over_the_vip_of_an_outdated_one() {
         for seed in 0..50 {
             let mut link = Link::new(&mut fastrand::Rng::with_seed(seed));
             let first = link.holder_after(4_000);
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_process_goes_on_with_the_addresses_of_the_former_one() {
+    fn a_restarted_process_keeps_the_vips_of_its_predecessor() {
         let both = [ADDRESS, Ipv4Addr::new(192, 0, 2, 201)].map(|address| (address, Penalty::default())).into();
         assert_eq!(Election::new("a").decide(&both, &[ADDRESS].into(), 0).held, [ADDRESS].into());
     }

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_new_and_whole_packet_of_this_cluster_counts() {
+    fn only_a_fresh_and_intact_heartbeat_of_this_cluster_is_accepted() {
         let [mut sender, mut receiver, mut stranger] =
             [b"ours", b"ours", b"else"].map(|key| Signer::new(key).expect("random numbers"));
         let mut random = fastrand::Rng::with_seed(1);

@@ -131,7 +131,7 @@ mod tests {
     use crate::tests::{ip_output, netns};
 
     #[test]
-    fn an_address_and_its_heartbeats_take_the_link_of_the_route() {
+    fn a_vip_and_its_heartbeats_use_the_interface_of_the_route() {
         let node = netns();
         let ip = |words: &str| ip_output(&node, &words.split(' ').collect::<Vec<_>>());
         for (name, last, metric) in [("spare", 1, 700), ("cable", 2, 100), ("wifi", 3, 600)] {

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_told_which_cgroups_it_lacks() {
+    fn missing_cgroup_controllers_are_reported() {
         let v2 = "31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
         for (mounts, controllers, message) in [
             ("1 1 0:1 / / rw - ext4 /dev/sda rw\n", "", "no cgroup hierarchy is mounted"),

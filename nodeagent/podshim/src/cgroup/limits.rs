@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_become_files() {
+    fn limits_map_to_cgroup_files() {
         let limits = Limits {
             cpu_shares: Some(102),
             cpu_weight: Some(4),

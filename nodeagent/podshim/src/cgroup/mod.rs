@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_comes_and_goes_with_its_processes() {
+    fn a_cgroup_is_created_and_removed_with_its_processes() {
         let cgroups = Cgroups::detect().expect("cgroups are mounted");
         let root = format!("minipod-test-{}", std::process::id());
         let pod = cgroups.pod(&root, "pod");

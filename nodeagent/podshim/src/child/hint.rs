@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_no_program_says_what_it_is() {
+    fn the_hint_for_a_non_executable_file_gives_its_type() {
         let elf = |machine: u8| {
             let mut head = b"\x7fELF".to_vec();
             head.resize(18, 0);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_named_with_its_size() {
+    fn an_oversized_exec_input_is_reported_with_its_size() {
         let texts = |texts: &[&str]| -> Vec<CString> {
             texts.iter().map(|text| CString::new(*text).expect("no NUL")).collect()
         };

@@ -386,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controllers_that_share_a_hierarchy_share_its_place() {
+    fn controllers_that_share_a_hierarchy_share_its_mount_point() {
         let group = |name: &str, dir: &str| (name.to_owned(), PathBuf::from(dir));
         let groups = [group("cpu", "/c/x"), group("memory", "/m/x"), group("cpuacct", "/c/x")];
         let wanted = [(vec!["cpu", "cpuacct"], Path::new("/c/x")), (vec!["memory"], Path::new("/m/x"))];

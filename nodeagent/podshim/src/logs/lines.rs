@@ -345,7 +345,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_full_disk_costs_whole_lines_and_tears_none() {
+    fn a_full_disk_drops_whole_lines_and_writes_no_partial_ones() {
         let dir = small_disk(64 << 10);
         let mut lines = lines();
         let mut carry = Vec::with_capacity(MAX_LINE_BYTES);
@@ -386,7 +386,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_rotation_without_room_for_a_new_file_keeps_the_former_ones() {
+    fn a_rotation_on_a_full_disk_keeps_the_previous_files() {
         let dir = small_disk(1 << 20);
         let mut lines = lines();
         let mut carry = Vec::with_capacity(MAX_LINE_BYTES);

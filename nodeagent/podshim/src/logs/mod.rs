@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_writes_and_gives_back() {
+    fn the_log_thread_writes_output_and_returns_its_resources() {
         let dir = tempfile::tempdir().expect("tempdir");
         let mut logger = Logger::start().expect("start");
         let mut writers = Vec::new();

@@ -59,7 +59,7 @@ mod tests {
     /// Each process is given as `PID PARENT SESSION`. The last column lists the processes that must be found for the
     /// leader 10.
     #[test]
-    fn a_program_has_started_its_session_and_all_below_it() {
+    fn a_process_tree_includes_its_session_and_all_descendants() {
         for (what, all, wanted) in [
             ("nothing", "1 0 1, 2 1 1", ""),
             ("itself and a pipeline", "1 0 1, 10 0 10, 11 10 10, 12 10 10", "10 11 12"),

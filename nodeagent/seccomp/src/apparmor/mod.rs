@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_refused_where_the_kernel_has_not_what_it_asks_for() {
+    fn a_pod_is_refused_if_the_kernel_lacks_its_apparmor_profile() {
         let enabled = Support::Enabled { default: Err("no parser".to_owned()) };
         for (of_pod, own, refused) in [
             ("", "", false),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_was_heard_stays_until_a_keep_alive_is_missing() {
+    fn a_responsive_endpoint_is_kept_until_a_keepalive_is_missed() {
         let mut endpoints = EndpointSearch::default();
         endpoints.record_received(Duration::ZERO, &Peer { is_behind_nat: true, ..peer(2) });
         assert_eq!(endpoints.next_turn(Duration::from_secs(100)), None, "an idle peer");

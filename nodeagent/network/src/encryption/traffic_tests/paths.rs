@@ -117,7 +117,7 @@ fn each_pair_gets_its_best_path_and_carries_data() {
 }
 
 #[test]
-fn a_relayed_path_outlives_its_agent_its_relay_and_the_address_of_a_home() {
+fn a_relayed_path_survives_agent_relay_and_nat_address_changes() {
     let mut internet = Internet::new();
     let [first_relay, second_relay] = [1, 2].map(|number| relay(&mut internet, number));
     let mut strict_home = home(&mut internet, 3, Uplink::NatWithRandomPorts);

@@ -42,7 +42,7 @@ pub(super) fn send_everywhere(a: &Node, b: &Node) {
 }
 
 #[test]
-fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
+fn no_plaintext_crosses_the_wire_under_any_node_failure() {
     let mut internet = Internet::new();
     let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let client = a.client();
@@ -187,7 +187,7 @@ pub(super) fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl
 }
 
 #[test]
-fn plain_and_forged_packets_reach_no_pod() {
+fn unencrypted_and_forged_packets_reach_no_pod() {
     let mut internet = Internet::new();
     let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let client = a.client();

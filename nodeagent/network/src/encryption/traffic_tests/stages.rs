@@ -11,7 +11,7 @@ fn kernel_state(node: &Node) -> String {
 }
 
 #[test]
-fn open_connections_survive_each_step_to_on_and_back() {
+fn open_connections_survive_enabling_and_disabling_encryption() {
     use Stage::{Off, On, Prepared, Sending};
     let mut internet = Internet::new();
     let a = Node::new(&mut internet, 1, Uplink::Public);
@@ -72,7 +72,7 @@ fn a_node_that_has_never_sent_leaves_nothing_in_the_stage_off() {
 }
 
 #[test]
-fn a_failing_disk_keeps_a_node_from_no_stage_that_is_safe() {
+fn a_failing_disk_does_not_block_safe_stage_changes() {
     let mut internet = Internet::new();
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let file = a.machine.dir().join(VIEW_FILE);
@@ -162,7 +162,7 @@ fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
 }
 
 #[test]
-fn a_narrow_path_that_drops_fragments_carries_large_answers() {
+fn a_low_mtu_path_that_drops_fragments_carries_large_responses() {
     let mut internet = Internet::new();
     let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     internet.narrow(&b.machine, 1_400);

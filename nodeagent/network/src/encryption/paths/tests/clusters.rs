@@ -55,7 +55,7 @@ fn each_kind_of_pair_finds_its_best_path() {
 
 /// On an unencrypted network, the probes of a pair are four packets in 30 s.
 #[test]
-fn an_idle_public_pair_sends_less_than_on_a_plain_network() {
+fn an_idle_public_pair_sends_less_than_on_an_unencrypted_network() {
     for mtu in [DEVICE_MTU, 1_200] {
         let mut cluster = Cluster::new(1, &[Public, Public], &[0]);
         cluster.nodes[0].mtu = mtu;
@@ -120,7 +120,7 @@ fn relays_that_forward_only_hellos_are_tried_seldom() {
 }
 
 #[test]
-fn a_home_with_a_new_address_is_reached_again() {
+fn a_node_behind_nat_is_reached_again_after_an_address_change() {
     let uplinks = [NatThatKeepsPorts, Public, Public, NatThatKeepsPorts, NatWithRandomPorts];
     for (seed, home) in (0..4).flat_map(|seed| [(seed, 0), (seed, 3), (seed, 4)]) {
         let mut cluster = settled(seed, &uplinks, &[1]);
@@ -131,7 +131,7 @@ fn a_home_with_a_new_address_is_reached_again() {
 }
 
 #[test]
-fn a_home_returns_after_a_long_time_with_a_new_address() {
+fn a_node_behind_nat_reconnects_with_a_new_address_after_a_long_outage() {
     let mut cluster = settled(0, &[NatThatKeepsPorts, Public, NatThatKeepsPorts], &[1]);
     cluster.nodes[2].is_down = true;
     cluster.run(1_000);
@@ -153,7 +153,7 @@ fn a_path_that_fails_in_one_direction_is_relayed_until_it_works_again() {
 }
 
 #[test]
-fn paths_stay_while_agents_are_away_and_when_they_return() {
+fn paths_persist_while_agents_are_down_and_after_they_restart() {
     for node in 0..RELAYED.len() {
         let mut cluster = settled(0, &RELAYED, &[0, 1]);
         cluster.nodes[node].agent = None;
@@ -168,7 +168,7 @@ fn paths_stay_while_agents_are_away_and_when_they_return() {
 }
 
 #[test]
-fn no_end_changes_a_failed_path_alone() {
+fn neither_peer_changes_a_failed_path_unilaterally() {
     for away in [1, 2] {
         let mut cluster = settled(1, &[Public; 3], &[0]);
         cluster.nodes[away].agent = None;

@@ -146,7 +146,7 @@ fn only_an_allowed_relay_speaks_for_another_node() {
 }
 
 #[test]
-fn a_late_use_does_not_undo_a_later_one() {
+fn a_delayed_use_message_does_not_override_a_newer_one() {
     let mut agent = Agent::with(&[peer(1), relay(2), relay(3)]);
     let using = [(link(3), Hello { message: Message::Using(Agent::TICKET), leg: Leg::ToRelay { to: link(1) } })];
     assert_eq!(agent.hear(3, Message::Use(Agent::TICKET), passed_from(1)), using);
