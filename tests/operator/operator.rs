@@ -87,7 +87,7 @@ async fn connect(cluster: &Cluster) -> Client {
 }
 
 #[tokio::test]
-async fn an_operator_keeps_its_objects() {
+async fn an_operator_reconciles_its_objects() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let client = connect(&cluster).await;
     assert_eq!(

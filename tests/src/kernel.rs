@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_found_with_its_facts() {
+    fn the_current_process_is_found_with_its_attributes() {
         let me = process(std::process::id()).expect("it lives");
         assert_eq!(me.namespaces.len(), NAMESPACES.len(), "{me:?}");
         assert!(me.start_ticks > 0 && me.command.contains("minipod_tests"), "{me:?}");
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn remains_are_found_by_name() {
+    fn leftovers_are_found_by_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let uid = "0c0ffee0-dead-beef-0000-000000000001";
         fs::create_dir_all(dir.path().join("kept-logs").join(uid)).expect("made");

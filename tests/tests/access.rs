@@ -77,7 +77,7 @@ fn ask(address: &str) -> std::io::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ports_terminals_and_logs_of_a_pod() {
+async fn port_forwarding_terminals_and_logs_work() {
     let port = free_port();
     let nodes = vec![NodeOptions::with_memory("node-a", "1Gi")];
     let cluster = Cluster::start_with(Options { registry_port: Some(port), ..Options::new(bin_dir(), nodes) }).await;
@@ -293,7 +293,7 @@ fn assert_kubeconfig_spares_an_existing_file(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_people_type_who_know_kubectl() {
+async fn kubectl_style_commands_work() {
     let cluster = Cluster::start(&[("node-a", "1Gi")]).await;
     let ran = |arguments: &[&str]| {
         let ran = cluster.minictl(arguments);
@@ -381,7 +381,7 @@ impl Drop for NamedClusters {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
+async fn a_background_cluster_is_stopped_by_name_or_number() {
     let names = NamedClusters(["a", "b"].map(|name| format!("test-{}-{name}", std::process::id())));
     let [first, second] = &names.0;
     let label = "--agent-option=--label=disk=ssd";

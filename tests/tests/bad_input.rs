@@ -75,7 +75,7 @@ async fn bad_manifests_are_refused_with_clear_errors_and_nothing_is_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_call_gets_a_hint_and_an_unreachable_server_is_named() {
+async fn invalid_usage_gets_a_hint_and_an_unreachable_server_is_reported() {
     let cluster = Cluster::start_with(Options { schedulers: 0, ..Options::new(bin_dir(), Vec::new()) }).await;
     for (arguments, error_part) in [
         (&["get", "pods", "nope"][..], "nope"),

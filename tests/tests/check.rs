@@ -31,7 +31,7 @@ async fn start(apiservers: usize) -> Cluster {
 }
 
 #[tokio::test]
-async fn a_busy_healthy_cluster_gives_no_alarm() {
+async fn a_busy_healthy_cluster_raises_no_alert() {
     let cluster = start(3).await;
     for (name, spec, script) in [
         ("runs", "volumes: [{name: v, emptyDir: {medium: Memory}}]", "sleep 1000"),
@@ -81,7 +81,7 @@ async fn until_only_problem(cluster: &Cluster, part: Option<&str>) {
 }
 
 #[tokio::test]
-async fn a_wrong_clock_and_a_stopped_server_are_warnings() {
+async fn clock_skew_and_a_stopped_server_are_warnings() {
     let shifts = tempfile::tempdir().expect("a directory");
     let shift_agent = |seconds: i64| {
         std::fs::write(shifts.path().join("next"), format!("{seconds} minipod-nodeagent\n0")).expect("written");
@@ -108,7 +108,7 @@ async fn a_wrong_clock_and_a_stopped_server_are_warnings() {
 }
 
 #[tokio::test]
-async fn an_alarm_has_the_log_of_a_container_only_on_request() {
+async fn an_alert_includes_container_logs_only_on_request() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let container = format!("{{name: app, {IMAGE}, command: [sh, -c, 'echo last words; exit 3']}}");
     let spec = format!("{{backoffLimit: 0, template: {{spec: {{restartPolicy: Never, containers: [{container}]}}}}}}");
@@ -129,7 +129,7 @@ async fn an_alarm_has_the_log_of_a_container_only_on_request() {
 }
 
 #[tokio::test]
-async fn faults_in_the_kernel_are_named() {
+async fn broken_kernel_state_is_reported() {
     let mut cluster = start(1).await;
     let mut pods = Vec::new();
     for (name, node) in [("one", "a"), ("two", "a"), ("three", "b")] {
@@ -192,7 +192,7 @@ async fn faults_in_the_kernel_are_named() {
 }
 
 #[tokio::test]
-async fn a_wrong_ledger_in_an_etcd_is_named() {
+async fn an_inconsistent_resource_ledger_in_etcd_is_reported() {
     let options = Options { store: Store::Etcd, ..Options::new(bin_dir(), vec![NodeOptions::with_memory("a", "1Gi")]) };
     let mut cluster = Cluster { local: LocalCluster::start(options).await.expect("a cluster") };
     let server = cluster.local.daemon("apiserver").expect("it runs").pid();

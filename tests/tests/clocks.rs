@@ -190,7 +190,7 @@ fn pki_dir(cluster: &mut Cluster) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_heals_after_wrong_clocks_and_starts_after_a_year_off() {
+async fn a_cluster_recovers_from_clock_skew_and_starts_after_a_year_offline() {
     let mut site = Site::start(1).await;
     for row in [
         (ALL, YEARS_S, While::Running),

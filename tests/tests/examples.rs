@@ -130,7 +130,7 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shared_data_one_volume_one_address_two_root_file_systems() {
+async fn shared_data_containers_share_a_volume_and_an_ip_but_not_a_rootfs() {
     let cluster = Cluster::start(&NODES).await;
     let created = cluster.create(pod(&example("shared-data.yaml"))).await;
     let running = cluster.until_phase("shared-data", "Running").await;
@@ -167,7 +167,7 @@ async fn shared_data_one_volume_one_address_two_root_file_systems() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn init_order_one_after_the_other_and_a_failing_one_blocks_until_it_recovers() {
+async fn init_containers_run_in_order_and_a_failing_one_blocks_until_it_recovers() {
     let cluster = Cluster::start(&NODES).await;
     cluster.create(pod(&example("init-order.yaml"))).await;
     let running = cluster.until_phase("init-order", "Running").await;
@@ -199,7 +199,7 @@ async fn init_order_one_after_the_other_and_a_failing_one_blocks_until_it_recove
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sidecar_starts_before_the_app_ends_after_it_and_does_not_hold_the_pod_open() {
+async fn sidecar_starts_before_the_app_stops_after_it_and_does_not_block_completion() {
     let cluster = Cluster::start(&NODES).await;
     cluster.create(pod(&example("sidecar.yaml"))).await;
     let done = cluster.until_phase("sidecar", "Succeeded").await;
@@ -225,7 +225,7 @@ async fn sidecar_starts_before_the_app_ends_after_it_and_does_not_hold_the_pod_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
+async fn pvc_data_outlives_its_pods_and_is_deleted_with_the_pvc() {
     let cluster = Cluster::start(&NODES).await;
     let objects = manifest::parse(&example("persistent-data.yaml")).expect("a good manifest");
     let [claim, visits]: [Object; 2] = objects.try_into().expect("claim and pod");
@@ -313,7 +313,7 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ambassador_answers_for_an_app_that_listens_on_localhost_alone() {
+async fn an_ambassador_proxies_for_an_app_that_listens_only_on_localhost() {
     let cluster = Cluster::start(&NODES).await;
     cluster.create(pod(&example("ambassador.yaml"))).await;
     let served = wait::until("the pod to be ready", || async {
@@ -370,7 +370,7 @@ async fn an_adapter_gives_an_app_the_interface_that_monitoring_expects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_war_comes_from_its_own_image_and_tomcat_serves_it() {
+async fn tomcat_serves_a_war_file_from_a_separate_image() {
     let port = free_port();
     let nodes = NODES.map(|(name, memory)| NodeOptions::with_memory(name, memory)).into();
     let cluster = Cluster::start_with(Options { registry_port: Some(port), ..Options::new(bin_dir(), nodes) }).await;
@@ -401,7 +401,7 @@ async fn a_war_comes_from_its_own_image_and_tomcat_serves_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_ships_every_line_once_whoever_is_killed_on_the_way() {
+async fn a_collector_ships_every_line_once_whichever_process_is_killed() {
     let cluster = Cluster::start(&NODES).await;
     let objects = manifest::parse(&example("log-shipping.yaml")).expect("a good manifest");
     let [sink, app]: [Object; 2] = objects.try_into().expect("sink and app");

@@ -231,7 +231,7 @@ async fn phase_at_binding(client: &Client, revision: i64, victim: &str, preempto
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
+async fn victims_terminate_gracefully_while_their_capacity_stays_reserved() {
     let nodes = vec![NodeOptions::with_memory("node-a", "2Gi")];
     let mut cluster = Cluster::start_with(Options { schedulers: 2, ..Options::new(bin_dir(), nodes) }).await;
     let client = cluster.client().clone();

@@ -119,7 +119,7 @@ async fn pods_of_two_nodes_meet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_two_pods_of_a_machine_have_the_same_users() {
+async fn no_two_pods_on_a_host_share_a_uid_range() {
     let nodes = [("node-a", "1Gi"), ("node-b", "1Gi")];
     let clusters = [Cluster::start(&nodes).await, Cluster::start(&nodes).await];
     let mut firsts = BTreeSet::new();
@@ -149,7 +149,7 @@ async fn no_two_pods_of_a_machine_have_the_same_users() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pods_of_two_nodes_meet_behind_dockers_rules() {
+async fn pods_on_two_nodes_connect_despite_docker_firewall_rules() {
     if std::env::var_os(INSIDE).is_some() {
         pods_of_two_nodes_meet().await;
         return;
@@ -172,7 +172,7 @@ async fn pods_of_two_nodes_meet_behind_dockers_rules() {
     let mut inner = tokio::process::Command::new("nsenter");
     inner.arg(format!("--net={}", Path::new("/run/netns").join(&machine).display())).arg("--").arg(own);
     inner
-        .args(["--exact", "local_network::pods_of_two_nodes_meet_behind_dockers_rules", "--nocapture"])
+        .args(["--exact", "local_network::pods_on_two_nodes_connect_despite_docker_firewall_rules", "--nocapture"])
         .env(INSIDE, "1");
     let ended = tokio::time::timeout(Duration::from_secs(240), inner.kill_on_drop(true).status()).await;
     let ended = ended.expect("it ends within four minutes").expect("nsenter starts");

@@ -116,7 +116,7 @@ fn the_commands_of_the_manual_work() {
 }
 
 #[test]
-fn minictl_manages_roles_and_finds_its_login() {
+fn minictl_manages_roles_and_finds_its_credentials() {
     Site::start().run_page(include_str!("../testdata/logins.md"));
 }
 

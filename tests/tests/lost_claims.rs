@@ -21,7 +21,7 @@ async fn until_claim(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_waits_for_a_lost_directory_and_goes_on_with_its_data() {
+async fn a_pod_waits_for_a_lost_directory_and_resumes_with_its_data() {
     let mut cluster = Cluster::start(&[("node-a", "1Gi")]).await;
     let objects = manifest::parse(&example("persistent-data.yaml")).expect("a good manifest");
     let [claim, visits]: [Object; 2] = objects.try_into().expect("claim and pod");

@@ -16,7 +16,7 @@ use minipod_tests::{kernel, wait};
 
 /// The cases mostly wait. So all of them run at the same time, however few cores the machine has.
 #[test]
-fn clusters_lose_nodes_and_api_servers() {
+fn clusters_handle_the_loss_of_nodes_and_api_servers() {
     let cases = [
         begin("no API server", without_api_servers_only_movable_pods_end),
         begin("stopped agent", a_pod_leaves_a_node_whose_agent_stands_still),

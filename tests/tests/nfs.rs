@@ -29,7 +29,7 @@ fn start_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a kernel with NFS, so it runs in a virtual machine: cargo xtask vm-test --nfs"]
-async fn only_the_pods_of_a_share_wait_for_its_server() {
+async fn only_pods_that_use_an_nfs_share_wait_for_its_server() {
     assert!(std::env::var_os("MINIPOD_IN_VM").is_some(), "this test would change the machine's NFS server");
     let mut mountd = export();
     start_server();

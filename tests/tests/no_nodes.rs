@@ -25,7 +25,7 @@ while minictl get namespaces -o name | grep -q shop; do sleep 0.05; done
 "#;
 
 #[test]
-fn a_user_without_root_gets_a_cluster_that_collects_garbage_and_ends_namespaces() {
+fn a_rootless_cluster_collects_garbage_and_finalizes_namespaces() {
     // The user may be unable to enter the checkout. The name tests the quotes of the variables.
     let dir = tempfile::Builder::new().prefix("it's $here").tempdir().expect("a directory");
     fs::set_permissions(&dir, Permissions::from_mode(0o1777)).expect("a mode");

@@ -47,7 +47,7 @@ fn sample(page: &str, name: &str, label: &str) -> Result<f64, String> {
 }
 
 #[tokio::test]
-async fn the_pages_of_a_node_agree_with_the_kernel() {
+async fn node_endpoints_agree_with_the_kernel() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");
     let api = Rest::to(&target).expect("a connection");

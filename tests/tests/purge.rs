@@ -20,7 +20,7 @@ fn script_below(root: &str) -> String {
 }
 
 #[test]
-fn a_purge_spares_mounts_similar_directories_and_a_kubelet() {
+fn a_purge_preserves_mounts_similar_directories_and_a_kubelet() {
     let root = tempfile::tempdir().expect("a directory");
     let own = ["var/lib/minipod/logs/a", "var/lib/minipod/my disks/.hidden", "etc/minipod/options"];
     let foreign = ["backups/a", "var/lib/minipod-saved/a", "var/lib/kubelet/config.yaml", "var/lib/kubelet/pods/a"];

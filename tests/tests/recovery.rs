@@ -73,7 +73,7 @@ async fn until_counts(cluster: &Cluster, want: (usize, [i32; 2])) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_agent_disturbs_nobody_and_finds_what_happened_meanwhile() {
+async fn a_killed_agent_disrupts_no_pod_and_catches_up_after_a_restart() {
     let (mut cluster, created) = steady().await;
     let before = app_and_other(&created);
     cluster.local.daemon("node").expect("it runs").kill();
@@ -114,7 +114,7 @@ async fn a_killed_control_plane_disturbs_nobody_and_goes_on_where_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_pause_makes_a_new_sandbox_and_init_runs_again() {
+async fn killing_pause_recreates_the_sandbox_and_reruns_init_containers() {
     let (cluster, created) = steady().await;
     let processes = kernel::processes_in_cgroup(created.uid());
     let pause = processes.iter().find(|process| process.cgroup.ends_with("/pause"));
@@ -125,7 +125,7 @@ async fn a_killed_pause_makes_a_new_sandbox_and_init_runs_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_supervisor_takes_its_pod_along_and_the_pod_comes_back() {
+async fn killing_a_supervisor_kills_its_pod_and_the_pod_restarts() {
     let (cluster, created) = steady().await;
     let before = app_and_other(&created);
     let shim =
@@ -143,7 +143,7 @@ async fn a_killed_supervisor_takes_its_pod_along_and_the_pod_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_node_is_not_ready_and_its_pods_are_not_but_stay() {
+async fn an_unreachable_node_and_its_pods_become_unready_but_the_pods_remain() {
     let (mut cluster, created) = steady().await;
     let before = app_and_other(&created);
     cluster.local.daemon("node").expect("it runs").pause(true);

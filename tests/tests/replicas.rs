@@ -222,7 +222,7 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_list_of_servers_is_refused_by_every_program() {
+async fn every_binary_rejects_an_invalid_server_list() {
     let list = "http://127.0.0.1:7650,http://127.0.0.1:0";
     let want = "server address \"http://127.0.0.1:0\": the port is not between 1 and 65535";
     for (program, arguments) in

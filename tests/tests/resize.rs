@@ -24,7 +24,7 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_grows_waits_for_room_and_grows_on() {
+async fn a_pod_resize_waits_for_capacity_and_then_proceeds() {
     let cluster = Cluster::start(&[("node-a", "256Mi")]).await;
     for (name, memory) in [("web", "64Mi"), ("other", "128Mi")] {
         cluster.create(manifest(name, memory)).await;

@@ -8,7 +8,7 @@ use minipod_tests::plane::Port;
 const SMALLER: usize = 100;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_workload_binds_every_measured_pod_once_and_its_node_is_told() {
+async fn every_workload_binds_each_measured_pod_once_and_notifies_its_node() {
     let dir = tempfile::tempdir().expect("a directory");
     for workload in workload::ALL {
         let measurements = measure::run(&workload.divided(SMALLER), store(), Port::Secure, dir.path()).await;
@@ -18,7 +18,7 @@ async fn every_workload_binds_every_measured_pod_once_and_its_node_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_parts_work_by_themselves() {
+async fn the_benchmark_components_work_standalone() {
     let dir = tempfile::tempdir().expect("a directory");
     let measurements =
         limits::run(store(), Port::Plain, dir.path(), SMALLER).await.unwrap_or_else(|error| panic!("{error}"));
@@ -26,7 +26,7 @@ async fn the_parts_work_by_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn questions_are_answered_and_budgets_counted_while_pods_are_bound() {
+async fn queries_and_disruption_budgets_work_while_pods_are_being_bound() {
     let dir = tempfile::tempdir().expect("a directory");
     let measurements =
         queries::run(store(), Port::Secure, dir.path(), SMALLER).await.unwrap_or_else(|error| panic!("{error}"));

@@ -63,7 +63,7 @@ fn path_str(path: &Path) -> &str {
 }
 
 #[test]
-fn a_new_cluster_has_a_secret_in_no_file_log_or_error() {
+fn a_new_cluster_leaks_no_secret_to_files_logs_or_errors() {
     let root = temporary();
     let mut server = Server::new(&root, "new");
     server.start_embedded(&PLAIN);
@@ -106,7 +106,7 @@ fn a_new_cluster_has_a_secret_in_no_file_log_or_error() {
 }
 
 #[test]
-fn a_backup_brings_its_keys_and_without_them_everything_else_works() {
+fn a_backup_includes_its_keys_and_only_secrets_need_them() {
     let root = temporary();
     let [old, new, keys] = ["old.db", "new.db", "new.db.keys"].map(|name| root.path().join(name));
     let mut first = Server::new(&root, "first");
@@ -163,7 +163,7 @@ fn a_backup_brings_its_keys_and_without_them_everything_else_works() {
 }
 
 #[test]
-fn three_servers_rotate_while_one_is_away() {
+fn three_servers_rotate_keys_while_one_is_unavailable() {
     let root = temporary();
     let names = ["a", "b", "c"];
     let peers = names.map(|name| format!("{name}=http://127.0.0.1:{}", free_port())).join(",");
@@ -233,7 +233,7 @@ fn no_write_during_rotations_fails_or_gets_lost() {
 }
 
 #[test]
-fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
+fn servers_on_etcd_work_with_a_shared_directory_no_directory_or_key_file_flags() {
     let root = temporary();
     let (_etcd, etcd) = start_etcd(&root);
     // This server must have no usable data directory. A file at the directory's path ensures that, even for root.

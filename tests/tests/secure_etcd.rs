@@ -106,7 +106,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn a_server_logs_in_again_and_follows_new_certificates() {
+async fn a_server_reauthenticates_and_reloads_certificates() {
     let site = Site::new();
     let etcd = site.start_etcd();
     for line in ["user add root:sesame", "user grant-role root root", "auth enable"] {
@@ -140,7 +140,7 @@ async fn a_server_logs_in_again_and_follows_new_certificates() {
 }
 
 #[tokio::test]
-async fn a_further_server_gets_the_keys_with_a_token() {
+async fn an_additional_server_gets_the_keys_with_a_token() {
     let site = Site::new();
     let _etcd = site.start_etcd();
     let _first = site.start_apiserver("a", "");

@@ -56,7 +56,7 @@ fn etcdctl_stdout(endpoint: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_store_is_looked_at_saved_checked_and_restored() {
+fn a_datastore_is_inspected_saved_verified_and_restored() {
     let root = temporary();
     let mut server = Server::new(&root, "first");
     server.start_embedded(&[]);
@@ -163,7 +163,7 @@ fn a_store_is_looked_at_saved_checked_and_restored() {
 /// Three API servers without nodes. The test checks how minictl shows the store's members, which members can be
 /// removed, and how a member returns after it has lost its data.
 #[test]
-fn members_are_told_apart_removed_and_added() {
+fn members_are_identified_removed_and_added() {
     let root = temporary();
     let names = ["a", "b", "c"];
     let peers = names.map(|name| format!("{name}=http://127.0.0.1:{}", free_port())).join(",");
@@ -235,7 +235,7 @@ fn members_are_told_apart_removed_and_added() {
 /// In version 0.1.0, `minictl store snapshot` always read from the store's usual port on this machine, whichever API
 /// server was configured. Scripts may depend on that.
 #[test]
-fn a_snapshot_comes_from_the_usual_port_where_no_api_server_answers() {
+fn a_snapshot_uses_the_default_port_if_no_api_server_responds() {
     let root = temporary();
     // Run in a new network namespace, where the port is free.
     let script = r#"
@@ -315,7 +315,7 @@ fn objects_move_to_an_etcd_and_back() {
 }
 
 #[test]
-fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
+fn a_full_datastore_is_reported_allows_deletes_and_recovers_automatically() {
     let root = temporary();
     let mut server = Server::new(&root, "small");
     // Keep little history, so that the store soon compacts deleted data. With less, a busy server's cache could fall
@@ -388,7 +388,7 @@ fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
 }
 
 #[test]
-fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
+fn remote_datastore_access_requires_certificates() {
     let root = temporary();
     let certs = root.path().join("certs");
     let made = Command::new(bin_dir().join("minipod-store"))
@@ -444,7 +444,7 @@ fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
 }
 
 #[test]
-fn snapshots_come_by_the_schedule_and_only_the_newest_stay() {
+fn snapshots_are_taken_on_schedule_and_only_the_newest_are_kept() {
     let root = temporary();
     let dir = root.path().join("backups");
     // A file in the place of the directory makes the first snapshots fail.

@@ -90,7 +90,7 @@ fn every_crate_depends_only_on_lower_layers() {
 }
 
 #[test]
-fn the_rules_refuse_what_they_should() {
+fn the_layer_rules_reject_violations() {
     for (name, dependency) in [
         ("scheduler", "apiserver"),
         ("libs/component-base", "proto"),
@@ -118,7 +118,7 @@ fn the_rules_refuse_what_they_should() {
 }
 
 #[test]
-fn few_folders_are_at_the_top() {
+fn there_are_few_top_level_directories() {
     let mut folders = names_in(&root());
     folders.retain(|name| root().join(name).is_dir() && name != "target" && !name.starts_with('.'));
     assert!(folders.len() <= MAX_TOP_FOLDERS, "want at most {MAX_TOP_FOLDERS} folders: {folders:?}");
@@ -153,7 +153,7 @@ fn no_banned_crate_is_locked() {
 }
 
 #[test]
-fn cargo_install_takes_the_versions_of_the_workspace() {
+fn cargo_install_uses_the_workspace_versions() {
     let mut tree = Command::new(env!("CARGO"));
     tree.args(["tree", "--locked", "--offline", "--depth=0"]).current_dir(root().join("deploy/cargo-install"));
     let tree = tree.output().expect("cargo starts");
@@ -169,7 +169,7 @@ fn cargo_install_takes_the_versions_of_the_workspace() {
 }
 
 #[test]
-fn cargo_install_has_the_dependencies_of_its_programs() {
+fn cargo_install_has_the_dependencies_of_its_binaries() {
     let manifest = fs::read_to_string(root().join("deploy/cargo-install/Cargo.toml")).expect("the manifest");
     let crates = workspace();
     for program in ["multicall", "nodeagent/pause", "nodeagent/podshim"] {
@@ -182,7 +182,7 @@ fn cargo_install_has_the_dependencies_of_its_programs() {
 }
 
 #[test]
-fn a_build_without_protoc_ends_at_once_and_names_the_packages() {
+fn a_build_without_protoc_fails_fast_and_lists_the_packages() {
     // The check for protoc runs when cargo asks the wrapper script `.cargo/rustc` for the compiler's version. Cargo
     // caches the answer in the target directory, so the test needs an empty target directory.
     let target = tempfile::tempdir().expect("a directory");
@@ -201,7 +201,7 @@ fn a_build_without_protoc_ends_at_once_and_names_the_packages() {
 }
 
 #[test]
-fn unsafe_is_written_only_where_it_may_be() {
+fn unsafe_code_appears_only_where_allowed() {
     let mut files = Vec::new();
     rust_files(&root(), &mut files);
     assert!(files.len() > 20, "the scan found only {} files: it looks in the wrong place", files.len());
@@ -243,7 +243,7 @@ fn the_product_has_one_wall_clock() {
 }
 
 #[test]
-fn the_scan_sees_through_comments_and_strings() {
+fn the_scan_ignores_comments_and_strings() {
     let text = "#![forbid(unsafe_code)]\n// unsafe {}\n/* unsafe */ let s = \"unsafe \\\" unsafe\";\nlet c = '\"'; unsafe { x() }\nlet r = r#\"unsafe \" \"#;\nfn f<'a>() {} unsafe fn g() {}\n";
     assert_eq!(unsafe_lines(text), [4, 6]);
 }

@@ -17,7 +17,7 @@ fn number(cell: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn the_use_of_pods_and_nodes_is_measured_and_sorted() {
+async fn pod_and_node_usage_is_measured_and_sorted() {
     let mut cluster = Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await;
     // Files in /dev/shm count as the container's memory.
     for (name, node, script) in [

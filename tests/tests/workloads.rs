@@ -87,7 +87,7 @@ async fn assert_served<T>(answers: &Path, when: &str, work: impl Future<Output =
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workloads_outlast_their_api_servers_and_a_node() {
+async fn workloads_survive_the_loss_of_api_servers_and_a_node() {
     let nodes = ["a", "b", "c"].map(|name| NodeOptions::with_memory(name, "1Gi")).into();
     let apiserver_flags = vec!["--node-grace=8s".to_owned()];
     let mut cluster =

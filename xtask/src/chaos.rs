@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_run_goes_on_with_what_has_not_passed() {
+    fn an_interrupted_run_resumes_with_the_tests_that_have_not_passed() {
         let results = read_results("f01_a 1 passed\nf01_a 2 FAILED\nf10_b 1 FAILED\nf10_b 1 passed\nf10_b 2 pas");
         let missing = missing(&["faults::f01_a".to_owned(), "faults::f10_b".to_owned()], &results);
         let seeds = |name: &str| missing.iter().filter(|(fault, _)| fault == name).map(|run| run.1).collect::<Vec<_>>();

@@ -95,7 +95,7 @@ mod tests {
     use super::{TARGETS, run};
 
     #[test]
-    fn every_target_is_there_and_others_are_refused() {
+    fn every_fuzz_target_exists_and_unknown_ones_are_rejected() {
         let manifest = include_str!("../../fuzz/Cargo.toml");
         for (name, _) in TARGETS {
             assert!(manifest.contains(&format!("path = \"fuzz_targets/{name}.rs\"")), "{name}");

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn test_programs_are_found_in_cargos_report() {
+    fn test_binaries_are_found_in_cargo_output() {
         let line = |kind: &str, test: &str| {
             format!(
                 r#"{{"reason":"compiler-artifact","package_id":"path+file:///w/store#minipod-store@0.1.0","manifest_path":"/w/store/Cargo.toml","target":{{"kind":["{kind}"],"crate_types":["bin"],"name":"crash","src_path":"/w/store/tests/crash.rs","test":true}},"profile":{{"opt_level":"0","test":{test}}},"features":[],"filenames":["/t/crash-1"],"executable":"/t/crash-1","fresh":true}}"#
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_gets_only_the_programs_that_it_starts() {
+    fn a_test_gets_only_the_binaries_that_it_starts() {
         let targets: Vec<Target> = workspace::crates().expect("crates").into_iter().flat_map(|c| c.targets).collect();
         let started = |dir: &str, name: &str, module: &str| {
             let target = targets.iter().find(|target| target.dir == dir && target.name == name).expect(name);

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cargo_names_the_targets_that_have_tests() {
+    fn cargo_lists_the_targets_that_have_tests() {
         let crates = crates().expect("the workspace");
         let targets = |package: &str| {
             let found = crates.iter().find(|member| member.package == package).expect(package);

@@ -47,7 +47,7 @@ fn the_tests_of_each_crate_have_the_features_of_the_workspace() {
 }
 
 #[test]
-fn a_release_has_no_feature_of_tests() {
+fn a_release_build_enables_no_test_features() {
     let released = tree(&["--workspace", "--edges=normal,build", "--format={p} [{f}]"]);
     assert!(released.iter().any(|line| name(line) == "minipod-store"), "{released:?}");
     for word in ["failpoints", "injected-bugs", "fake", "shifts", "minipod-test-features"] {

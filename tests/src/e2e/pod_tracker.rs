@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pod_counts_once_and_a_second_node_is_noticed() {
+    async fn a_pod_is_counted_once_and_a_double_binding_is_detected() {
         let tracker = PodTracker::new("pod", 2);
         tracker.created(0);
         tracker.seen(&named("pod-0"), 3);

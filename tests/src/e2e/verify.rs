@@ -73,7 +73,7 @@ mod tests {
     use minipod_proto::v1::{NodeStatus, ObjectMeta};
 
     #[test]
-    fn one_pod_too_many_is_found() {
+    fn overcommitment_by_one_pod_is_detected() {
         let bound = |index: usize| {
             let mut pod = pod(&PodShape::High.manifest(&format!("p{index}"), index, "default-scheduler"));
             pod.spec_mut().node_name = "n".to_owned();

@@ -169,7 +169,7 @@ mod tests {
     use crate::cluster::pod;
 
     #[test]
-    fn every_shape_is_a_pod_that_validation_takes() {
+    fn every_pod_shape_passes_validation() {
         for workload in ALL {
             for shape in [workload.init.0, workload.measured.0] {
                 let mut object = pod(&shape.manifest("pod-7", 7, "default-scheduler")).into();
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_each_there_once() {
+    fn workload_names_are_unique() {
         let names: std::collections::BTreeSet<&str> = ALL.iter().map(|workload| workload.name).collect();
         assert_eq!(names.len(), ALL.len());
     }

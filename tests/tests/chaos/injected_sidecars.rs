@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_changes_an_app_is_found() {
+    fn a_sidecar_rollout_that_changes_an_app_is_detected() {
         let before = OwnContainers::of(&pinned_pod(0), &[process("app.0", 7, 70), process("helper.0", 1, 10)]);
         for (pid, start_ticks, restarts, is_unchanged) in
             [(7, 70, 0, true), (8, 70, 0, false), (7, 71, 0, false), (7, 70, 1, false)]

@@ -26,19 +26,19 @@ fn finds(bug: Bug, setup: Setup, fault: impl AsyncFnOnce(&mut Run)) {
 }
 
 #[test]
-fn a_binding_that_does_not_compare_the_ledger() {
+fn detects_a_binding_that_skips_the_ledger_comparison() {
     let bug = Bug { name: "compare_the_ledger", failpoint: "bug:ledger-not-compared=return", letter: 'R', words: "" };
     finds(bug, Setup::USUAL, daemons::many_schedulers);
 }
 
 #[test]
-fn a_watch_that_starts_one_revision_late() {
+fn detects_a_watch_that_starts_one_revision_late() {
     let bug = Bug { name: "one_revision_late", failpoint: "bug:watch-starts-late=return", letter: 'D', words: "gap" };
     finds(bug, Setup::USUAL, daemons::kill_api_server);
 }
 
 #[test]
-fn a_pod_that_is_replaced_before_its_supervisor_ended_it() {
+fn detects_a_pod_replaced_before_its_supervisor_stopped_it() {
     let bug =
         Bug { name: "replaced_before", failpoint: "bug:move-before-deadline=return", letter: 'S', words: "mover" };
     finds(bug, Setup::USUAL, network::cut_node);
@@ -51,14 +51,14 @@ fn an_agent_that_forgets_a_pod() {
 }
 
 #[test]
-fn an_address_that_is_given_twice() {
+fn detects_an_address_that_is_allocated_twice() {
     let bug =
         Bug { name: "given_twice", failpoint: "bug:address-given-twice=return", letter: 'R', words: "same address" };
     finds(bug, Setup::USUAL, daemons::kill_scheduler);
 }
 
 #[test]
-fn a_promotion_without_proof_that_the_old_pod_has_ended() {
+fn detects_a_promotion_without_proof_that_the_old_pod_stopped() {
     let bug = Bug {
         name: "without_proof",
         failpoint: "bug:promote-without-proof=return",
@@ -69,7 +69,7 @@ fn a_promotion_without_proof_that_the_old_pod_has_ended() {
 }
 
 #[test]
-fn a_move_that_skips_its_last_copy() {
+fn detects_a_move_that_skips_its_final_sync() {
     let bug = Bug {
         name: "skips_its_last_copy",
         failpoint: "bug:last-copy-skipped=return",
@@ -80,7 +80,7 @@ fn a_move_that_skips_its_last_copy() {
 }
 
 #[test]
-fn a_move_that_deletes_the_old_copy_early() {
+fn detects_a_move_that_deletes_the_old_copy_early() {
     let bug = Bug {
         name: "old_copy_early",
         failpoint: "bug:old-copy-deleted-early=return",

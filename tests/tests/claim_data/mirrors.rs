@@ -22,7 +22,7 @@ fn has_mirror(process: &str, uid: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_finds_all_volumes_and_holds_up_no_move_and_no_restore() {
+async fn a_volume_reader_sees_all_volumes_and_blocks_no_move_or_restore() {
     let mut cluster = two_nodes(&[]).await;
     let user = User::admin(&cluster);
     user.apply(&format!("{}---\n{}", standby_class("Manual"), claim_manifest("db", "standby")));

@@ -23,7 +23,7 @@ metadata: {name: web}
 spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn claims_follow_their_pods() {
+async fn pvcs_move_with_their_pods() {
     let mut cluster = two_nodes(&[]).await;
     let admin = User::admin(&cluster);
     admin.ok("cordon node-b");

@@ -26,7 +26,7 @@ fn resize(size: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_claim_has_a_size_and_tells_its_state() {
+async fn a_standby_pvc_has_a_size_limit_and_reports_its_state() {
     let mut cluster = two_nodes(&[]).await;
     let admin = User::admin(&cluster);
     admin.apply(&standby_class("Manual"));

@@ -51,7 +51,7 @@ fn member(cluster: &Cluster, destination: &Destination, role: &str) -> User {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_team_reaches_only_its_own_backups() {
+async fn a_tenant_can_access_only_its_own_backups() {
     let cluster = Cluster::start_with(options(&["node-a"])).await;
     let root = User::admin(&cluster).in_namespace("shop");
     let destination = Destination::create(&root, "node-a");

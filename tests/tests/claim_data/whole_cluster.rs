@@ -16,7 +16,7 @@ use super::user::{User, both};
 const MANUAL: &str = include_str!("../../../docs/guides/restore.md");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_cluster_comes_back_on_other_machines() {
+async fn a_whole_cluster_is_restored_on_other_machines() {
     let mut old = Cluster::start_with(options(&["old", "doomed"])).await;
     let admin = User::admin(&old);
     let destination = Destination::create(&admin, "old");

@@ -59,7 +59,7 @@ fn compose(words: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_project_starts_changes_goes_back_and_keeps_its_data() {
+async fn a_project_starts_updates_rolls_back_and_keeps_its_data() {
     let cluster = Cluster::start(&[("node", "8Gi")]).await;
     let shell = Shell::new(&cluster);
     shell.save("compose.yaml", FILE);

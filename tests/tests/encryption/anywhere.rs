@@ -24,7 +24,7 @@ const PAGE_FILE_BYTES: usize = 300_000;
 const WITH_IPV4: [Site; 5] = [Site::Hub, Site::Rented, Site::Cloud, Site::Home, Site::Mobile];
 
 #[test]
-fn machines_anywhere_make_one_encrypted_cluster() {
+fn machines_on_different_networks_form_one_encrypted_cluster() {
     WanCluster::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Six], |world| {
         start_backends(world);
         world.part("10 MB between all pods", all_pairs_carry_10_mb);

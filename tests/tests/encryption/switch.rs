@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn encryption_goes_on_and_off_under_requests() {
+async fn encryption_is_enabled_and_disabled_under_load() {
     let cluster = Cluster::start(&[("node-a", "1Gi"), ("node-b", "1Gi")]).await;
     let admin = User::admin(&cluster);
     let names = cluster.local.names();

@@ -22,7 +22,7 @@ pub async fn apps(cluster: &Cluster) -> BTreeMap<String, (u32, u64, i32)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_and_a_proxy_get_new_versions_and_no_app_notices() {
+async fn a_collector_and_a_proxy_are_updated_without_disrupting_apps() {
     let cluster = Cluster::start(&NODES).await;
     let shell = Shell::new(&cluster);
     let until_logged = |arguments: &str, part: &str| {

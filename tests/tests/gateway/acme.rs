@@ -191,7 +191,7 @@ async fn three_api_servers_make_one_order_although_all_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_for_a_home_bring_one_wildcard_for_two_namespaces() {
+async fn the_home_network_commands_issue_one_wildcard_certificate_for_two_namespaces() {
     // The API server reads its machine's trusted CAs at the first route.
     let authorities = tempfile::NamedTempFile::new().expect("a file");
     let environment = vec![("SSL_CERT_FILE".to_owned(), authorities.path().display().to_string())];
@@ -249,7 +249,7 @@ async fn until_secret(cluster: &Cluster, shell: &Shell, host: &str, state: &str)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_keeps_its_own_certificates_and_writes_no_other_secret() {
+async fn the_cluster_manages_its_own_certificates_and_writes_no_other_secret() {
     let cluster = Cluster::start(&[]).await;
     let shell = Shell::new(&cluster);
     let host = "shop.corp.example.org";

@@ -26,7 +26,7 @@ pub async fn until_printed(shell: &Shell, script: &str, part: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_commands_of_the_page_work_and_why_finds_each_break() {
+async fn the_documented_gateway_commands_work_and_why_diagnoses_each_failure() {
     let cluster = Cluster::start(&[("node-a", "8Gi"), ("node-b", "8Gi")]).await;
     let ports = cluster.local.open_site_ports(&bin_dir()).expect("two ports");
     let shell = Shell::new(&cluster);

@@ -28,7 +28,7 @@ fn with_host_port(name: &str, more: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_address_leads_only_to_its_own_sites_and_services() {
+async fn each_address_routes_only_to_its_own_hosts_and_services() {
     let cluster = Cluster::start(&[("node-0", "1Gi"), ("node-1", "1Gi")]).await;
     let shell = Shell::new(&cluster);
     let [internal, public, of_pool] = [197, 198, 200].map(|last| free_address(&cluster, last));

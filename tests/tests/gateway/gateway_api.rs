@@ -12,7 +12,7 @@ const PAGE: &str = include_str!("../../../docs/guides/gateway-api.md");
 const EXAMPLE: &str = include_str!("../../../deploy/extensions/gateway.yaml");
 
 #[tokio::test]
-async fn the_commands_of_the_page_work_and_a_gateway_leaves_nothing_behind() {
+async fn the_documented_gateway_api_commands_work_and_leave_nothing_behind() {
     let cluster = Cluster::start(&[("node-a", "8Gi")]).await;
     let ports = cluster.local.open_site_ports(&bin_dir()).expect("two ports");
     let shell = Shell::new(&cluster);

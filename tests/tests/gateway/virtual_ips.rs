@@ -24,7 +24,7 @@ fn voters(cluster: &Cluster, index: usize) -> Vec<kernel::Process> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn addresses_outlast_their_machines() {
+async fn virtual_ips_survive_the_loss_of_their_machines() {
     let mut cluster = Cluster::start(&NODES).await;
     let shell = Shell::new(&cluster);
     let [first, local, of_gateway] = [201, 202, 210].map(|last| free_address(&cluster, last));
@@ -121,7 +121,7 @@ fn relay_api(cluster: &Cluster, index: usize, server: &str, port: u16) -> Arc<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_address_of_the_api_follows_a_ready_server() {
+async fn the_api_virtual_ip_moves_to_a_ready_server() {
     let cluster = Cluster::start(&NODES[..2]).await;
     let shell = Shell::new(&cluster);
     let address = free_address(&cluster, 200);

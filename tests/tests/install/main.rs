@@ -52,7 +52,7 @@ fn the_commands_of_the_installation_work() {
 
 #[test]
 #[ignore = "needs the programs that `cargo xtask install-test` builds"]
-fn the_programs_of_cargo_install_run_pods() {
+fn binaries_from_cargo_install_run_pods() {
     let installed = std::env::var("MINIPOD_CARGO_ROOT").expect("run `cargo xtask install-test`");
     let downloads = machine::temporary();
     std::fs::create_dir(downloads.path().join("release")).expect("a directory");

@@ -187,7 +187,7 @@ async fn minipod_answers_as_kubernetes_does() {
 
 #[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
-async fn the_facts_of_the_schema_are_those_of_kubernetes() {
+async fn schema_metadata_matches_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (kubernetes, etcd) =
         ControlPlane::start_kubernetes(dir.path(), &["--watch-cache=false"]).await.expect("Kubernetes");

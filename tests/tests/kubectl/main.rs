@@ -120,12 +120,12 @@ async fn kubectl_works_with_running_pods() {
 }
 
 #[tokio::test]
-async fn volumes_are_made_for_the_nodes_of_their_pods() {
+async fn volumes_are_provisioned_for_the_nodes_of_their_pods() {
     Shell::start().await.play(include_str!("volumes.txt"));
 }
 
 #[tokio::test]
-async fn the_commands_of_the_pages_work() {
+async fn the_documented_kubectl_commands_work() {
     let commands = PAGES
         .iter()
         .flat_map(|page| page.lines())
@@ -137,7 +137,7 @@ async fn the_commands_of_the_pages_work() {
 }
 
 #[tokio::test]
-async fn the_library_for_python_works() {
+async fn the_python_client_works() {
     Shell::start().await.play("$ /usr/bin/python3 files/client.py\nall is well");
 }
 
@@ -158,17 +158,17 @@ async fn minictl_writes_as_kubectl_does() {
 }
 
 #[tokio::test]
-async fn a_policy_holds_for_the_whole_life_of_a_pod() {
+async fn a_policy_applies_throughout_the_pod_lifecycle() {
     Shell::start().await.play(include_str!("policies.txt"));
 }
 
 #[tokio::test]
-async fn webhooks_in_a_pod_change_and_refuse_writes() {
+async fn webhooks_in_a_pod_mutate_and_reject_writes() {
     Shell::start().await.play(include_str!("webhooks.txt"));
 }
 
 #[tokio::test]
-async fn a_request_through_the_proxy_ends_with_its_right() {
+async fn a_proxied_request_is_closed_when_its_permission_is_revoked() {
     Shell::start().await.play(include_str!("proxy.txt"));
 }
 
@@ -195,7 +195,7 @@ async fn the_controllers_of_kubernetes_work() {
 }
 
 #[tokio::test]
-async fn workloads_run_and_explain_themselves() {
+async fn workloads_run_and_report_their_state() {
     Shell::start().await.play(include_str!("workloads.txt"));
 }
 
@@ -222,12 +222,12 @@ async fn commands_wake_the_stopped_apps_that_they_need() {
 
 #[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
-async fn helm_releases_a_sidecar() {
+async fn helm_rolls_out_a_sidecar() {
     Shell::start().await.play(include_str!("sidecar-chart.txt"));
 }
 
 #[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
-async fn helm_sees_the_verdict_of_a_guarded_release() {
+async fn helm_sees_the_result_of_a_guarded_rollout() {
     Shell::start().await.play(include_str!("release-chart.txt"));
 }

@@ -312,7 +312,7 @@ fn check(played: &[String], name: &str) {
 }
 
 #[tokio::test]
-async fn the_controllers_reach_the_states_of_kubernetes() {
+async fn the_controllers_reach_the_same_states_as_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut plane =
         ControlPlane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--node-grace=1h"]).expect("minipod");
@@ -322,7 +322,7 @@ async fn the_controllers_reach_the_states_of_kubernetes() {
 
 #[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
-async fn the_recorded_states_are_those_of_kubernetes() {
+async fn the_recorded_states_match_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut plane, _) = ControlPlane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
     plane.start_client("kube-controller-manager", &[ControlPlane::WITHOUT_NODE_CONTROLLER]).expect("its controllers");

@@ -30,7 +30,7 @@ fn the_test_restore_is_isolated(shell: &Shell) {
 }
 
 #[tokio::test]
-async fn the_commands_of_the_page_work() {
+async fn the_documented_backup_commands_work() {
     let cluster = Cluster::start(&[("node-a", "8Gi"), ("node-b", "8Gi")]).await;
     let shell = Shell::new(&cluster);
     shell.output_of("mkdir backups");

@@ -16,7 +16,7 @@ fn block(language: &str) -> &'static str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_of_the_page_on_sidecars_work() {
+async fn the_documented_sidecar_commands_work() {
     let cluster = Cluster::start(&[("node", "2Gi")]).await;
     let shell = Shell::new(&cluster);
     shell.save("logs.yaml", block("yaml"));

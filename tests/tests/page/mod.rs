@@ -113,7 +113,7 @@ async fn save_all_looks(tab: &BrowserTab<'_>, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chromium_shows_a_cluster_from_empty_to_broken_and_lets_no_stranger_in() {
+async fn the_dashboard_shows_empty_to_broken_clusters_and_requires_authentication() {
     let mut cluster = fast_alerting_cluster(&[("node-a", "2Gi"), ("node-b", "2Gi")]).await;
     let browser = Browser::start().await;
     let mut page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
@@ -324,7 +324,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chromium_sums_up_5000_pods() {
+async fn the_dashboard_summarizes_5000_pods() {
     // The pods of simulated nodes start only when the test says so, and must not become problems before that.
     let cluster = Cluster::start(&[]).await;
     let channel = Endpoint::from_shared(cluster.local.server().to_owned()).expect("an address").connect_lazy();

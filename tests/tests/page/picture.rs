@@ -7,7 +7,7 @@ use super::browser::Browser;
 use super::{ARE_BOTH_ASLEEP, ServedPage, create_in, fast_alerting_cluster, run, save};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_examples_with_one_problem_make_a_picture() {
+async fn the_dashboard_screenshot_shows_the_examples_with_one_problem() {
     let cluster = fast_alerting_cluster(&[("node-a", "4Gi"), ("node-b", "2Gi"), ("node-c", "2Gi")]).await;
     for (namespace, files) in [("shop", "shop co-scheduling"), ("home", "sleep guarded-release")] {
         run(&cluster, &format!("create namespace {namespace}"));

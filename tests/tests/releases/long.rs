@@ -14,7 +14,7 @@ use super::visitor::fetch;
 const NODES: [(&str, &str); 2] = [("a", "2Gi"), ("b", "2Gi")];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_kinds_of_bad_release_go_back() {
+async fn ten_kinds_of_bad_rollout_are_rolled_back() {
     let cluster = Cluster::start(&NODES).await;
     let releases = BadRelease::prepare(&cluster, &KINDS).await;
     for release in &releases {
@@ -27,7 +27,7 @@ async fn ten_kinds_of_bad_release_go_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn releases_end_alike_if_the_api_server_is_killed_at_each_step() {
+async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step() {
     let mut cluster = Cluster::start(&NODES).await;
     let good = App::create(&cluster, "good", BUSYBOX).await;
     // One rollout at a time, so that no step of it passes while the server is killed for another one.

@@ -34,7 +34,7 @@ fn output_of(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_releases_go_back_and_old_pods_keep_their_sources() {
+async fn bad_rollouts_roll_back_and_old_pods_keep_their_configuration() {
     let cluster = Cluster::start(&[("a", "2Gi")]).await;
     let shell = Shell::new(&cluster);
     let reader = std::thread::spawn(move || follow_the_page(&shell));

@@ -108,7 +108,7 @@ async fn waits_for_a_repair_without_auto_rollback(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broken_release_stops_goes_back_and_says_why() {
+async fn a_broken_rollout_stops_rolls_back_and_reports_the_cause() {
     let (cluster, registry) = super::start_with_registry(Registry::at).await;
     let admin = TestNamespace::new(&cluster, "admin").await;
     admin.add(Kind::ValidatingAdmissionPolicy, "a", POLICY).await;

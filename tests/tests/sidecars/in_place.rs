@@ -148,7 +148,7 @@ async fn the_pod_cgroup_follows_the_sidecar(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_node_changes_all_that_belongs_to_the_sidecar() {
+async fn the_node_updates_all_parts_of_a_sidecar_in_place() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let visitor = serving::visitor(&cluster).await;
     tokio::join!(

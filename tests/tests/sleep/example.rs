@@ -7,7 +7,7 @@ use crate::manual::shell::Shell;
 const PAGE: &str = include_str!("../../../docs/guides/sleep.md");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_of_the_page_on_sleep_work() {
+async fn the_documented_sleep_commands_work() {
     let cluster = Cluster::start(&[("node", "1Gi")]).await;
     let shell = Shell::new(&cluster);
     let block = PAGE.split("```").nth(1).expect("a block").trim_start_matches("sh\n");

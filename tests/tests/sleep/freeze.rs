@@ -54,7 +54,7 @@ async fn assert_woken_by(cluster: &Cluster, web: &SleepingApp, waker: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
+async fn a_frozen_pod_wakes_for_every_permitted_client() {
     let (mut cluster, shell) = cluster_with_clients().await;
     let dir = tempfile::tempdir().expect("a directory");
     let web = ticking(dir.path());

@@ -86,7 +86,7 @@ async fn a_renewal_reports_its_failure_and_gives_new_files_to_the_group(cluster:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
+async fn a_failing_hung_or_misbehaving_driver_blocks_only_its_pod() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let driver = TestDriver::install(&cluster).await;
     let points = ["before-register", "before-info", "before-capabilities"];

@@ -10,7 +10,7 @@ const PAGE: &str = "docs/reference/data-deletion.md";
 const LINK_MIDDLE: &str = "`](../../";
 
 #[test]
-fn each_deleter_names_tests_that_exist() {
+fn each_data_deletion_site_lists_existing_tests() {
     let page = fs::read_to_string(root().join(PAGE)).expect("the page");
     let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| Test |")).collect();
     assert!(rows.len() > 30, "{PAGE} has only {} rows", rows.len());

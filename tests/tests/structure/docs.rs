@@ -22,7 +22,7 @@ struct Link {
 }
 
 #[test]
-fn every_link_leads_somewhere_and_the_index_has_every_page() {
+fn every_link_resolves_and_the_index_lists_every_page() {
     let files = files_of_checkout();
     let links: usize = files.iter().map(|(path, text)| markdown_links(path, text).len()).sum();
     assert!(links > 500, "the scan found only {links} links: it looks in the wrong place");

@@ -26,7 +26,7 @@ fn register(server: &Server, name: &str) -> String {
 
 #[test]
 #[ignore = "needs the programs of version 0.1.1: cargo xtask upgrade-test"]
-fn servers_that_disagree_start_take_the_chosen_range_and_name_the_node_outside() {
+fn servers_with_conflicting_cidrs_adopt_the_chosen_one_and_report_nodes_outside_it() {
     let root = temporary();
     let (_etcd, etcd) = start_etcd(&root);
     let store = format!("--store=etcd://{etcd}");

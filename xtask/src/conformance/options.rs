@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_what_is_wrong() {
+    fn errors_identify_the_invalid_option() {
         for (arguments, part) in [
             (&[][..], "want --programs DIR"),
             (&["--programs"], "--programs: want a value"),

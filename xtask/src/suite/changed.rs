@@ -169,7 +169,7 @@ mod tests {
     use crate::workspace;
 
     #[test]
-    fn a_change_concerns_its_crate_its_program_and_some_clusters() {
+    fn a_change_selects_its_crate_its_binary_and_some_cluster_tests() {
         let crates = workspace::crates().expect("crates");
         let chosen = |file: &str| {
             let concerns = AffectedChecks::of(&with_readers(vec![file.to_owned()]), &crates);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_names_real_paths_and_every_test_of_clusters() {
+    fn the_table_lists_existing_paths_and_every_cluster_test() {
         let targets = workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets);
         let mut existing = BTreeSet::new();
         for target in targets.filter(is_of_clusters) {

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn no_program_of_an_invariant_is_repeated() {
+    fn invariant_tests_are_never_retried() {
         let page = include_str!("../../../ARCHITECTURE.md");
         let (_, table) = page.split_once("## Invariants").expect("the section");
         for (package, name) in MAY_REPEAT {
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_runs_in_the_step_of_its_package() {
+    fn a_test_binary_runs_in_the_step_of_its_package() {
         for (dir, name, test, steps) in [
             ("tests", INTEGRATION, "structure::a", &[Step::Unit][..]),
             ("tests", INTEGRATION, "bad_input::a", &[Step::Clusters, Step::ClustersOnEtcd]),

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_a_missing_program_are_named() {
+    fn the_source_files_of_a_missing_test_binary_are_reported() {
         let mut crates = crate::workspace::crates().expect("crates");
         assert_eq!(check(&crates), Ok(()));
         crates.retain(|member| member.dir == "xtask");

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_once_is_run_again_and_what_fails_twice_fails() {
+    fn a_job_is_retried_once_and_fails_on_the_second_failure() {
         let unlucky = (FAILS, PASSES, true);
         assert_eq!(failed_and_flaky("once", &[(PASSES, FAILS, true), unlucky]), (0, 1));
         assert_eq!(failed_and_flaky("twice", &[(FAILS, FAILS, true)]), (1, 0));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeat_needs_the_jobs_permission_and_is_named() {
+    fn a_retry_must_be_allowed_by_the_job_and_is_reported() {
         assert_eq!(failed_and_flaky("allowed", &[(FAILS, PASSES, true)]), (0, 1));
         assert_eq!(failed_and_flaky("strict", &[(FAILS, PASSES, false)]), (1, 0));
     }

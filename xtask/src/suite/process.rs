@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_suspended_run_is_no_hang() {
+    fn time_spent_suspended_does_not_count_as_a_hang() {
         let mut process =
             Process::start(Command::new("sleep").arg("1"), Priority::Normal, "/dev/null".as_ref()).expect("started");
         process.last_poll -= 4 * MAX_GAP;

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn lints_need_no_room_and_jobs_with_one_lock_take_turns() {
+    fn lints_use_no_capacity_and_jobs_that_share_a_lock_run_serially() {
         let [heavy, lints, rustdoc] = [Step::Unit, Step::Lints, Step::Rustdoc].map(|step| job(step, 2.0));
         let mut waiting = [&heavy, &lints];
         sort(&mut waiting);

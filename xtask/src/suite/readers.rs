@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_of_a_folder_and_of_an_included_module_are_found() {
+    fn readers_of_a_directory_and_of_an_included_module_are_found() {
         for (file, reader) in [
             ("deploy/examples/new.yaml", "proto/src/"),
             ("scheduler/tests/reference/mod.rs", "apiserver/cache/src/"),

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_runs_take_each_slow_job_once_and_cost_the_same() {
+    fn three_shards_run_each_slow_job_once_and_have_equal_cost() {
         let job = |(step, name, cpu_seconds)| Job {
             cost: Cost { wall_seconds: 1.0, cpu_seconds },
             ..Job::script(step, name)

@@ -100,7 +100,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt as _;
 
     #[test]
-    fn only_the_processes_of_the_run_end_also_if_they_ignore_term() {
+    fn only_processes_of_the_run_are_killed_even_if_they_ignore_sigterm() {
         let start = |id: &str| {
             let mut shell = Command::new("sh");
             shell.args(["-c", "trap '' TERM; echo; read line; exit 0"]).env(VARIABLE, id).process_group(0);

@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modules_are_loaded_after_what_they_need() {
+    fn modules_are_loaded_after_their_dependencies() {
         let dep = "kernel/a/one.ko: kernel/b/two.ko kernel/c/three.ko\nkernel/b/two.ko: kernel/c/three.ko\nkernel/c/three.ko:\n";
         assert_eq!(load_order(dep, &["one"]), ["kernel/c/three.ko", "kernel/b/two.ko", "kernel/a/one.ko"]);
         assert_eq!(load_order(dep, &["two", "one", "built-in"]).len(), 3);

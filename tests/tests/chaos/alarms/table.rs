@@ -36,7 +36,7 @@ pub fn alarms_of(round: &str) -> Vec<WantedAlarm> {
 }
 
 #[test]
-fn each_fault_has_a_round_or_a_reason() {
+fn each_fault_is_tested_or_has_a_reason_for_exemption() {
     let tests =
         [include_str!("mod.rs"), include_str!("servers.rs"), include_str!("machines.rs"), include_str!("work.rs")];
     let is_played = |fault: &str| rows().any(|row| row[0] == fault && row.len() == 5);

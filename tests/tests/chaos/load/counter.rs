@@ -161,7 +161,7 @@ pub(super) async fn watch(load: Arc<Load>, index: usize, rng: Rng) {
 }
 
 #[test]
-fn contradictions_about_the_counter_are_found() {
+fn counter_inconsistencies_are_detected() {
     let counter = || {
         let mut counter = Counter::default();
         [(10, 1), (12, 2), (15, 3)].into_iter().try_for_each(|(at, number)| counter.wrote(at, number)).expect("right");

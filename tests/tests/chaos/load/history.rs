@@ -124,7 +124,7 @@ pub(super) async fn watch_nodes(load: Arc<Load>, rng: Rng) {
 }
 
 #[test]
-fn wrong_bindings_are_found() {
+fn invalid_bindings_are_detected() {
     use crate::pods::{GANG, Template};
     let bound = |name: &str, node: &str, cpu: u32, revision: i64| {
         let annotations = if name.starts_with('g') { format!("{GANG}: g") } else { String::new() };

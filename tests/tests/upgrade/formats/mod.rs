@@ -16,22 +16,22 @@ use objects::Objects;
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/formats");
 
 #[test]
-fn version_1_opens_whole() {
+fn format_version_1_is_fully_readable() {
     assert_opens_whole(1);
 }
 
 #[test]
-fn version_2_opens_whole() {
+fn format_version_2_is_fully_readable() {
     assert_opens_whole(2);
 }
 
 #[test]
-fn version_3_opens_whole() {
+fn format_version_3_is_fully_readable() {
     assert_opens_whole(3);
 }
 
 #[test]
-fn version_4_opens_whole() {
+fn format_version_4_is_fully_readable() {
     assert_opens_whole(4);
 }
 

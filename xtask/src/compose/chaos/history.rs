@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_must_meet_the_expectations() {
+    fn listed_pods_are_checked_against_their_expected_state() {
         let listed = |is_terminating, is_ready| Some(Listed { is_terminating, is_ready });
         for (expectation, object, runs, letters) in [
             (Expectation::Exists, listed(false, true), true, ""),

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_its_own_order_of_all_kinds() {
+    fn a_seed_determines_the_order_of_all_fault_kinds() {
         let first = |seed| faults(seed).take(KINDS.len()).collect::<Vec<_>>();
         assert_eq!(first(1), first(1));
         assert_ne!(first(1), first(2));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_may_end_only_some_containers() {
+    fn a_fault_may_terminate_only_certain_containers() {
         // The last column says whether the fault may end an ordinary pod, and a movable pod, on node-1.
         for (action, victims, seconds, ends) in [
             (Action::Kill, vec!["node-1"], SHORT, (true, true)),
