@@ -3,7 +3,7 @@
 use crate::fake::{Cluster, TEMPLATE};
 
 #[test]
-fn a_terminated_pod_is_cleaned_up_after_the_clock_was_ahead() {
+fn a_terminated_pod_is_replaced_after_the_clock_was_ahead() {
     let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}"));
     assert_eq!(cluster.set_clock_back(86_400).set_phase("", "Failed").pass(3).pending(), ["a-0"]);
 }

@@ -981,7 +981,7 @@ fn the_namespace_of_a_process() {
 }
 
 #[test]
-fn many_pods_attach_concurrently_in_time() {
+fn many_pods_attach_concurrently() {
     on_a_node(|dir| {
         let network = open(dir);
         let spaces: Vec<Netns> = (0..40).map(|_| netns()).collect();
