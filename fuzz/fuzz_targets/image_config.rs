@@ -35,11 +35,12 @@ fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
 /// Describes an archive for all its architectures, as a replica holder does.
 fn describe(archive: &[u8]) {
     let node = common::Node::new();
-    let keeper = ClusterImageStore::open(node.store.clone(), "keeper".into()).expect("a store");
+    let cluster_images = ClusterImageStore::open(node.store.clone(), "keeper".into()).expect("a store");
     let blob = ImageBlob { digest: digest(archive), bytes: archive.len() as u64 };
-    keeper.blobs.receive(std::slice::from_ref(&blob), archive).expect("stored");
+    cluster_images.blobs.receive(std::slice::from_ref(&blob), archive).expect("stored");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-    let _ = runtime.block_on(keeper.describe(vec![ArchiveFile { path: String::new(), blob }], LoadOptions::default()));
+    let _ = runtime
+        .block_on(cluster_images.describe(vec![ArchiveFile { path: String::new(), blob }], LoadOptions::default()));
 }
 
 fuzz_target!(|input: &[u8]| {

@@ -5,11 +5,11 @@
 use libfuzzer_sys::fuzz_target;
 use minipod_podshim::protocol::{self, Request, Response};
 
-/// Reads a stream in pieces of `piece` bytes, up to its end or its first invalid frame. Every message must stay the
+/// Reads a stream in pieces of `chunk_size` bytes, up to its end or its first invalid frame. Every message must stay the
 /// same when it is encoded and decoded again.
-fn read<M: prost::Message + Default + PartialEq>(stream: &[u8], piece: usize) {
+fn read<M: prost::Message + Default + PartialEq>(stream: &[u8], chunk_size: usize) {
     let mut bytes = Vec::new();
-    for part in stream.chunks(piece) {
+    for part in stream.chunks(chunk_size) {
         bytes.extend_from_slice(part);
         loop {
             match protocol::take_frame::<M>(&mut bytes) {

@@ -239,8 +239,8 @@ impl CliError {
 }
 
 /// Converts a "not found" error into `None`.
-pub fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match answer {
+pub fn if_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match response {
         Err(error) if error.is_not_found() => Ok(None),
         found => found.map(Some),
     }

@@ -52,14 +52,14 @@ pub fn check_quorum_without(
     // The current members vote on a removal, including the one that is leaving.
     let has_own_vote = absence == MemberDeparture::Removed && is_responsive(leaving);
     let needed = majority(if has_own_vote { others.len() } else { others.len() + 1 });
-    let silent: Vec<&str> =
+    let unreachable: Vec<&str> =
         others.iter().filter(|member| !is_responsive(member)).map(|member| member.name.as_str()).collect();
-    let answering = others.len() - silent.len();
+    let answering = others.len() - unreachable.len();
     if answering >= needed {
         return Ok(());
     }
 
-    let names = if silent.is_empty() { String::new() } else { format!(" (silent: {})", silent.join(", ")) };
+    let names = if unreachable.is_empty() { String::new() } else { format!(" (silent: {})", unreachable.join(", ")) };
     Err(format!(
         "without the API server {} the cluster stops: its store needs {needed} other members that answer, and has \
          {answering}{names}",

@@ -154,9 +154,9 @@ pub fn print_placement_warning(operation: &Object) {
 pub fn failure(object: &Object) -> CliError {
     let name = objects::name(object);
     let namespace = &object.meta().namespace;
-    let place = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
+    let namespace_flag = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
     let message = format!("{name} has failed: {}", progress(object).message);
-    CliError::failed(message, format!("see its events: minictl describe {name}{place}"))
+    CliError::failed(message, format!("see its events: minictl describe {name}{namespace_flag}"))
 }
 
 /// The option `--timeout`, which holds for all waits of a command together.

@@ -185,14 +185,14 @@ impl HttpResource {
         ];
 
         let all = [String::new()];
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for name in if names.is_empty() { &all } else { names } {
             let path = self.path(connection.scope(select.all_namespaces && name.is_empty()), name, &selectors);
-            answers
+            responses
                 .push(self.send(connection, "get", name, &HttpRequest { media_type, ..HttpRequest::get(path) }).await?);
         }
 
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Gets the objects in `names`, or the objects that `select` selects if `names` is empty.
@@ -202,8 +202,8 @@ impl HttpResource {
         names: &[String],
         select: &SelectArgs,
     ) -> Result<Vec<Object>, CliError> {
-        let answers = self.read(connection, names, select, "application/json").await?;
-        if names.is_empty() { elements(&answers[0]["items"]) } else { &answers }.iter().map(object).collect()
+        let responses = self.read(connection, names, select, "application/json").await?;
+        if names.is_empty() { elements(&responses[0]["items"]) } else { &responses }.iter().map(object).collect()
     }
 }
 

@@ -142,6 +142,6 @@ pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError
 
 /// The pods that the stopped workloads of a namespace would have beside these real ones.
 pub async fn placeholder_pods(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
-    let sleepers = all(connection, namespace).await;
-    templates::stand_ins(sleepers.iter().map(|sleeper| &sleeper.object), &Vec::from_iter(pods))
+    let sleep_workloads = all(connection, namespace).await;
+    templates::stand_ins(sleep_workloads.iter().map(|sleep_workload| &sleep_workload.object), &Vec::from_iter(pods))
 }

@@ -60,12 +60,12 @@ impl WakeOptions {
 
         let object = pod_choice::selecting(connection, word).await?;
         let found = sleep_workloads::behind(connection, &object).await;
-        if let Some(sleeper) = found.iter().filter(|it| it.lacks_pods()).min_by_key(|it| it.cannot_wake.is_some()) {
+        if let Some(workload) = found.iter().filter(|it| it.lacks_pods()).min_by_key(|it| it.cannot_wake.is_some()) {
             let stays = |pod: &Pod| is_ready(pod) && !Depth::Stop.is_reached_by(pod);
             let is_served_by_another = object.kind_of() == Some(Kind::Service)
                 && pod_choice::pods_of(connection, &object).await?.iter().any(stays);
             if !is_served_by_another {
-                self.wake_and_wait(connection, sleeper, AwaitedPods::OneOf(&object)).await?;
+                self.wake_and_wait(connection, workload, AwaitedPods::OneOf(&object)).await?;
             }
         }
 
@@ -98,68 +98,69 @@ impl WakeOptions {
     async fn wake_and_wait(
         self,
         connection: &Connection,
-        sleeper: &SleepWorkload,
+        workload: &SleepWorkload,
         want: AwaitedPods<'_>,
     ) -> Result<(), CliError> {
-        if sleeper.sleeping.state.is_stopping() {
-            match request(connection, sleeper, KEEP_AWAKE, self.command).await {
+        if workload.sleeping.state.is_stopping() {
+            match request(connection, workload, KEEP_AWAKE, self.command).await {
                 // The pods still run, and the command's stream keeps them awake.
-                Err(_) if sleeper.sleeping.state == State::FallingAsleep => return Ok(()),
+                Err(_) if workload.sleeping.state == State::FallingAsleep => return Ok(()),
                 Err(error @ (ClientError::Denied { .. } | ClientError::Unsupported { .. })) => {
-                    let message = format!("{} has no pod, because it sleeps: {error}", sleeper.name());
+                    let message = format!("{} has no pod, because it sleeps: {error}", workload.name());
                     return Err(CliError::failed(message, "a connection to its Service wakes it too"));
                 }
                 result => result?,
             }
         }
 
-        if sleeper.lacks_pods() && !self.is_quiet && std::io::stderr().is_terminal() {
-            print_stderr!("{} wakes", sleeper.name());
+        if workload.lacks_pods() && !self.is_quiet && std::io::stderr().is_terminal() {
+            print_stderr!("{} wakes", workload.name());
         }
-        until_awake(connection, sleeper, want, self.timeout.unwrap_or_else(|| sleeper.time_to_wake())).await
+        until_awake(connection, workload, want, self.timeout.unwrap_or_else(|| workload.time_to_wake())).await
     }
 }
 
 /// Asks the API server to wake the workload, and to keep it awake for `hold`.
 pub async fn request(
     connection: &Connection,
-    sleeper: &SleepWorkload,
+    workload: &SleepWorkload,
     hold: Duration,
     purpose: &str,
 ) -> Result<(), ClientError> {
-    let meta = sleeper.object.meta();
-    connection.client.wake(sleeper.kind, &meta.namespace, &meta.name, hold, purpose).await.map(drop)
+    let meta = workload.object.meta();
+    connection.client.wake(workload.kind, &meta.namespace, &meta.name, hold, purpose).await.map(drop)
 }
 
 /// Waits for the pods themselves, because a stopped workload counts its replicas as ready.
 pub async fn until_awake(
     connection: &Connection,
-    sleeper: &SleepWorkload,
+    workload: &SleepWorkload,
     want: AwaitedPods<'_>,
     timeout: Duration,
 ) -> Result<(), CliError> {
-    let meta = sleeper.object.meta();
+    let meta = workload.object.meta();
     let begun = Instant::now();
-    let selecting = if let AwaitedPods::OneOf(object) = want { object } else { &sleeper.object };
-    let mut obstacle = sleeper.cannot_wake.as_ref();
+    let selecting = if let AwaitedPods::OneOf(object) = want { object } else { &workload.object };
+    let mut blocker = workload.cannot_wake.as_ref();
     loop {
         let look = async {
-            let now = SleepWorkload::of(connection.client.get_object(sleeper.kind, &meta.namespace, &meta.name).await?);
+            let now =
+                SleepWorkload::of(connection.client.get_object(workload.kind, &meta.namespace, &meta.name).await?);
             let pods = pod_choice::pods_of(connection, selecting).await?;
-            let facts = WakeState { sleeper: now.as_ref(), replicas: now.as_ref().unwrap_or(sleeper).replicas, pods };
+            let facts = WakeState { workload: now.as_ref(), replicas: now.as_ref().unwrap_or(workload).replicas, pods };
             Ok::<WaitDecision, CliError>(facts.decide(want, begun.elapsed(), timeout))
         };
 
         match look.await {
             Ok(WaitDecision::Go) => return Ok(()),
             Ok(WaitDecision::Fail(why)) => {
-                let hint = format!("see: minictl why {}", sleeper.argument());
-                return Err(CliError::failed(format!("{} {why}", sleeper.name()), hint));
+                let hint = format!("see: minictl why {}", workload.argument());
+                return Err(CliError::failed(format!("{} {why}", workload.name()), hint));
             }
             Ok(WaitDecision::Wait) => {
-                if let Some(obstacle) = obstacle.take() {
-                    let name = sleeper.name();
-                    let why = text::line(&obstacle.message);
+                if let Some(blocker) = blocker.take() {
+                    let name = workload.name();
+                    let why = text::line(&blocker.message);
                     print_stderr!("{name} may not wake: {why}; trying for {} s", timeout.as_secs());
                 }
             }
@@ -180,7 +181,7 @@ enum WaitDecision {
 
 struct WakeState<'a> {
     /// `None` if somebody has turned its sleep off during the wait.
-    sleeper: Option<&'a SleepWorkload>,
+    workload: Option<&'a SleepWorkload>,
     replicas: u32,
     pods: Vec<Pod>,
 }
@@ -193,7 +194,7 @@ impl WakeState<'_> {
         let wanted = if wants_all { self.replicas as usize } else { 1 };
         let serves = |pod: &&Pod| is_ready(pod) && !(wants_all && Depth::Freeze.is_reached_by(pod));
         let ready = self.pods.iter().filter(serves).count();
-        let state = self.sleeper.map_or(State::Awake, |it| it.sleeping.state);
+        let state = self.workload.map_or(State::Awake, |it| it.sleeping.state);
 
         // Until the controller has seen the wake, it may still delete a ready pod.
         if ready >= wanted && !(state.is_down() || state.is_stopping() || state.is_asleep()) {
@@ -206,8 +207,8 @@ impl WakeState<'_> {
             return WaitDecision::Go;
         }
 
-        let obstacle = self.sleeper.and_then(|it| it.cannot_wake.as_ref());
-        match obstacle.filter(|it| it.cause != Obstacle::NoReadyPod) {
+        let blocker = self.workload.and_then(|it| it.cannot_wake.as_ref());
+        match blocker.filter(|it| it.cause != Obstacle::NoReadyPod) {
             // The condition may still name an obstacle that the user has removed a moment ago.
             _ if !is_late => WaitDecision::Wait,
             Some(it) => WaitDecision::Fail(format!("cannot wake: {}", it.message)),
@@ -274,7 +275,7 @@ mod tests {
             (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 60, "after 60 s: pod db-0 "),
         ] {
             let since = Time::default();
-            let sleeper = SleepWorkload {
+            let workload = SleepWorkload {
                 kind: Kind::StatefulSet,
                 object: object.clone(),
                 sleeping: Sleeping { state, since, message: String::new() },
@@ -283,7 +284,7 @@ mod tests {
             };
 
             let made = pods.split_whitespace().enumerate().map(pod).collect();
-            let facts = WakeState { sleeper: Some(&sleeper), replicas: 2, pods: made };
+            let facts = WakeState { workload: Some(&workload), replicas: 2, pods: made };
             let next = facts.decide(want, Duration::from_secs(waited_s), Duration::from_secs(60));
             assert!(format!("{next:?}").contains(expected), "{state:?} {pods:?} {waited_s}: {next:?}");
         }

@@ -33,12 +33,12 @@ fn traces_identify_the_component() {
     // invalid.
     let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", collector.local_addr().expect("an address"));
-    let login = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(login.path(), "[").expect("written");
+    let kubeconfig = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(kubeconfig.path(), "[").expect("written");
 
     for (name, first) in [("minipod-scheduler", &[][..]), ("minipod", &["scheduler"])] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_minipod"));
-        command.arg0(name).args(first).arg("--kubeconfig").arg(login.path());
+        command.arg0(name).args(first).arg("--kubeconfig").arg(kubeconfig.path());
         let output = command.env_clear().env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).output().expect("it starts");
         let log = String::from_utf8_lossy(&output.stderr);
         assert!(log.contains("traces are sent as the service minipod-scheduler"), "{log}");

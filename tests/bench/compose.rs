@@ -17,7 +17,7 @@ use super::{millis, one_node, percentile, print_measurement};
 /// The first round is a warm-up, and is not measured.
 const ROUNDS: usize = 11;
 /// The interval between requests to `web`, which limits the precision of the results.
-const REQUEST_PAUSE: Duration = Duration::from_millis(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 /// The delay before the update, for both tools. minipod observes a first start for 5 s after `up` returns, and an
 /// earlier update would wait for that.
 const IDLE_PERIOD: Duration = Duration::from_secs(6);
@@ -85,7 +85,7 @@ impl Side {
             let command = scope.spawn(|| self.compose(dir, version, &["up", "-d", "--wait"]).map(|()| start.elapsed()));
             let mut answered = None;
             while answered.is_none() && start.elapsed() < WAIT_TIMEOUT {
-                std::thread::sleep(REQUEST_PAUSE);
+                std::thread::sleep(REQUEST_INTERVAL);
                 answered = http_get(self.web, "/").is_ok_and(|page| page.contains(&wanted)).then(|| start.elapsed());
             }
             let ended = command.join().map_err(|_| "the thread of the command has panicked")??;

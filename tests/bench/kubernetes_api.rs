@@ -77,8 +77,8 @@ async fn measure(prefix: &str, mut plane: ControlPlane) -> Result<(), String> {
 }
 
 pub fn node(number: usize) -> Json {
-    let room = json!({"cpu": "8", "memory": "32Gi", "pods": "110"});
-    let status = json!({"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]});
+    let node_resources = json!({"cpu": "8", "memory": "32Gi", "pods": "110"});
+    let status = json!({"capacity": node_resources, "allocatable": node_resources, "conditions": [{"type": "Ready", "status": "True"}]});
     json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": format!("node-{number}")}, "status": status})
 }
 

@@ -40,16 +40,16 @@ pub async fn run() -> Outcome<()> {
         return Err(format!("minictl network encrypt: {}", text(&switched.stderr)).into());
     }
 
-    let mut ways = Vec::new();
+    let mut traffic_paths = Vec::new();
     for (key, cluster) in [("plain", &plain), ("tunnel", &tunnel), ("encrypted", &encrypted), ("by_hand", &plain)] {
-        ways.push((key, [start_pod(cluster, key, 0).await?, start_pod(cluster, key, 1).await?]));
+        traffic_paths.push((key, [start_pod(cluster, key, 0).await?, start_pod(cluster, key, 1).await?]));
     }
 
     let by_hand = WireGuardByHand(&plain);
-    by_hand.connect(&ways[3].1)?;
+    by_hand.connect(&traffic_paths[3].1)?;
     let mut samples = [(); 4].map(|()| (Vec::new(), Vec::new()));
     for _ in 0..ROUNDS {
-        for ((_, pods), (round_trips_us, throughputs_mb_s)) in ways.iter().zip(&mut samples) {
+        for ((_, pods), (round_trips_us, throughputs_mb_s)) in traffic_paths.iter().zip(&mut samples) {
             let (client, server) = connect(pods)?;
             round_trips_us.push(round_trip_us(&client, &server)?);
             throughputs_mb_s.push(throughput_mb_s(&client, &server)?);
@@ -57,7 +57,7 @@ pub async fn run() -> Outcome<()> {
     }
 
     let mut ratios: Vec<f64> = samples[2].1.iter().zip(&samples[3].1).map(|(ours, theirs)| ours / theirs).collect();
-    for ((key, _), (round_trips_us, throughputs_mb_s)) in ways.iter().zip(&mut samples) {
+    for ((key, _), (round_trips_us, throughputs_mb_s)) in traffic_paths.iter().zip(&mut samples) {
         print_measurement(&format!("{key}_mb_s"), percentile(&mut throughputs_mb_s[1..], 50));
         print_measurement(&format!("{key}_round_trip_us"), percentile(&mut round_trips_us[1..], 50));
     }

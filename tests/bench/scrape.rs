@@ -49,8 +49,8 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
         return Err("not all pods have become ready".to_owned());
     }
 
-    let login = cluster.local.admin_kubeconfig();
-    let api = Rest::to(&Target::read(&login)?)?;
+    let kubeconfig = cluster.local.admin_kubeconfig();
+    let api = Rest::to(&Target::read(&kubeconfig)?)?;
     let get = async |page: &str| match api
         .send("GET", &format!("/api/v1/nodes/node/proxy/{page}"), "*/*", String::new())
         .await?

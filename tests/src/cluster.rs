@@ -138,8 +138,8 @@ impl Cluster {
     /// Repeats minictl until its output has this part, and returns the output.
     pub async fn until_output_has(&self, arguments: &[&str], part: &str) -> String {
         wait::until(part, || async {
-            let said = text(&self.minictl(arguments).stdout);
-            if said.contains(part) { Ok(said) } else { Err(said) }
+            let output = text(&self.minictl(arguments).stdout);
+            if output.contains(part) { Ok(output) } else { Err(output) }
         })
         .await
     }

@@ -284,7 +284,7 @@ spec:
     /// When a database does not answer, or finds damage.
     pub async fn check_integrity(&self, cluster: &Cluster) -> Result<(), String> {
         for &engine in &self.options.engines {
-            let question = match engine {
+            let sql = match engine {
                 Engine::Postgres => {
                     self.run(cluster, engine, &["pg_amcheck", "--heapallindexed", "postgres"]).await?;
                     "SELECT CASE WHEN sum(abalance) = (SELECT sum(bbalance) FROM pgbench_branches) THEN 'ok' \
@@ -292,9 +292,9 @@ spec:
                 }
                 Engine::Sqlite => "PRAGMA integrity_check",
             };
-            let answer = self.query(cluster, engine, question).await?;
-            if answer.trim() != "ok" {
-                return Err(format!("check {} of pod {}: {answer}", engine.name(), self.name()));
+            let response = self.query(cluster, engine, sql).await?;
+            if response.trim() != "ok" {
+                return Err(format!("check {} of pod {}: {response}", engine.name(), self.name()));
             }
         }
 

@@ -147,10 +147,10 @@ pub async fn get(address: SocketAddr) -> io::Result<String> {
 /// As [`get`].
 pub async fn ask(mut stream: TcpStream) -> io::Result<String> {
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
-    let mut answer = String::new();
-    tokio::time::timeout(wait::WAIT_TIMEOUT, stream.read_to_string(&mut answer)).await??;
-    match answer.split_once("\r\n\r\n") {
+    let mut response = String::new();
+    tokio::time::timeout(wait::WAIT_TIMEOUT, stream.read_to_string(&mut response)).await??;
+    match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.contains(" 200 ") => Ok(body.trim_end().to_owned()),
-        _ => Err(io::Error::other(format!("the answer is {answer:?}"))),
+        _ => Err(io::Error::other(format!("the answer is {response:?}"))),
     }
 }

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 /// Maximum duration of a wait. It is enough for a busy CI machine that unpacks a large image and starts a JVM. Tests
 /// that pass need a fraction of it.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
-const PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause after an attempt that began at `began`. It grows with the attempt's duration: otherwise a test that waits
 /// by running minictl would take a whole core from the cluster for which it waits.
 fn pause_after(began: Instant) -> Duration {
-    (began.elapsed() * 3).clamp(PAUSE, MAX_PAUSE)
+    (began.elapsed() * 3).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)
 }
 
 /// Repeats `attempt` until it succeeds and returns its value.
@@ -79,6 +79,6 @@ pub async fn stays<E: Display, F: Future<Output = Result<(), E>>>(
         if let Err(broken) = check().await {
             panic!("{what} did not last: {broken}");
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

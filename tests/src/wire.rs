@@ -92,8 +92,8 @@ async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
 /// When the server refuses the request or the connection fails.
 pub async fn unary<A: DecodeResponse>(channel: Channel, path: &'static str, request: Bytes) -> Result<A, Status> {
     let mut grpc = ready(channel).await?;
-    let answer = grpc.unary(Request::new(request), PathAndQuery::from_static(path), Raw(PhantomData)).await?;
-    Ok(answer.into_inner())
+    let response = grpc.unary(Request::new(request), PathAndQuery::from_static(path), Raw(PhantomData)).await?;
+    Ok(response.into_inner())
 }
 
 /// Calls a method that streams in both directions.

@@ -62,16 +62,16 @@ impl Site {
         let options = Options { apiservers, environment, ..claims::options(&["a", "b"]) };
         let mut cluster = Cluster::start_with(options).await;
         let pki = pki_dir(&mut cluster);
-        let scheduler_login = pki.join("scheduler.conf");
-        wait::until_true("the logins", || scheduler_login.exists()).await;
+        let scheduler_kubeconfig = pki.join("scheduler.conf");
+        wait::until_true("the logins", || scheduler_kubeconfig.exists()).await;
         let scheduler = cluster.local.daemon("scheduler-0").expect("a scheduler");
-        scheduler.launch().set_flag("kubeconfig", scheduler_login.to_str());
+        scheduler.launch().set_flag("kubeconfig", scheduler_kubeconfig.to_str());
         cluster.local.restart("scheduler-0").expect("started");
 
         let local = User::admin(&cluster);
         let _destination = Destination::create(&local, "a");
-        let keeper = VolumePod::deployment(&cluster, &local, "data").await;
-        keeper.write(&cluster, "kept").await;
+        let volume_pod = VolumePod::deployment(&cluster, &local, "data").await;
+        volume_pod.write(&cluster, "kept").await;
         local.ok("volume move data");
         local.ok("backup create often --schedule '* * * * *' --keep 99");
         local.apply(CRON_JOB);

@@ -281,9 +281,9 @@ fn servers_on_etcd_work_with_a_shared_directory_no_directory_or_key_file_flags()
         SECURE[0].into(),
     ];
     let closed = Process::start(&bin_dir().join("minipod-apiserver"), &own, dir.with_extension("log"));
-    let login = dir.join("pki/admin.conf");
-    until("the login", || login.metadata().map_err(|_| closed.log_text()));
-    homeless.stdout_of(&["--kubeconfig", path_str(&login), ROTATE[0], ROTATE[1]]);
+    let kubeconfig = dir.join("pki/admin.conf");
+    until("the login", || kubeconfig.metadata().map_err(|_| closed.log_text()));
+    homeless.stdout_of(&["--kubeconfig", path_str(&kubeconfig), ROTATE[0], ROTATE[1]]);
     homeless.shows(&["one", "two"]);
 }
 

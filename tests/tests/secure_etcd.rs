@@ -85,8 +85,8 @@ impl Site {
     }
 
     async fn etcdctl(&self, line: &str) {
-        let login = "--cacert=certs/ca.pem --cert=certs/api.pem --key=certs/api-key.pem";
-        self.until_works(&format!("etcdctl --endpoints=https://{} {login} {line}", self.etcd)).await;
+        let credentials = "--cacert=certs/ca.pem --cert=certs/api.pem --key=certs/api-key.pem";
+        self.until_works(&format!("etcdctl --endpoints=https://{} {credentials} {line}", self.etcd)).await;
     }
 
     /// Starts an API server that accepts only TLS. `name` is the name of its log and of its data directory.
@@ -170,11 +170,11 @@ async fn a_machine_joins_again_with_a_new_token_and_a_local_scheduler_needs_none
         let token = site.minictl("a", "token create").await;
         site.run(&format!("minictl join --name=n --data-dir={dir} {token}"))
     };
-    let login = || fs::read(site.dir.path().join("machine/node.conf")).expect("a login");
+    let credentials = || fs::read(site.dir.path().join("machine/node.conf")).expect("a login");
     join("machine").await.expect("the first time");
-    let first = login();
+    let first = credentials();
     join("machine").await.expect("the second time");
-    assert_ne!(login(), first);
+    assert_ne!(credentials(), first);
     let refusal = join("other").await.expect_err("the name is taken");
     assert!(refusal.contains("another machine is node n"), "{refusal}");
 }

@@ -21,17 +21,17 @@ const NODES_AT_ONCE: usize = 64;
 /// These lists can be long and produce only warnings, so they are read once per check.
 const LISTED_ONCE: [Kind; 3] = [Kind::Event, Kind::Role, Kind::ClusterRole];
 
-/// Updates `facts`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.
+/// Updates `cluster_state`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.
 pub async fn refresh(
     client: &Client,
-    facts: &mut ClusterState,
+    cluster_state: &mut ClusterState,
     only: Option<&BTreeSet<Source>>,
 ) -> Result<(), ClientError> {
     // Frees the previous copy first, so that a large store is not in memory twice.
-    facts.store = StoreSnapshot::default();
-    facts.store = stored(client).await?;
-    let had_policies = params::has_policies(facts);
-    let ClusterState { store, objects, lists, members, kernels, .. } = facts;
+    cluster_state.store = StoreSnapshot::default();
+    cluster_state.store = stored(client).await?;
+    let had_policies = params::has_policies(cluster_state);
+    let ClusterState { store, objects, lists, members, kernels, .. } = cluster_state;
     let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
     kernels.retain(|name, _| store.nodes.contains_key(name));
 
@@ -72,15 +72,15 @@ pub async fn refresh(
     let nodes = store.nodes.values().filter(|node| is_wanted(Source::Node(node.name().to_owned())));
     let requests: Vec<_> = nodes.map(|node| named_kernel(client, node)).collect();
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
-    let ((), (), (), answers, problems) =
+    let ((), (), (), responses, problems) =
         tokio::join!(read_objects, read_lists, read_members, read_kernels, problems(client));
-    kernels.extend(answers);
-    facts.problems = Some(problems);
+    kernels.extend(responses);
+    cluster_state.problems = Some(problems);
 
     // Missing parameters give only warnings, so the checker asks again only if a list of policies has failed.
     if !had_policies {
-        let needs = params::requirements(facts);
-        facts.missing_params = params::missing(client, needs).await;
+        let needs = params::requirements(cluster_state);
+        cluster_state.missing_params = params::missing(client, needs).await;
     }
     Ok(())
 }
@@ -101,18 +101,18 @@ fn is_recent(kind: Kind) -> bool {
 
 async fn stored(client: &Client) -> Result<StoreSnapshot, ClientError> {
     let mut store = StoreSnapshot::default();
-    let read = client.inspect_store(|piece| {
-        (store.revision, store.now_ms) = (piece.revision, piece.now_ms);
-        store.settings = piece.settings;
-        store.servers = piece.servers;
-        for node in piece.nodes {
+    let read = client.inspect_store(|chunk| {
+        (store.revision, store.now_ms) = (chunk.revision, chunk.now_ms);
+        store.settings = chunk.settings;
+        store.servers = chunk.servers;
+        for node in chunk.nodes {
             let node = decode::<Node>(node, &mut store.damaged);
             store.nodes.extend(node.map(|node| (node.name().to_owned(), node)));
         }
-        for pod in piece.pods {
+        for pod in chunk.pods {
             store.pods.extend(decode::<Pod>(pod, &mut store.damaged));
         }
-        store.ledgers.extend(piece.ledgers.into_iter().map(|ledger| (ledger.node.clone(), ledger)));
+        store.ledgers.extend(chunk.ledgers.into_iter().map(|ledger| (ledger.node.clone(), ledger)));
     });
     read.await?;
     Ok(store)
@@ -135,8 +135,8 @@ fn decode<K: Resource>(stored: StoredObject, damaged: &mut Vec<(Kind, String, St
 
 async fn all_lists(client: &Client) -> BTreeMap<String, Result<ListedRevisions, SourceError>> {
     let servers: Vec<Client> = client.each().collect();
-    let answers = join_all(servers.iter().map(listed)).await;
-    servers.iter().map(Client::servers).zip(answers).collect()
+    let responses = join_all(servers.iter().map(listed)).await;
+    servers.iter().map(Client::servers).zip(responses).collect()
 }
 
 async fn listed(server: &Client) -> Result<ListedRevisions, SourceError> {
@@ -151,14 +151,14 @@ async fn listed(server: &Client) -> Result<ListedRevisions, SourceError> {
 
 async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspection, SourceError>) {
     let not_asked = |reason: &str| Err(SourceError { reason: reason.to_owned(), is_transient: false });
-    let answer = if is_marked_silent(node) {
+    let response = if is_marked_silent(node) {
         not_asked("it is silent")
     } else if !node.declares(features::INSPECTION) {
         not_asked("its agent is too old to tell what the kernel has")
     } else {
         client.inspect_node(node.name()).await.map_err(source_error)
     };
-    (node.name().to_owned(), answer)
+    (node.name().to_owned(), response)
 }
 
 fn source_error(error: ClientError) -> SourceError {

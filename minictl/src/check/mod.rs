@@ -37,16 +37,16 @@ use self::suspects::FindingTracker;
 /// When no API server can read the store, the user lacks a permission, or the API server has version 0.1.0. It is not
 /// an error if a node or a member of the store does not respond: the report names it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
-    let mut facts = ClusterState::default();
+    let mut cluster_state = ClusterState::default();
     let mut suspects = FindingTracker::default();
-    gather::refresh(client, &mut facts, None).await?;
+    gather::refresh(client, &mut cluster_state, None).await?;
     let begun = Instant::now();
     loop {
-        let evaluation = rules::evaluate(&facts);
+        let evaluation = rules::evaluate(&cluster_state);
         let Some(next) = suspects.note(&evaluation, begun.elapsed()) else {
-            return Ok(Report::new(&facts, suspects.into_proven(), &evaluation));
+            return Ok(Report::new(&cluster_state, suspects.into_proven(), &evaluation));
         };
-        tokio::time::sleep(next.pause).await;
-        gather::refresh(client, &mut facts, Some(&next.sources)).await?;
+        tokio::time::sleep(next.delay).await;
+        gather::refresh(client, &mut cluster_state, Some(&next.sources)).await?;
     }
 }

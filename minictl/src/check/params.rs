@@ -65,19 +65,19 @@ pub enum MissingParams {
 }
 
 /// Whether the facts have all lists of policies and bindings.
-pub fn has_policies(facts: &ClusterState) -> bool {
-    let is_listed = |kind: Kind| matches!(facts.objects.get(&kind), Some(Ok(_)));
+pub fn has_policies(cluster_state: &ClusterState) -> bool {
+    let is_listed = |kind: Kind| matches!(cluster_state.objects.get(&kind), Some(Ok(_)));
     POLICY_KINDS.into_iter().all(|(policy_kind, binding_kind)| is_listed(policy_kind) && is_listed(binding_kind))
 }
 
 /// The bindings that depend on parameters.
-pub fn requirements(facts: &ClusterState) -> Vec<ParamRequirement> {
+pub fn requirements(cluster_state: &ClusterState) -> Vec<ParamRequirement> {
     let mut all = Vec::new();
     for (policy_kind, binding_kind) in POLICY_KINDS {
         let is_mutating = policy_kind == Kind::MutatingAdmissionPolicy;
         let has_effect = |object: &&Object| is_mutating || inactive::is_enforced(object.meta());
         let mut kinds: HashMap<&str, ParamKind> = HashMap::new();
-        for object in facts.objects_of(policy_kind).iter().filter(has_effect) {
+        for object in cluster_state.objects_of(policy_kind).iter().filter(has_effect) {
             let (on_failure, kind) = if is_mutating {
                 let spec = MutatingAdmissionPolicy::of(object).spec;
                 (spec.failure_policy, spec.param_kind)
@@ -90,7 +90,7 @@ pub fn requirements(facts: &ClusterState) -> Vec<ParamRequirement> {
             }
         }
 
-        for object in facts.objects_of(binding_kind).iter().filter(has_effect) {
+        for object in cluster_state.objects_of(binding_kind).iter().filter(has_effect) {
             let (policy, reference) = if is_mutating {
                 let spec = MutatingAdmissionPolicyBinding::of(object).spec;
                 (spec.policy_name, spec.param_ref)
@@ -199,7 +199,7 @@ mod tests {
 
     fn needs_of(policy_kind: Kind, is_marked: bool, on_failure: &str, reference: &str) -> Vec<ParamRequirement> {
         let binding_kind = Kind::from_name(&format!("{policy_kind}Binding")).expect("a kind");
-        let mut facts = ClusterState::default();
+        let mut cluster_state = ClusterState::default();
         for (kind, spec) in [
             (policy_kind, format!("failurePolicy: {on_failure}, paramKind: {{apiVersion: v1, kind: ConfigMap}}")),
             (binding_kind, format!("policyName: a, paramRef: {{{reference}}}")),
@@ -209,10 +209,10 @@ mod tests {
             if is_marked {
                 inactive::enforce(object.meta_mut().expect("metadata"));
             }
-            facts.objects.insert(kind, Ok(vec![object]));
+            cluster_state.objects.insert(kind, Ok(vec![object]));
         }
 
-        requirements(&facts)
+        requirements(&cluster_state)
     }
 
     #[test]

@@ -26,7 +26,11 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn new(facts: &ClusterState, violations: Vec<(Invariant, String)>, evaluation: &Evaluation) -> Report {
+    pub(super) fn new(
+        cluster_state: &ClusterState,
+        violations: Vec<(Invariant, String)>,
+        evaluation: &Evaluation,
+    ) -> Report {
         let of_gap = |gap: &CoverageGap| gap.invariants.iter().map(|one| (*one, gap.text.clone())).collect::<Vec<_>>();
         let mut gaps: Vec<_> = evaluation.gaps.iter().flat_map(of_gap).collect();
         gaps.sort();
@@ -35,11 +39,11 @@ impl Report {
             gaps,
             warnings: evaluation.warnings.clone(),
             notes: evaluation.notes.clone(),
-            settings: facts.store.settings.clone(),
-            revision: facts.store.revision,
-            nodes: facts.store.nodes.len(),
-            inspected_nodes: facts.kernels.values().filter(|answer| answer.is_ok()).count(),
-            pods: facts.store.pods.len(),
+            settings: cluster_state.store.settings.clone(),
+            revision: cluster_state.store.revision,
+            nodes: cluster_state.store.nodes.len(),
+            inspected_nodes: cluster_state.kernels.values().filter(|response| response.is_ok()).count(),
+            pods: cluster_state.store.pods.len(),
         }
     }
 

@@ -29,7 +29,7 @@ pub struct FindingTracker {
 /// When to run the next pass, and which sources it reads.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NextPass {
-    pub pause: Duration,
+    pub delay: Duration,
     pub sources: BTreeSet<Source>,
 }
 
@@ -63,9 +63,9 @@ impl FindingTracker {
         let gaps = || evaluation.gaps.iter().filter(|_| now < CONFIRMATION_PERIOD);
         self.retried = gaps().map(|gap| gap.source.clone()).collect();
         sources.extend(self.retried.iter().cloned());
-        let pause = INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(self.passes)).min(MAX_BACKOFF);
+        let delay = INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(self.passes)).min(MAX_BACKOFF);
         self.passes += 1;
-        (!self.open.is_empty() || gaps().any(|gap| gap.is_transient)).then_some(NextPass { pause, sources })
+        (!self.open.is_empty() || gaps().any(|gap| gap.is_transient)).then_some(NextPass { delay, sources })
     }
 
     /// Whether a new finding counts. After the first pass, most sources are not read again, and a busy cluster has new

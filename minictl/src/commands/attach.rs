@@ -25,9 +25,9 @@ pub struct AttachArgs {
 
 /// Connects to the input and output of the container's main process.
 pub async fn run(connection: &Connection, options: &AttachArgs) -> Result<(), CliError> {
-    let visit =
+    let wake_options =
         WakeOptions { command: "attach", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
-    let name = &visit.pod_name(connection, &options.pod).await?;
+    let name = &wake_options.pod_name(connection, &options.pod).await?;
     let container = containers::choose(connection, (&connection.namespace, name), &options.choice).await?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let is_quiet = options.choice.quiet;

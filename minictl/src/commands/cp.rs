@@ -156,12 +156,12 @@ async fn start(
     (namespace, pod, path): (&str, &str, &str),
     container: &str,
 ) -> Result<CopyStart, CliError> {
-    let visit = WakeOptions { command: "cp", timeout: None, is_quiet: false };
+    let wake_options = WakeOptions { command: "cp", timeout: None, is_quiet: false };
     let (namespace, pod) = if names_workload(connection, namespace, pod).await {
-        (connection.namespace.as_str(), visit.pod_name(connection, &format!("{namespace}/{pod}")).await?)
+        (connection.namespace.as_str(), wake_options.pod_name(connection, &format!("{namespace}/{pod}")).await?)
     } else {
         let namespace = if namespace.is_empty() { connection.namespace.as_str() } else { namespace };
-        visit.wake_pod(connection, namespace, pod).await?;
+        wake_options.wake_pod(connection, namespace, pod).await?;
         (namespace, pod.to_owned())
     };
 

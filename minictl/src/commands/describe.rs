@@ -37,7 +37,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
 
     let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
     let all_nodes = super::network::nodes_around(&connection.client, &nodes).await;
-    let survey = NetworkReports::new(&all_nodes);
+    let network_reports = NetworkReports::new(&all_nodes);
     let now = minipod_clock::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
@@ -46,15 +46,15 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
             Some(object::Kind::Pod(pod)) => describe::pod(pod, &events, now),
             Some(object::Kind::Node(node)) => {
                 let query = Query::all().with_fields(format!("spec.nodeName={}", node.name()));
-                describe::node(node, &survey, &readable_pods(connection, &query).await?, &events, now)
+                describe::node(node, &network_reports, &readable_pods(connection, &query).await?, &events, now)
             }
             Some(object::Kind::PodDisruptionBudget(budget)) => describe::budget(budget, &events, now),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let query = Query::namespace(claim.namespace());
                 let measured = super::why_claims::measure(connection, claim).await;
                 let mut pods = readable_pods(connection, &query).await?;
-                let stand_ins = sleep_workloads::placeholder_pods(connection, claim.namespace(), &pods).await;
-                pods.extend(stand_ins);
+                let placeholder_pods = sleep_workloads::placeholder_pods(connection, claim.namespace(), &pods).await;
+                pods.extend(placeholder_pods);
                 describe::claim(claim, measured.as_ref(), &pods, &events, now)
             }
             _ => match object.as_document().and_then(Sidecar::read) {

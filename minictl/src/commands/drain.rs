@@ -119,8 +119,8 @@ fn check_data(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliE
 /// ClusterSidecar would make every drain need `--delete-emptydir-data`, and the check would no longer protect the apps.
 fn has_data(pod: &Pod) -> bool {
     let spec = pod.spec();
-    let is_of_helper = |name: &str| spec.current_helpers().flat_map(|it| &it.volumes).any(|it| it.name == name);
-    !pod.is_terminal() && spec.volumes.iter().any(|volume| volume.empty_dir.is_some() && !is_of_helper(&volume.name))
+    let is_of_sidecar = |name: &str| spec.current_helpers().flat_map(|it| &it.volumes).any(|it| it.name == name);
+    !pod.is_terminal() && spec.volumes.iter().any(|volume| volume.empty_dir.is_some() && !is_of_sidecar(&volume.name))
 }
 
 /// The state of a running `drain`.

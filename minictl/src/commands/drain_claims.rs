@@ -194,7 +194,7 @@ impl<'a> VolumeMoves<'a> {
         let groups = groups(&Vec::from_iter(pods.iter().chain(&waiting)), &all);
         self.stranded = groups.iter().filter(|group| !pods.iter().any(|pod| group.is_used_by(pod))).cloned().collect();
         for group in groups.iter().filter(|_| is_dry_run && !self.leaves_claims) {
-            match self.obstacle(group).await? {
+            match self.blocker(group).await? {
                 Some(why) => warn(group, &why),
                 None => print_escaped(&format!("{} would be moved\n", group.names()))?,
             }
@@ -255,7 +255,7 @@ impl<'a> VolumeMoves<'a> {
     }
 
     /// Why a group cannot leave its node.
-    async fn obstacle(&self, group: &ClaimGroup) -> Result<Option<String>, ClientError> {
+    async fn blocker(&self, group: &ClaimGroup) -> Result<Option<String>, ClientError> {
         if group.host_path_obstacle.is_some() {
             return Ok(group.host_path_obstacle.clone());
         }
@@ -271,7 +271,7 @@ impl<'a> VolumeMoves<'a> {
     }
 
     async fn start(&mut self, group: ClaimGroup) -> Result<(), CliError> {
-        if let Some(why) = self.obstacle(&group).await? {
+        if let Some(why) = self.blocker(&group).await? {
             self.leave(group, &why);
             return Ok(());
         }
@@ -307,7 +307,7 @@ impl<'a> VolumeMoves<'a> {
             }
             Phase::Failed if status.message.starts_with(NO_NODE_FITS) => Some(status.message.clone()),
             Phase::Failed => return Err(operations::failure(&object)),
-            Phase::Waiting => self.obstacle(group).await?,
+            Phase::Waiting => self.blocker(group).await?,
             Phase::Copying | Phase::Switching | Phase::Starting => None,
         };
 

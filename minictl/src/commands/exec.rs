@@ -47,13 +47,13 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));
     }
 
-    let visit =
+    let wake_options =
         WakeOptions { command: "exec", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
     let (namespace, name) = match (&options.pod, &options.file) {
-        (Some(pod), _) => (connection.namespace.clone(), visit.pod_name(connection, pod).await?),
+        (Some(pod), _) => (connection.namespace.clone(), wake_options.pod_name(connection, pod).await?),
         (None, file) => {
             let (namespace, name) = pod_of_file(connection, file.as_slice())?;
-            visit.wake_pod(connection, &namespace, &name).await?;
+            wake_options.wake_pod(connection, &namespace, &name).await?;
             (namespace, name)
         }
     };

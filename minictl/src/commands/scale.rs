@@ -44,7 +44,7 @@ pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), Cli
 
 /// Whether the user may patch the subresource `scale`, which the rules of roles, webhooks and policies name.
 async fn may_use_scale(connection: &Connection, kind: Kind, name: &str) -> Result<bool, CliError> {
-    let question = CanIRequest {
+    let request = CanIRequest {
         verb: "patch".into(),
         group: kind.group().into(),
         resource: kind.plural().into(),
@@ -53,5 +53,5 @@ async fn may_use_scale(connection: &Connection, kind: Kind, name: &str) -> Resul
         name: name.into(),
         ..CanIRequest::default()
     };
-    Ok(connection.client.can_i(&question).await?.allowed)
+    Ok(connection.client.can_i(&request).await?.allowed)
 }

@@ -97,9 +97,13 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         }
 
         print(&shown)?;
-        let silent: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();
-        if let Some(first) = silent.first() {
-            let more = if silent.len() > 1 { format!(", and {} more nodes", silent.len() - 1) } else { String::new() };
+        let unreachable: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();
+        if let Some(first) = unreachable.first() {
+            let more = if unreachable.len() > 1 {
+                format!(", and {} more nodes", unreachable.len() - 1)
+            } else {
+                String::new()
+            };
             print_warning!("no figures of node {} ({}){more}", first.node, first.problem);
         } else if table.is_empty() {
             print_stderr!("{}", if kind == Kind::Pod { "no container runs in these pods" } else { "nothing found" });
@@ -107,7 +111,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
 
         if !options.watch {
             let all = report.nodes.len();
-            return if all > 0 && silent.len() == all {
+            return if all > 0 && unreachable.len() == all {
                 Err(CliError::PartlyFailed { failed: all, all })
             } else {
                 Ok(())

@@ -53,7 +53,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
         return wake(connection, options, only).await;
     }
 
-    let wakes: Vec<_> = chosen.iter().map(|sleeper| wake(connection, options, sleeper)).collect();
+    let wakes: Vec<_> = chosen.iter().map(|sleep_workload| wake(connection, options, sleep_workload)).collect();
     let mut results = futures_util::stream::iter(wakes).buffer_unordered(MAX_CONCURRENT_WAKES);
     let mut failed = 0;
     while let Some(result) = results.next().await {
@@ -99,16 +99,16 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
     Ok(by_uid.into_values().collect())
 }
 
-async fn wake(connection: &Connection, options: &WakeArgs, sleeper: &SleepWorkload) -> Result<(), CliError> {
-    if sleeper.replicas == 0 {
-        let hint = format!("give it one: minictl scale {} --replicas=1", sleeper.argument());
-        return Err(CliError::failed(format!("{} has 0 replicas", sleeper.name()), hint));
+async fn wake(connection: &Connection, options: &WakeArgs, sleep_workload: &SleepWorkload) -> Result<(), CliError> {
+    if sleep_workload.replicas == 0 {
+        let hint = format!("give it one: minictl scale {} --replicas=1", sleep_workload.argument());
+        return Err(CliError::failed(format!("{} has 0 replicas", sleep_workload.name()), hint));
     }
 
-    waking::request(connection, sleeper, options.hold, "").await?;
+    waking::request(connection, sleep_workload, options.hold, "").await?;
     if options.wait {
-        let timeout = options.timeout.unwrap_or_else(|| sleeper.time_to_wake());
-        waking::until_awake(connection, sleeper, AwaitedPods::All, timeout).await?;
+        let timeout = options.timeout.unwrap_or_else(|| sleep_workload.time_to_wake());
+        waking::until_awake(connection, sleep_workload, AwaitedPods::All, timeout).await?;
     }
-    print(&format!("{} {}\n", sleeper.name(), if options.wait { "is awake" } else { "wakes" }))
+    print(&format!("{} {}\n", sleep_workload.name(), if options.wait { "is awake" } else { "wakes" }))
 }

@@ -67,13 +67,13 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
 
 /// The state of a pod, with its reasons and its events.
 pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<ExplanationFormat>) -> Result<String, CliError> {
-    let answer = match pod.node_name() {
+    let response = match pod.node_name() {
         None => connection.client.explain(pod.namespace(), pod.name()).await,
         Some(node) => Ok(Explanation { state: format!("bound to {node}"), ..Explanation::default() }),
     };
-    let answer = match (answer, output) {
-        (Ok(answer), Some(ExplanationFormat::Json)) => return Ok(explanation::json(&answer)),
-        (Ok(answer), _) => Some(answer),
+    let response = match (response, output) {
+        (Ok(response), Some(ExplanationFormat::Json)) => return Ok(explanation::json(&response)),
+        (Ok(response), _) => Some(response),
         (Err(error), Some(_)) => return Err(error.into()),
         (Err(error), None) => {
             // This is not an error, because the pod's status still has the last reason that the scheduler gave.
@@ -86,8 +86,8 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
     let is_wide = output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
         None => {
-            let lacks = super::why_nodes::not_ready_reasons(connection, answer.as_ref()).await;
-            answer.map(|answer| explanation::text(&answer, is_wide) + &lacks)
+            let lacks = super::why_nodes::not_ready_reasons(connection, response.as_ref()).await;
+            response.map(|response| explanation::text(&response, is_wide) + &lacks)
         }
         // The pod has terminated, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
@@ -197,9 +197,9 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
 /// A line for each finding about a node's network paths with at least the severity `least`.
 async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) -> String {
     let all = super::network::nodes_around(&connection.client, &[node]).await;
-    let mut remarks = NetworkReports::new(&all).remarks_on(node);
-    remarks.retain(|remark| remark.weight <= least);
-    network::shortened(remarks).iter().map(|remark| format!("{}\n", text::line(&remark.text))).collect()
+    let mut findings = NetworkReports::new(&all).remarks_on(node);
+    findings.retain(|finding| finding.weight <= least);
+    network::shortened(findings).iter().map(|finding| format!("{}\n", text::line(&finding.text))).collect()
 }
 
 /// Describes the problems of a pod's node, and what follows from them for the pod.

@@ -22,13 +22,13 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
     let mut may_replace = object.kind_of() != Some(Kind::Service) || pods.iter().all(Pod::is_terminating);
     let now = minipod_clock::now().into();
     let mut added = Vec::new();
-    for sleeper in sleep_workloads::behind(connection, object).await {
-        let is_itself = object.kind_of() == Some(sleeper.kind);
-        let workload = if is_itself { String::new() } else { format!("{}: ", sleeper.name()) };
-        let facts = why_sleep::of_workload(&sleeper.object.to_json()["status"], now);
+    for sleep_workload in sleep_workloads::behind(connection, object).await {
+        let is_itself = object.kind_of() == Some(sleep_workload.kind);
+        let workload = if is_itself { String::new() } else { format!("{}: ", sleep_workload.name()) };
+        let facts = why_sleep::of_workload(&sleep_workload.object.to_json()["status"], now);
         let mut facts = facts.into_iter().map(|fact| format!("{workload}{fact}"));
         if may_replace
-            && (sleeper.sleeping.state.is_asleep() || sleeper.cannot_wake.is_some())
+            && (sleep_workload.sleeping.state.is_asleep() || sleep_workload.cannot_wake.is_some())
             && let Some((subject, _)) = lines.first().and_then(|first| first.split_once(": "))
         {
             lines[0] = format!("{subject}: {}", facts.next().unwrap_or_default());
@@ -47,15 +47,15 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
 pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     let rests = |pod: &Pod| Depth::Freeze.is_reached_by(pod) || Depth::Stop.is_reached_by(pod);
     let is_awake = |pod: &&Pod| pod.condition_true("Ready") && !pod.is_terminating() && !rests(pod);
-    let mut questions = Vec::new();
+    let mut requests = Vec::new();
     for pod in pods.iter().filter(is_awake).filter(|pod| PodSleep::of(pod).is_some()).take(PODS) {
         let request = PodUseRequest { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned() };
-        questions.push(async move {
+        requests.push(async move {
             let answer = tokio::time::timeout(NODE_TIMEOUT, connection.client.pod_use(request)).await;
             Some((pod.name(), answer.ok()?.ok()?))
         });
     }
 
-    let answers: Vec<_> = futures_util::future::join_all(questions).await.into_iter().flatten().collect();
-    why_sleep::of_use(&answers, pods.first().map_or("", |pod| pod.namespace()))
+    let responses: Vec<_> = futures_util::future::join_all(requests).await.into_iter().flatten().collect();
+    why_sleep::of_use(&responses, pods.first().map_or("", |pod| pod.namespace()))
 }

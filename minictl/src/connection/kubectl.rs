@@ -56,10 +56,10 @@ fn check_is_minipod(anonymous: &ResolvedContext, timeout: Duration) -> Result<()
     let drive = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        let answer = runtime.block_on(ask);
+        let response = runtime.block_on(ask);
         // A thread may still be blocked in a DNS lookup.
         runtime.shutdown_background();
-        answer
+        response
     };
     std::thread::scope(|scope| scope.spawn(drive).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -163,26 +163,26 @@ impl LocalCluster {
 
     fn start_scheduler(&mut self, index: usize, pki: &LocalPki) -> Result<(), LocalError> {
         let name = format!("scheduler-{index}");
-        let login = self.slot.data().join(format!("{name}.conf"));
-        pki.write(&login, SCHEDULER, "")?;
+        let kubeconfig = self.slot.data().join(format!("{name}.conf"));
+        pki.write(&kubeconfig, SCHEDULER, "")?;
 
         // Each scheduler gets a different API server first in its list, so that the schedulers spread over the API
         // servers.
         let mut addresses = pki.servers().to_vec();
         let first = index % addresses.len().max(1);
         addresses.rotate_left(first);
-        let arguments = [format!("--server={}", addresses.join(",")), format!("--kubeconfig={}", login.display())];
+        let arguments = [format!("--server={}", addresses.join(",")), format!("--kubeconfig={}", kubeconfig.display())];
         self.spawn(&name, "minipod-scheduler", &arguments, None)
     }
 
     fn start_agent(&mut self, index: usize, pki: &LocalPki) -> Result<(), LocalError> {
         let slot = &self.slot;
         let node = self.options.nodes[index].clone();
-        let login = slot.data().join(format!("agent-{index}.conf"));
-        pki.write(&login, &User::node(&node.name).name, NODES)?;
+        let kubeconfig = slot.data().join(format!("agent-{index}.conf"));
+        pki.write(&kubeconfig, &User::node(&node.name).name, NODES)?;
         let mut arguments = vec![
             format!("--server={}", pki.servers().join(",")),
-            format!("--kubeconfig={}", login.display()),
+            format!("--kubeconfig={}", kubeconfig.display()),
             format!("--name={}", node.name),
             format!("--run-dir={}", slot.node_run_dir(index).display()),
             format!("--data-dir={}", slot.node_data_dir(index).display()),
@@ -321,9 +321,9 @@ impl LocalCluster {
         missing.retain(|name| !listed.iter().any(|node| node.name() == name && node.is_ready()));
         if missing.is_empty() && self.options.keeps_data {
             // A node is still stored as ready from the last run. Only a response shows that its agent has connected.
-            let answers = self.client.list_images(Vec::new()).await?.nodes.into_iter();
+            let responses = self.client.list_images(Vec::new()).await?.nodes.into_iter();
             let is_own = |name: &str| self.options.nodes.iter().any(|node| node.name == name);
-            missing.extend(answers.filter(|it| is_own(&it.node) && !it.error.is_empty()).map(|it| it.node));
+            missing.extend(responses.filter(|it| is_own(&it.node) && !it.error.is_empty()).map(|it| it.node));
         }
 
         Ok(missing)

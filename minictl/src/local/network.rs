@@ -76,7 +76,7 @@ fn delete_netns(name: &str) -> Result<(), LocalError> {
 
 /// Removes all existing parts of the network. Returns an error message for each part that it could not remove.
 pub(super) fn remove(slot: &Slot) -> Vec<String> {
-    let mut remains = Vec::new();
+    let mut leftovers = Vec::new();
     // This deletes the links before the namespaces. Otherwise the kernel would remove the links some time after their
     // namespace, and the next cluster with this number may need the links' names before then. Links such as `mp1h0`,
     // with a number at the end, are from clusters of earlier releases.
@@ -89,7 +89,7 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
             && let Err(error) = ip(&["link", "delete", &name])
             && entry.path().exists()
         {
-            remains.push(error.to_string());
+            leftovers.push(error.to_string());
         }
     }
 
@@ -100,11 +100,11 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
         if (name == switch || is_numbered(&name, &prefix))
             && let Err(error) = delete_netns(&name)
         {
-            remains.push(error.to_string());
+            leftovers.push(error.to_string());
         }
     }
 
-    remains
+    leftovers
 }
 
 /// Whether a name consists of `prefix` followed by a number. For `mp1n` this is true for `mp1n0`, but not for `mp12n0`,

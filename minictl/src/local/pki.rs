@@ -85,8 +85,8 @@ impl LocalPki {
 
 /// Reads the credentials from a kubeconfig file.
 pub(super) fn credentials(path: &Path) -> Result<Credentials, LocalError> {
-    let login = Kubeconfig::read(path).and_then(|file| file.login(None, path)).map_err(failed)?;
-    Credentials::of(&login).map_err(failed)
+    let credentials = Kubeconfig::read(path).and_then(|file| file.login(None, path)).map_err(failed)?;
+    Credentials::of(&credentials).map_err(failed)
 }
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> LocalError {
@@ -103,12 +103,12 @@ mod tests {
     fn only_the_scheduler_certificate_is_valid_at_any_date() {
         let dir = tempfile::tempdir().expect("a directory");
         let servers = vec!["https://localhost:1".to_owned()];
-        let logins = LocalPki::create(&dir.path().join("certs"), &Members::default(), servers).expect("a CA");
+        let local_pki = LocalPki::create(&dir.path().join("certs"), &Members::default(), servers).expect("a CA");
         let path = dir.path().join("login.conf");
         for (user, is_due) in [(SCHEDULER, false), ("admin", true)] {
-            logins.write(&path, user, "").expect("written");
-            let login = Kubeconfig::read(&path).and_then(|file| file.login(None, &path)).expect("a login");
-            let own = Certificate::from_pem(&login.certificate.expect("a certificate").certificate).expect("PEM");
+            local_pki.write(&path, user, "").expect("written");
+            let credentials = Kubeconfig::read(&path).and_then(|file| file.login(None, &path)).expect("a login");
+            let own = Certificate::from_pem(&credentials.certificate.expect("a certificate").certificate).expect("PEM");
             let wrong_times = [UNIX_EPOCH, minipod_clock::now() + 30 * YEAR];
             assert_eq!(wrong_times.map(|time| own.is_due(time)), [is_due; 2], "{user}");
         }

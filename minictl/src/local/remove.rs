@@ -30,36 +30,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// [`LocalError::Leftovers`] with all parts that could not be removed.
 pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     stop_daemons(slot);
-    let mut remains = Vec::new();
+    let mut leftovers = Vec::new();
 
     // Only root's clusters have nodes. For another user, the links and cgroups with this number are not the cluster's.
     if directories::is_root() {
         kill_pods(&slot.run(), || cgroups(slot));
-        remains.extend(network::remove(slot));
-        remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
-        remains.extend(remove_cgroups(cgroups(slot)));
+        leftovers.extend(network::remove(slot));
+        leftovers.extend(uplink::remove(slot).err().map(|error| error.to_string()));
+        leftovers.extend(remove_cgroups(cgroups(slot)));
     }
 
     let mounts = unmount(&[slot.run(), slot.data()]);
     if !mounts.is_empty() {
         // Removing the directories would delete the files of a mounted volume.
-        return Err(LocalError::Leftovers([remains, mounts].concat().join("\n")));
+        return Err(LocalError::Leftovers([leftovers, mounts].concat().join("\n")));
     }
 
-    remains.extend(attached_claim_disks(&slot.data()));
+    leftovers.extend(attached_claim_disks(&slot.data()));
     let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
     for dir in data.into_iter().chain([slot.run()]) {
         match fs::remove_dir_all(&dir) {
             // "Not empty" is no error: another process may have created a new lock file meanwhile, and then owns the
             // directory.
             Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
-                remains.push(format!("{}: {error}", dir.display()));
+                leftovers.push(format!("{}: {error}", dir.display()));
             }
             _ => {}
         }
     }
 
-    if remains.is_empty() { Ok(()) } else { Err(LocalError::Leftovers(remains.join("\n"))) }
+    if leftovers.is_empty() { Ok(()) } else { Err(LocalError::Leftovers(leftovers.join("\n"))) }
 }
 
 /// Removes the parts of a node that a machine loses when it is switched off: processes, cgroups, mounts, the run
@@ -69,11 +69,11 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
     let name = slot.node_cgroup(index);
     let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
     kill_pods(&run, own_cgroups);
-    let mut remains = remove_cgroups(own_cgroups());
-    remains.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
-    remains.extend(attached_claim_disks(&slot.node_data_dir(index)));
-    if !remains.is_empty() {
-        return Err(LocalError::Leftovers(remains.join("\n")));
+    let mut leftovers = remove_cgroups(own_cgroups());
+    leftovers.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
+    leftovers.extend(attached_claim_disks(&slot.node_data_dir(index)));
+    if !leftovers.is_empty() {
+        return Err(LocalError::Leftovers(leftovers.join("\n")));
     }
 
     fs::remove_dir_all(&run).map_err(LocalError::file("remove", &run))?;

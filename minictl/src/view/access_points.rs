@@ -8,8 +8,8 @@ use minipod_compose_file::PortProtocol;
 const NOT_HTTP: [u16; 17] = [21, 22, 25, 53, 143, 389, 465, 587, 993, 1433, 1883, 3306, 5432, 5672, 6379, 9092, 27017];
 
 /// The address of a published port. `service` is its Service, and `node` the address of any node.
-pub fn published(entrance: &AccessPoint, service: &Service, node: &str) -> Option<String> {
-    let AccessPoint::Published { port, target, protocol, .. } = entrance else { return None };
+pub fn published(access_point: &AccessPoint, service: &Service, node: &str) -> Option<String> {
+    let AccessPoint::Published { port, target, protocol, .. } = access_point else { return None };
     let address = match port {
         Some(port) => {
             let first = service.status.load_balancer.ingress.first()?;
@@ -65,8 +65,8 @@ mod tests {
             (None, 80, PortProtocol::Tcp, &served, Some("http://192.0.2.9:30001/")),
             (Some(8080), 80, PortProtocol::Tcp, &service("{}"), None),
         ] {
-            let entrance = AccessPoint::Published { service_object: "a".to_owned(), port, target, protocol };
-            assert_eq!(published(&entrance, service, "192.0.2.9").as_deref(), expected);
+            let access_point = AccessPoint::Published { service_object: "a".to_owned(), port, target, protocol };
+            assert_eq!(published(&access_point, service, "192.0.2.9").as_deref(), expected);
         }
     }
 }

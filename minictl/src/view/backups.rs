@@ -78,10 +78,10 @@ pub fn hooks(plan: &PlanSpec) -> Option<String> {
 }
 
 /// Says whether a new backup is complete, and otherwise what it has and lacks.
-pub fn outcome(backup: &BackupSummary, place: &str) -> String {
+pub fn outcome(backup: &BackupSummary, location: &str) -> String {
     let name = &backup.name;
     if backup.is_complete() {
-        return format!("backup {name} complete: {place}");
+        return format!("backup {name} complete: {location}");
     }
 
     let has = counted(backup.total_claims.max(backup.claims.len() as u64), "claim");
@@ -91,7 +91,7 @@ pub fn outcome(backup: &BackupSummary, place: &str) -> String {
         None => format!("claim {key}"),
     });
     let lacks = or(&Vec::from_iter(lacking).join(", "), "a part of its data");
-    format!("backup {name} is incomplete: {place}. It has {has}, and lacks {lacks}")
+    format!("backup {name} is incomplete: {location}. It has {has}, and lacks {lacks}")
 }
 
 /// A sentence for each part of a backup that cannot be restored.
@@ -145,10 +145,10 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
         let BackupDestination { metadata, spec, .. } = row.destination;
         let directory = spec.directory.as_ref().map(|directory| format!("{}:{}", directory.node, directory.path));
         let bucket = spec.s3.as_ref().map(|s3| format!("{}/{}/{}", s3.endpoint, s3.bucket, s3.prefix));
-        let place = directory.or(bucket).unwrap_or_default().trim_end_matches('/').to_owned();
+        let location = directory.or(bucket).unwrap_or_default().trim_end_matches('/').to_owned();
         let check = minipod_columns::last_check(&row.destination.care(), now).unwrap_or_default();
         let check = or(&check, if spec.verify == Some(true) { "<none>" } else { "<off>" });
-        let mut cells = vec![metadata.name.clone(), place, row.used(), or(&spec.namespace_limit, "<none>"), check];
+        let mut cells = vec![metadata.name.clone(), location, row.used(), or(&spec.namespace_limit, "<none>"), check];
 
         if is_wide {
             let parts = row.usage.iter().flatten();

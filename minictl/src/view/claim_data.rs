@@ -170,7 +170,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
 
 /// The lines of `minictl why` about a claim.
 pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: NodeState, now: Time) -> Vec<String> {
-    let place = match (claim.node(), state) {
+    let location = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
         (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
         (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not answer"),
@@ -181,7 +181,7 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
         (None, _) if !claim.volume_name().is_empty() => format!("its data is in the volume {}", claim.volume_name()),
         (None, _) => claim.why_no_directory().unwrap_or_else(|| "it has no volume yet".to_owned()),
     };
-    let mut lines = vec![format!("claim {}: {place}", claim.name())];
+    let mut lines = vec![format!("claim {}: {location}", claim.name())];
     let facts = facts(claim, measured, now).into_iter();
     lines.extend(facts.map(|(title, fact)| format!("  {}: {fact}", title.to_ascii_lowercase())));
     if claim.node().is_some() && (claim.is_lost() || state != NodeState::Reachable) {

@@ -20,11 +20,11 @@ pub fn short_digest(digest: &str) -> String {
 }
 
 /// A row for each version. With `nodes`, only for the versions that one of them keeps. The copies on the nodes in
-/// `away` do not count.
-pub fn copies(images: &[ClusterImage], nodes: &[String], away: &[String]) -> Table {
+/// `unready_nodes` do not count.
+pub fn copies(images: &[ClusterImage], nodes: &[String], unready_nodes: &[String]) -> Table {
     let mut table = Table::new(&["IMAGE", "DIGEST", "VERSION", "ARCH", "SIZE", "COPIES", "NODES"]);
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
-    let shown = |node: &String| if away.contains(node) { format!("{node}(away)") } else { node.clone() };
+    let shown = |node: &String| if unready_nodes.contains(node) { format!("{node}(away)") } else { node.clone() };
     for image in images {
         let is_wanted =
             |version: &&ImageVersion| nodes.is_empty() || nodes.iter().any(|node| version.nodes.contains(node));
@@ -35,7 +35,7 @@ pub fn copies(images: &[ClusterImage], nodes: &[String], away: &[String]) -> Tab
                 if version.current { "current" } else { "older" }.to_owned(),
                 or_dash(version.architecture.clone()),
                 size(version.bytes()),
-                version.nodes.iter().filter(|node| !away.contains(node)).count().to_string(),
+                version.nodes.iter().filter(|node| !unready_nodes.contains(node)).count().to_string(),
                 or_dash(Vec::from_iter(version.nodes.iter().map(shown)).join(",")),
             ]);
         }
@@ -92,9 +92,9 @@ pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<Str
             return Some(format!("{belongs}, but imagePullPolicy Always asks a registry: set IfNotPresent"));
         }
 
-        let keepers = BTreeSet::from_iter(image.named_by(reference).into_iter().flat_map(|version| &version.nodes));
-        let keepers = Vec::from_iter(keepers.into_iter().map(String::as_str)).join(", ");
-        let fetched = format!("{belongs}; the node's next attempt fetches it from {keepers}");
+        let holders = BTreeSet::from_iter(image.named_by(reference).into_iter().flat_map(|version| &version.nodes));
+        let holders = Vec::from_iter(holders.into_iter().map(String::as_str)).join(", ");
+        let fetched = format!("{belongs}; the node's next attempt fetches it from {holders}");
         if is_kept(std::slice::from_ref(image), reference) { Some(fetched) } else { unavailable(image) }
     };
     failed_pulls(pod).into_iter().filter_map(explain).collect()
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_the_last_one_if_no_ready_node_has_another() {
-        for (keepers, leaving, want) in [
+        for (holders, leaving, want) in [
             ("a", "a", "is on a: docker.io/library/web:1"),
             ("a off", "a", "is on a:"),
             ("a b", "a b", "is on a, b:"),
@@ -192,7 +192,7 @@ mod tests {
             ("", "a", "nothing"),
         ] {
             let leaving = Vec::from_iter(leaving.split(' ').map(str::to_owned));
-            assert_says(last_copies(&[image(keepers, "")], &leaving, &["a", "b", "off"].map(node)), want);
+            assert_says(last_copies(&[image(holders, "")], &leaving, &["a", "b", "off"].map(node)), want);
         }
     }
 }

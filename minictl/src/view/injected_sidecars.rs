@@ -15,24 +15,24 @@ pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a P
 }
 
 /// The Sidecar and the revision of a version, such as `sidecar/logs, revision 2`.
-pub fn origin(helper: &PodHelper) -> String {
-    format!("{}, revision {}", helper.source.to_ascii_lowercase(), helper.revision)
+pub fn origin(sidecar: &PodHelper) -> String {
+    format!("{}, revision {}", sidecar.source.to_ascii_lowercase(), sidecar.revision)
 }
 
 /// Names a version in a message.
-pub fn title(helper: &PodHelper) -> String {
-    format!("helper {} ({})", helper.name(), origin(helper))
+pub fn title(sidecar: &PodHelper) -> String {
+    format!("helper {} ({})", sidecar.name(), origin(sidecar))
 }
 
 /// The command that explains a sidecar's rollout.
-pub fn why_command(pod: &Pod, helper: &PodHelper) -> String {
-    let namespace = if helper.source.starts_with("Sidecar/") { pod.namespace() } else { "" };
-    format!("minictl why {}", in_namespace(&helper.source.to_ascii_lowercase(), namespace))
+pub fn why_command(pod: &Pod, sidecar: &PodHelper) -> String {
+    let namespace = if sidecar.source.starts_with("Sidecar/") { pod.namespace() } else { "" };
+    format!("minictl why {}", in_namespace(&sidecar.source.to_ascii_lowercase(), namespace))
 }
 
 /// The reason why a version is not ready. `None` if it is ready.
-pub fn problem(pod: &Pod, helper: &PodHelper) -> Option<String> {
-    let Some(status) = pod.status().of_helper(helper) else { return Some("no node has reported it yet".to_owned()) };
+pub fn problem(pod: &Pod, sidecar: &PodHelper) -> Option<String> {
+    let Some(status) = pod.status().of_helper(sidecar) else { return Some("no node has reported it yet".to_owned()) };
     let mut text = match status.reason.as_str() {
         _ if status.ready => return None,
         _ if status.gone => return Some("ended".to_owned()),
@@ -50,16 +50,16 @@ pub fn problem(pod: &Pod, helper: &PodHelper) -> Option<String> {
 /// The current versions that a running pod's container statuses do not show yet.
 pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodHelper> {
     let is_live = pod.status().start_time.is_some() && !pod.is_terminal();
-    pod.spec().current_helpers().filter(move |helper| {
+    pod.spec().current_helpers().filter(move |sidecar| {
         let mut shown = pod.status().init_container_statuses.iter().filter_map(|status| shown_version(pod, status));
-        is_live && shown.all(|version| version.run_name != helper.run_name)
+        is_live && shown.all(|version| version.run_name != sidecar.run_name)
     })
 }
 
 /// A version's role while one version replaces another. `None` if it is the only version and is not being removed.
-pub fn handover(pod: &Pod, helper: &PodHelper) -> Option<String> {
-    let other = |role| pod.spec().helper_from(&helper.source, role);
-    Some(match (helper.role(), other(Role::Current)) {
+pub fn handover(pod: &Pod, sidecar: &PodHelper) -> Option<String> {
+    let other = |role| pod.spec().helper_from(&sidecar.source, role);
+    Some(match (sidecar.role(), other(Role::Current)) {
         (Role::Current, _) => format!("replaces revision {}", other(Role::Predecessor)?.revision),
         (Role::Predecessor, Some(next)) if next.overlaps => format!("ends when revision {} is ready", next.revision),
         (Role::Predecessor, Some(next)) => format!("ends before revision {} starts", next.revision),

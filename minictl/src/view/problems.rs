@@ -36,9 +36,9 @@ pub fn render(list: &ProblemList, namespace: &str) -> String {
 
     if list.problems.is_empty() {
         let verdict = if list.doubts.is_empty() { "No problems" } else { "No problem is known" };
-        let place = if namespace.is_empty() { String::new() } else { format!(" in the namespace {namespace}") };
-        let rights = if list.is_partial { ", as far as your login may see" } else { "" };
-        blocks.push(wrap(&format!("{verdict}{place}{rights}."), ""));
+        let scope = if namespace.is_empty() { String::new() } else { format!(" in the namespace {namespace}") };
+        let permission_note = if list.is_partial { ", as far as your login may see" } else { "" };
+        blocks.push(wrap(&format!("{verdict}{scope}{permission_note}."), ""));
     }
 
     blocks.join("\n")

@@ -81,8 +81,8 @@ pub fn of(workload: &Object) -> UpdateProgress {
         UpdateProgress::Stuck(format!("is not rolled out: {failure}"))
     } else if let Some(late) = facts.missed_deadline {
         UpdateProgress::Stuck(format!("is stuck: {}", late.message))
-    } else if let Some(obstacle) = CannotWake::while_down(&workload.to_json()["status"]) {
-        UpdateProgress::InProgress(format!("cannot wake: {}", obstacle.message))
+    } else if let Some(blocker) = CannotWake::while_down(&workload.to_json()["status"]) {
+        UpdateProgress::InProgress(format!("cannot wake: {}", blocker.message))
     } else if updated < to_update && facts.strategy == UpdateStrategyType::OnDelete {
         UpdateProgress::Stuck("updates a pod only when you delete it (updateStrategy: OnDelete)".to_owned())
     } else if updated < to_update {

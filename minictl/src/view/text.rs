@@ -54,9 +54,9 @@ pub struct LogFilter {
 
 impl LogFilter {
     /// Filters the next chunk.
-    pub fn push(&mut self, piece: &[u8]) -> Vec<u8> {
+    pub fn push(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut input = std::mem::take(&mut self.pending);
-        input.extend_from_slice(piece);
+        input.extend_from_slice(chunk);
         let mut out = Vec::with_capacity(input.len());
         let mut rest = input.as_slice();
         while let Some((&byte, after)) = rest.split_first() {
@@ -152,9 +152,9 @@ mod tests {
         }
     }
 
-    fn filtered(pieces: &[&[u8]]) -> String {
+    fn filtered(chunks: &[&[u8]]) -> String {
         let mut filter = LogFilter::default();
-        let mut out: Vec<u8> = pieces.iter().flat_map(|piece| filter.push(piece)).collect();
+        let mut out: Vec<u8> = chunks.iter().flat_map(|chunk| filter.push(chunk)).collect();
         out.extend(filter.finish());
         String::from_utf8(out).expect("tests use UTF-8")
     }

@@ -45,7 +45,7 @@ pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
         let row = match recorded.stages.iter().find(|stage| stage.kind() == kind && stage.container == container) {
             Some(stage) => recorded_row(stage),
             // This sidecar version was injected after the pod's creation, so it is not part of the startup.
-            None if pod.spec().helper(container).is_some_and(|helper| helper.run_name != container) => continue,
+            None if pod.spec().helper(container).is_some_and(|sidecar| sidecar.run_name != container) => continue,
             None if !recorded.stages.is_empty() => Row::default(),
             None => row_of_status(pod, kind, container),
         };

@@ -19,11 +19,11 @@ const EVENTS: usize = 10;
 /// scheduler wrote into the pod's status.
 pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> String {
     let mut out = String::new();
-    let place = match pod.node_name() {
+    let location = match pod.node_name() {
         Some(node) => format!("on {node}"),
         None => "on no node".to_owned(),
     };
-    line(&mut out, 0, &format!("pod {}: {}, {place}", pod.key(), summary(pod).status));
+    line(&mut out, 0, &format!("pod {}: {}, {location}", pod.key(), summary(pod).status));
     scheduling(&mut out, pod, reasons, now);
     containers(&mut out, pod);
     conditions(&mut out, pod, now);
@@ -56,7 +56,7 @@ pub fn first_problem(pod: &Pod) -> Option<String> {
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
     let of_container = containers.find_map(|it| {
         let title = match injected_sidecars::shown_version(pod, it) {
-            Some(helper) => helper.required.then(|| injected_sidecars::title(helper))?,
+            Some(sidecar) => sidecar.required.then(|| injected_sidecars::title(sidecar))?,
             None => format!("container {}", it.name),
         };
         Some(format!("{title}: {}", container_problem(it)?))
@@ -176,7 +176,7 @@ fn containers(out: &mut String, pod: &Pod) {
     {
         if let Some(text) = container_problem(container) {
             match injected_sidecars::shown_version(pod, container) {
-                Some(helper) => unready_sidecar(out, pod, helper, &text),
+                Some(sidecar) => unready_sidecar(out, pod, sidecar, &text),
                 None => line(out, 0, &format!("{what} {}: {text}", container.name)),
             }
         }
@@ -187,9 +187,9 @@ fn containers(out: &mut String, pod: &Pod) {
         }
     }
 
-    for helper in injected_sidecars::incoming(pod) {
-        if let Some(text) = injected_sidecars::problem(pod, helper) {
-            unready_sidecar(out, pod, helper, &text);
+    for sidecar in injected_sidecars::incoming(pod) {
+        if let Some(text) = injected_sidecars::problem(pod, sidecar) {
+            unready_sidecar(out, pod, sidecar, &text);
         }
     }
 }
@@ -213,9 +213,9 @@ fn out_of_memory(out: &mut String, pod: &Pod, container: &ContainerStatus) {
     line(out, 1, advice);
 }
 
-fn unready_sidecar(out: &mut String, pod: &Pod, helper: &PodHelper, problem: &str) {
-    line(out, 0, &format!("{}: {problem}", injected_sidecars::title(helper)));
-    line(out, 1, &format!("more: {}", injected_sidecars::why_command(pod, helper)));
+fn unready_sidecar(out: &mut String, pod: &Pod, sidecar: &PodHelper, problem: &str) {
+    line(out, 0, &format!("{}: {problem}", injected_sidecars::title(sidecar)));
+    line(out, 1, &format!("more: {}", injected_sidecars::why_command(pod, sidecar)));
 }
 
 /// Whether the node has failed to pull one of minipod's example images (`minipod.local/…`) for this container. No
@@ -337,9 +337,12 @@ mod tests {
 
         let well = ("Ready", "True", "");
         assert_eq!(problems_with(&[well, ("NetworkUnavailable", "False", "")]), "");
-        let silent = problems_with(&[("Ready", "Unknown", "not heard from")]);
-        assert!(silent.starts_with("node a is not ready for 60s: not heard from\n  its pods show"), "{silent}");
-        assert!(silent.contains("check its clock, its data disk"), "{silent}");
+        let unreachable = problems_with(&[("Ready", "Unknown", "not heard from")]);
+        assert!(
+            unreachable.starts_with("node a is not ready for 60s: not heard from\n  its pods show"),
+            "{unreachable}"
+        );
+        assert!(unreachable.contains("check its clock, its data disk"), "{unreachable}");
         assert_eq!(problems_with(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
 
         let mut both = Node::default();

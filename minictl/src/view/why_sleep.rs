@@ -42,24 +42,24 @@ fn state(sleeping: &Sleeping, now: Time) -> String {
     }
 }
 
-/// Says which clients keep some pods awake. `answers` has each pod's name with its node's usage report.
-pub fn of_use(answers: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
+/// Says which clients keep some pods awake. `responses` has each pod's name with its node's usage report.
+pub fn of_use(responses: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
     let mut lines = Vec::new();
-    for (pod, answer) in answers {
-        let visits = answer.visits.iter().map(|visit| format!("{visit}, which still runs"));
-        let mut users: Vec<String> = visits.chain(answer.clients.iter().map(client)).collect();
-        users.extend((answer.more_clients > 0).then(|| format!("and {} more", answer.more_clients)));
-        if !answer.node_problem.is_empty() {
-            lines.push(format!("the clients of pod {pod} are unknown: {}", answer.node_problem));
+    for (pod, response) in responses {
+        let visits = response.visits.iter().map(|visit| format!("{visit}, which still runs"));
+        let mut users: Vec<String> = visits.chain(response.clients.iter().map(client)).collect();
+        users.extend((response.more_clients > 0).then(|| format!("and {} more", response.more_clients)));
+        if !response.node_problem.is_empty() {
+            lines.push(format!("the clients of pod {pod} are unknown: {}", response.node_problem));
         } else if !users.is_empty() {
             lines.push(format!("pod {pod} is kept awake by:"));
             lines.extend(users.iter().map(|user| format!("  {user}")));
-        } else if let Some(unused_ms) = answer.unused_ms.filter(|_| answer.is_watched) {
+        } else if let Some(unused_ms) = response.unused_ms.filter(|_| response.is_watched) {
             lines.push(format!("pod {pod} has had no use for {}", span(unused_ms)));
         }
     }
 
-    let clients = || answers.iter().flat_map(|(_, answer)| &answer.clients);
+    let clients = || responses.iter().flat_map(|(_, response)| &response.clients);
     if clients().any(|client| client.is_gateway) {
         let ingress = super::sidecar::in_namespace("ingress/NAME", namespace);
         lines.push(format!("minictl logs {ingress} has the gateway's visitors; {PATHS} leaves a path out"));
@@ -137,7 +137,7 @@ mod tests {
         let name = "the pod web".to_owned();
         let pool =
             PodClient { name, port: 5432, open_connections: 2, last_seen_ms: Some(3_500), ..PodClient::default() };
-        let answers = [
+        let responses = [
             ("a", PodUse { clients: vec![pool], more_clients: 4, visits: vec!["exec".into()], ..PodUse::default() }),
             ("b", PodUse { is_watched: true, unused_ms: Some(7_000), ..PodUse::default() }),
             ("c", PodUse { node_problem: "its node is silent".into(), ..PodUse::default() }),
@@ -151,6 +151,6 @@ pod a is kept awake by:
 pod b has had no use for 7s
 the clients of pod c are unknown: its node is silent
 the annotations minipod.dev/sleep-ignore-ports and minipod.dev/sleep-ignore-clients leave a port or a client out";
-        assert_eq!(of_use(&answers, "shop").join("\n"), expected);
+        assert_eq!(of_use(&responses, "shop").join("\n"), expected);
     }
 }

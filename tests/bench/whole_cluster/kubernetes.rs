@@ -25,8 +25,8 @@ const POD_RANGE: &str = "10.244.0.0/24";
 /// Starts etcd, the API server, the scheduler and the controller manager.
 pub async fn start_control_plane() -> Result<ControlPlane, String> {
     let (mut plane, _) = ControlPlane::start_kubernetes_with_all_plugins(Path::new("/var/lib"), &[]).await?;
-    let login = plane.admin_kubeconfig();
-    let root_ca = format!("--root-ca-file={}", login.with_file_name("certs/cluster/ca.pem").display());
+    let kubeconfig = plane.admin_kubeconfig();
+    let root_ca = format!("--root-ca-file={}", kubeconfig.with_file_name("certs/cluster/ca.pem").display());
     plane.start_client("kube-scheduler", &[])?;
     // The default of this directory is on the real machine, and the controller manager would create it.
     plane.start_client("kube-controller-manager", &[&root_ca, "--flex-volume-plugin-dir=/var/lib/flex-volumes"])?;
@@ -48,11 +48,11 @@ pub async fn start_node(plane: &mut ControlPlane) -> Result<(), String> {
         wait::until("containerd", || async { import(&image(name)) }).await;
     }
 
-    let login = format!("--kubeconfig={}", plane.admin_kubeconfig().display());
-    let kubelet = [login.clone(), format!("--config={CONFIG}/kubelet.yaml"), format!("--node-ip={NODE_IP}")];
+    let kubeconfig = format!("--kubeconfig={}", plane.admin_kubeconfig().display());
+    let kubelet = [kubeconfig.clone(), format!("--config={CONFIG}/kubelet.yaml"), format!("--node-ip={NODE_IP}")];
     plane.spawn("kubelet", &ControlPlane::kubernetes_binary("kubelet")?, &kubelet)?;
     // By default, kube-proxy would change the real machine's limit of tracked connections.
-    let proxy = [login, "--conntrack-max-per-core=0".to_owned(), "--oom-score-adj=0".to_owned()];
+    let proxy = [kubeconfig, "--conntrack-max-per-core=0".to_owned(), "--oom-score-adj=0".to_owned()];
     plane.spawn("kube-proxy", &ControlPlane::kubernetes_binary("kube-proxy")?, &proxy)?;
     let has_rules =
         || output_of(&mut Command::new("iptables-save")).is_ok_and(|rules| rules.contains("default/kubernetes"));

@@ -81,24 +81,24 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
     match side {
         Side::Minipod => {
             let cluster = one_node().await;
-            let login = cluster.local.admin_kubeconfig();
-            let rest = Rest::to(&Target::read(&login)?)?;
-            with_logs_on_failure(&login, measure::run(&rest, load, MINIPOD_DAEMONS)).await
+            let kubeconfig = cluster.local.admin_kubeconfig();
+            let rest = Rest::to(&Target::read(&kubeconfig)?)?;
+            with_logs_on_failure(&kubeconfig, measure::run(&rest, load, MINIPOD_DAEMONS)).await
         }
         Side::Kubernetes => {
             let mut plane = kubernetes::start_control_plane().await?;
-            let login = plane.admin_kubeconfig();
+            let kubeconfig = plane.admin_kubeconfig();
             let rest = Rest::to(plane.admin())?;
-            with_logs_on_failure(&login, kubernetes::start_node(&mut plane)).await?;
-            with_logs_on_failure(&login, measure::run(&rest, load, kubernetes::DAEMONS)).await
+            with_logs_on_failure(&kubeconfig, kubernetes::start_node(&mut plane)).await?;
+            with_logs_on_failure(&kubeconfig, measure::run(&rest, load, kubernetes::DAEMONS)).await
         }
     }
 }
 
-/// Does `work`. If it fails or panics, prints the logs in the directory of `login`, because they vanish with the
+/// Does `work`. If it fails or panics, prints the logs in the directory of `kubeconfig`, because they vanish with the
 /// private machine.
-async fn with_logs_on_failure(login: &Path, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-    let dir = login.with_file_name("");
+async fn with_logs_on_failure(kubeconfig: &Path, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    let dir = kubeconfig.with_file_name("");
     let dir_of_hook = dir.clone();
     // A panic aborts a release build, so only a hook can still print.
     std::panic::set_hook(Box::new(move |panic| {

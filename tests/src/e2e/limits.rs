@@ -129,8 +129,8 @@ async fn bind(client: &Client, items: Vec<Item>) -> Result<(), String> {
         let request = BindBatchRequest { items: batch.to_vec(), mode: Mode::Each.into(), scheduler: NOBODY.to_owned() };
         let client = client.clone();
         calls.spawn(async move {
-            let answer = client.bind_batch(request).await.map_err(|error| error.to_string())?;
-            match answer.results.iter().find(|result| result.code() != Code::Bound) {
+            let response = client.bind_batch(request).await.map_err(|error| error.to_string())?;
+            match response.results.iter().find(|result| result.code() != Code::Bound) {
                 None => Ok(()),
                 Some(refused) => Err(format!("a binding is refused: {refused:?}")),
             }

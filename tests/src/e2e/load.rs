@@ -164,12 +164,12 @@ async fn create_many(
     request.objects.into_iter().zip(templates).for_each(|(object, place)| *place = object);
     pods.clone().for_each(|index| tracker.created(index));
 
-    let answer =
+    let response =
         wire::unary::<CreateManyResponse>(channel.clone(), "/minipod.v1.Objects/CreateMany", bytes.into()).await?;
-    match answer.results.iter().find(|result| result.code != 0) {
+    match response.results.iter().find(|result| result.code != 0) {
         Some(refused) => Err(Status::new(refused.code.into(), refused.message.clone())),
-        None if answer.results.len() == pods.len() => Ok(()),
-        None => Err(Status::internal(format!("{} answers for {} pods", answer.results.len(), pods.len()))),
+        None if response.results.len() == pods.len() => Ok(()),
+        None => Err(Status::internal(format!("{} answers for {} pods", response.results.len(), pods.len()))),
     }
 }
 

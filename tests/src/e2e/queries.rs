@@ -88,9 +88,9 @@ async fn ask(client: Client, nodes: usize, done: Arc<AtomicBool>) -> Result<Vec<
     while !done.load(Ordering::Acquire) {
         let start = Instant::now();
         match client.explain("default", "large-0").await {
-            Ok(answer) if answer.nodes.len() == nodes => durations_ms.push(start.elapsed().as_secs_f64() * 1e3),
-            Ok(answer) => {
-                return Err(format!("{} of {nodes} nodes are explained: {}", answer.nodes.len(), answer.state));
+            Ok(response) if response.nodes.len() == nodes => durations_ms.push(start.elapsed().as_secs_f64() * 1e3),
+            Ok(response) => {
+                return Err(format!("{} of {nodes} nodes are explained: {}", response.nodes.len(), response.state));
             }
             // The scheduler does not know the pod yet.
             Err(error) if error.is_not_found() || error.is_transient() => {

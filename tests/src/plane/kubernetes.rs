@@ -79,9 +79,9 @@ impl ControlPlane {
         let file = self.admin_kubeconfig();
         LocalPki::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
             .write(&file, "admin", MASTERS)?;
-        let mut login = Kubeconfig::read(&file)?.login(None, &file)?;
-        login.trust = Trust::Everybody;
-        fs::write(&file, Kubeconfig::of_login(&login).to_yaml())?;
+        let mut credentials = Kubeconfig::read(&file)?.login(None, &file)?;
+        credentials.trust = Trust::Everybody;
+        fs::write(&file, Kubeconfig::of_login(&credentials).to_yaml())?;
         Ok(fs::write(self.dir.join("tokens"), format!("{},admin,1,{MASTERS}\n", ControlPlane::TOKEN))?)
     }
 

@@ -19,7 +19,7 @@ use crate::target::Target;
 
 /// Maximum time from the start of a process until it serves.
 const START: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The cluster's range of pod addresses. It is large enough to give a /24 to each of 65,536 nodes.
 const CIDR: &str = "--cluster-cidr=10.0.0.0/8";
 /// The API server marks a node as not ready when it has heard nothing from it for this time. The time is long because
@@ -51,7 +51,7 @@ pub struct ControlPlane {
     /// The API server's command line, without the program.
     apiserver_arguments: Vec<String>,
     /// Issues the clients' certificates; `None` if the clients use the plain port.
-    logins: Option<LocalPki>,
+    local_pki: Option<LocalPki>,
 }
 
 impl ControlPlane {
@@ -100,7 +100,7 @@ impl ControlPlane {
             user: Target::default(),
             metrics,
             apiserver_arguments: Vec::new(),
-            logins: None,
+            local_pki: None,
         })
     }
 
@@ -114,11 +114,12 @@ impl ControlPlane {
             return Ok((vec![format!("--listen={address}")], format!("--server=http://{address}")));
         }
 
-        let logins = LocalPki::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
-        let logins = logins.map_err(|error| error.to_string())?;
+        let local_pki =
+            LocalPki::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
+        let local_pki = local_pki.map_err(|error| error.to_string())?;
         let mut flags = vec!["--listen=off".to_owned(), format!("--secure-listen={address}")];
-        flags.extend(logins.apiserver_flags());
-        self.logins = Some(logins);
+        flags.extend(local_pki.apiserver_flags());
+        self.local_pki = Some(local_pki);
         self.login(SCHEDULER, "")?;
         (self.admin, self.user) = (self.login("admin", MASTERS)?, self.login(USER, "")?);
         Ok((flags, self.flag("kubeconfig", &format!("{SCHEDULER}.conf"))))
@@ -131,8 +132,8 @@ impl ControlPlane {
     /// When the API server has no secure port, or the kubeconfig file cannot be written.
     pub fn login(&self, user: &str, group: &str) -> Result<Target, String> {
         let file = self.dir.join(format!("{user}.conf"));
-        let logins = self.logins.as_ref().ok_or("the plain port has no logins")?;
-        logins.write(&file, user, group).map_err(|error| error.to_string())?;
+        let local_pki = self.local_pki.as_ref().ok_or("the plain port has no logins")?;
+        local_pki.write(&file, user, group).map_err(|error| error.to_string())?;
         Target::read(&file)
     }
 
@@ -256,7 +257,7 @@ impl ControlPlane {
             if let Some(ready) = ready() {
                 return Ok(ready);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let log = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
         Err(format!("{name} does not serve after {} s; its log: {log}", START.as_secs()))
@@ -270,8 +271,8 @@ impl ControlPlane {
 pub fn http_get(address: impl ToSocketAddrs, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).map(|_| answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).map(|_| response)
 }
 
 impl Drop for ControlPlane {

@@ -74,17 +74,17 @@ impl Cluster {
         let servers = Servers::new([plane.admin().url()]).map_err(|error| error.to_string())?;
         let totals = Arc::new(Totals::default());
         let tracker = Arc::new(PodTracker::new("pod", nodes * PODS_PER_NODE));
-        let login = |index| plane.login(&User::node(&load::node_name(index)).name, NODES);
-        let logins: Vec<_> = (0..nodes).map(login).collect::<Result<_, _>>()?;
+        let credentials = |index| plane.login(&User::node(&load::node_name(index)).name, NODES);
+        let node_credentials: Vec<_> = (0..nodes).map(credentials).collect::<Result<_, _>>()?;
         let mut agents = JoinSet::new();
         let mut restarts = Vec::new();
         let start = Instant::now();
 
-        for (index, login) in logins.into_iter().enumerate() {
+        for (index, credentials) in node_credentials.into_iter().enumerate() {
             sleep_until(start + JOINING.mul_f64(index as f64 / nodes as f64)).await;
             reach("sessions", &totals.sessions, index.saturating_sub(MAX_JOINING)).await?;
             let (sender, receiver) = mpsc::unbounded_channel();
-            let agent = Agent::new(index, login, Arc::clone(&tracker), Arc::clone(&totals));
+            let agent = Agent::new(index, credentials, Arc::clone(&tracker), Arc::clone(&totals));
             agents.spawn(agent.run(servers.clone(), receiver));
             restarts.push(sender);
         }

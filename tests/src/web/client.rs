@@ -69,7 +69,7 @@ impl Client {
 pub fn until_answer(node: Ipv4Addr, host: &str, path: &str, start: &str) -> String {
     let client = || Client::new(node).with_timeout(Duration::from_secs(2));
     wait::blocking(&format!("{start:?} for {host}{path} at {node}"), || match client().get(host, path) {
-        Ok(answer) if answer.starts_with(start) => Ok(answer),
+        Ok(response) if response.starts_with(start) => Ok(response),
         other => Err(format!("{other:?}")),
     })
 }

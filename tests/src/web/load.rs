@@ -24,9 +24,9 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts the clients. They take turns in choosing one of the addresses. Each waits for `pause` after an answer.
+    /// Starts the clients. They take turns in choosing one of the addresses. Each waits for `interval` after an answer.
     #[must_use]
-    pub fn start(addresses: &[Ipv4Addr], pause: Duration) -> Load {
+    pub fn start(addresses: &[Ipv4Addr], interval: Duration) -> Load {
         let mut load = Load { outcomes: Arc::default(), running: Arc::default(), clients: Vec::new() };
         for number in 0..CLIENTS {
             let outcomes = Arc::clone(&load.outcomes);
@@ -41,7 +41,7 @@ impl Load {
                     }
                     let outcome = client.get(HOST, "/").unwrap_or_else(|error| format!("failed: {error}"));
                     *outcomes.lock().expect("no client panics").entry(outcome).or_default() += 1;
-                    std::thread::sleep(pause);
+                    std::thread::sleep(interval);
                 }
             }));
         }

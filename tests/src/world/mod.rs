@@ -228,7 +228,7 @@ impl WanCluster {
     /// # Panics
     /// When minictl fails.
     pub fn minictl(&self, line: &str) -> String {
-        self.try_minictl(line).unwrap_or_else(|said| panic!("minictl {line}: {said}"))
+        self.try_minictl(line).unwrap_or_else(|output| panic!("minictl {line}: {output}"))
     }
 
     /// The node of a site.
@@ -279,7 +279,7 @@ impl WanCluster {
 
     fn print_state(&mut self) {
         for line in ["network status", "get nodes -o wide", "get pods -o wide"] {
-            eprintln!("--- minictl {line}\n{}", self.try_minictl(line).unwrap_or_else(|said| said));
+            eprintln!("--- minictl {line}\n{}", self.try_minictl(line).unwrap_or_else(|output| output));
         }
         for (name, daemon) in self.cluster.local.daemons() {
             eprintln!("--- the log of {name}\n{}", daemon.tail());
@@ -287,7 +287,7 @@ impl WanCluster {
 
         for &site in &self.members {
             let script = format!("{SHOW_NETWORK}; nft list tables; wg show {DEVICE}");
-            let shown = self.internet().machine(site).try_run(&script).unwrap_or_else(|said| said);
+            let shown = self.internet().machine(site).try_run(&script).unwrap_or_else(|output| output);
             eprintln!("--- the network of {}\n{shown}", site.name());
         }
     }

@@ -57,8 +57,8 @@ pub fn converged(sidecar: &Sidecar, pods: &[Pod], processes: &[Process]) -> Resu
     let state = format!("the release is {:?}: {} {:?}", status.phase, status.message, status.problems);
     let is_selected = |pod: &&Pod| pod.meta().labels.get(LONG_LIVED_LABEL).is_some_and(|value| value == "true");
     for pod in pods.iter().filter(is_selected).filter(|pod| !pod.is_terminal()) {
-        let helpers = main_processes(pod, processes).filter(|(run, _)| run.starts_with(INJECTED_SIDECAR));
-        let versions: Vec<&str> = helpers.filter_map(|(_, one)| one.command.split_whitespace().next_back()).collect();
+        let sidecars = main_processes(pod, processes).filter(|(run, _)| run.starts_with(INJECTED_SIDECAR));
+        let versions: Vec<&str> = sidecars.filter_map(|(_, one)| one.command.split_whitespace().next_back()).collect();
         if wanted.is_none_or(|wanted| wanted.container.args != versions) {
             return Err(format!("H: the pod {} runs the helpers {versions:?}, and {state}", pod.name()));
         }

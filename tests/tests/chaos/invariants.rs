@@ -19,7 +19,7 @@ use crate::run::Run;
 /// How long the nodes of a converged cluster may take to remove the remains of pods.
 const CLEAN_UP_TIME: Duration = Duration::from_secs(40);
 /// The polling interval. Each poll costs CPU time that the cluster needs.
-const PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Upper bounds for a daemon of a debug build: its highest resident memory so far, and its open files now.
 const MAX_PEAK_KB: u64 = 400 << 10;
 const MAX_OPEN_FILES: usize = 200;
@@ -109,7 +109,7 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
         }
 
         assert!(Instant::now() < deadline, "{}", broken.join("\n"));
-        tokio::time::sleep(PAUSE * 3).await;
+        tokio::time::sleep(POLL_INTERVAL * 3).await;
     }
 }
 
@@ -123,7 +123,7 @@ pub async fn converged(run: &mut Run) -> Vec<Pod> {
             Ok(pods) => return pods,
             Err(why) => assert!(Instant::now() < deadline, "C: the cluster does not converge: {why}"),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -167,9 +167,9 @@ async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     let uid_length = gone.first().map_or(1, String::len);
     let names_gone_pod =
         |text: &str| (0..text.len()).filter_map(|at| text.get(at..at + uid_length)).any(|part| gone.contains(part));
-    let remains = kernel::remains_of(&names_gone_pod, &[&run.slot().run(), &run.slot().data()]);
+    let leftovers = kernel::remains_of(&names_gone_pod, &[&run.slot().run(), &run.slot().data()]);
     let mut broken: Vec<String> =
-        remains.iter().map(|what| format!("O: a pod that is gone has left: {what}")).collect();
+        leftovers.iter().map(|what| format!("O: a pod that is gone has left: {what}")).collect();
 
     for (index, node) in run.nodes.iter().enumerate() {
         let running = pods.iter().filter(|pod| pod.node_name() == Some(node) && !pod.is_terminal()).count();

@@ -57,8 +57,8 @@ async fn a_standby_pvc_has_a_size_limit_and_reports_its_state() {
     let standby = format!("on node {}, current", other_node(&node));
     let saved = format!("{backup} in destination default, ");
     for line in ["describe pvc files", "why files"] {
-        let said = admin.until_says(line, &[&node, "24", " in 2 files", &standby, &saved]).await;
-        assert!(said.lines().any(|line| line.contains(&saved) && line.ends_with("s old")), "{said}");
+        let output = admin.until_says(line, &[&node, "24", " in 2 files", &standby, &saved]).await;
+        assert!(output.lines().any(|line| line.contains(&saved) && line.ends_with("s old")), "{output}");
     }
     admin.until_says("volume list", &[&node, other_node(&node), "24", "128Mi"]).await;
     let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");

@@ -29,14 +29,14 @@ fn start(admin: &User, kind: Kind, name: &str, class: &str, node_port: u16) -> S
         admin.apply(&claim_manifest(&format!("{name}-{volume}"), class));
         format!("{{name: {volume}, persistentVolumeClaim: {{claimName: {name}-{volume}}}}}")
     });
-    let sleeper = SleepingApp {
+    let sleeping_app = SleepingApp {
         kind,
         of_pod: format!("volumes: [{data}, {log}],"),
         of_container: "volumeMounts: [{name: data, mountPath: /data}, {name: log, mountPath: /log}],".to_owned(),
         ..SleepingApp::new(name, Depth::Stop, node_port)
     };
-    admin.apply(&sleeper.manifest());
-    sleeper
+    admin.apply(&sleeping_app.manifest());
+    sleeping_app
 }
 
 /// Waits until one claim of a workload is on a node, and checks that the other one has come with it.

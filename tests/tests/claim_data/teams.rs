@@ -41,8 +41,8 @@ const DENIED: &str = "cannot";
 
 /// Makes an account with a role in the namespace `shop`, as docs/guides/access.md does.
 fn member(cluster: &Cluster, destination: &Destination, role: &str) -> User {
-    let login = cluster.local.admin_kubeconfig();
-    let admin = User::admin(cluster).in_namespace("shop").with_kubeconfig(&login);
+    let kubeconfig = cluster.local.admin_kubeconfig();
+    let admin = User::admin(cluster).in_namespace("shop").with_kubeconfig(&kubeconfig);
     admin.ok(&format!("create serviceaccount {role}"));
     admin.ok(&format!("create rolebinding {role} --clusterrole={role} --serviceaccount=shop:{role}"));
     let file = destination.beside(&format!("{role}.conf"));
@@ -93,12 +93,12 @@ async fn a_tenant_can_access_only_its_own_backups() {
     editor.refused("volume undo web", "nothing to undo");
     web.write(&cluster, "second").await;
     root.ok("delete role/guarded-role resourcequota/guarded-quota configmap/settings");
-    let said = both(&editor.run(&format!("backup restore {of_root} --overwrite")));
-    assert_eq!(web.read(&cluster).await, "first", "{said}");
+    let output = both(&editor.run(&format!("backup restore {of_root} --overwrite")));
+    assert_eq!(web.read(&cluster).await, "first", "{output}");
     root.ok("get configmap settings");
     root.refused("get role guarded-role", "does not exist");
     root.refused("get resourcequota guarded-quota", "does not exist");
-    assert_has(&said, &["cannot create resourcequotas", "may not list them: rolebindings, roles"]);
+    assert_has(&output, &["cannot create resourcequotas", "may not list them: rolebindings, roles"]);
 
     for note in ["second", "first"] {
         editor.ok("volume undo web");

@@ -10,7 +10,7 @@ use minipod_tests::wait::{self, WAIT_TIMEOUT};
 use tempfile::NamedTempFile;
 
 /// Each attempt starts a process, so attempts are rarer than usual.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How much of each daemon's log a failure shows.
 const LOG_LINES: usize = 25;
 
@@ -92,7 +92,7 @@ impl User {
             if parts.iter().all(|part| said.contains(part)) {
                 return Ok(said);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             Err(format!("{}\n{}", both(&output), self.logs()))
         })
         .await
@@ -136,8 +136,8 @@ impl Running {
 
     pub async fn until_says(&self, part: &str) {
         wait::until(&format!("minictl to say {part:?}"), || async {
-            let said = self.said();
-            if said.contains(part) { Ok(()) } else { Err(said) }
+            let output = self.said();
+            if output.contains(part) { Ok(()) } else { Err(output) }
         })
         .await;
     }
@@ -161,8 +161,8 @@ pub fn both(output: &Output) -> String {
 }
 
 #[track_caller]
-pub fn assert_has(said: &str, parts: &[&str]) {
+pub fn assert_has(output: &str, parts: &[&str]) {
     for part in parts {
-        assert!(said.contains(part), "{part:?} is missing in:\n{said}");
+        assert!(output.contains(part), "{part:?} is missing in:\n{output}");
     }
 }

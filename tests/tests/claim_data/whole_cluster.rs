@@ -96,9 +96,9 @@ async fn a_newer_standby_copy_wins(cluster: &mut Cluster) {
     admin.refused("backup restore latest --cluster", "node doomed is silent");
     admin.ok("delete node doomed");
 
-    let said = admin.ok("backup restore latest --cluster");
-    let row = said.lines().find(|line| line.starts_with("default "));
-    assert!(row.is_some_and(|row| row.contains("standby copy") && !row.ends_with('-')), "{said}");
+    let output = admin.ok("backup restore latest --cluster");
+    let row = output.lines().find(|line| line.starts_with("default "));
+    assert!(row.is_some_and(|row| row.contains("standby copy") && !row.ends_with('-')), "{output}");
 }
 
 fn commands_of_the_manual(section: &str) -> impl Iterator<Item = &'static str> {
@@ -129,10 +129,10 @@ async fn join(cluster: &mut Cluster, store: &Path) {
     let admin = User::admin(cluster);
     for (daemon, role) in [("scheduler-0", "scheduler"), ("new", "node")] {
         let token = admin.ok(&format!("token create --for={role}"));
-        let login = store.with_file_name(format!("joined-{role}.conf"));
+        let kubeconfig = store.with_file_name(format!("joined-{role}.conf"));
         let launch = launch(cluster, daemon);
         launch.set_flag("join", Some(token.trim()));
-        launch.set_flag("kubeconfig", login.to_str());
+        launch.set_flag("kubeconfig", kubeconfig.to_str());
         cluster.local.restart(daemon).expect("started again");
     }
 

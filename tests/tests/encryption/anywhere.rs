@@ -142,12 +142,12 @@ fn services_answer_everywhere(world: &mut WanCluster) {
 /// Each Service answers at nodes that do not have its pod. `Cloud` and `Rented` use their narrow path for that.
 fn visitors_get_in(world: &mut WanCluster) {
     let internet = world.internet();
-    let mut entrances: Vec<(Netns, Ipv4Addr)> =
+    let mut entry_points: Vec<(Netns, Ipv4Addr)> =
         [Site::Hub, Site::Rented, Site::Cloud].map(|site| (internet.backbone(), site.public_address())).into();
-    entrances.extend([Site::Home, Site::Mobile].map(|site| (internet.router(site), site.private_address())));
+    entry_points.extend([Site::Home, Site::Mobile].map(|site| (internet.router(site), site.private_address())));
     for (name, port) in SERVICES {
         let at = |address: &str| format!("--header 'Host: {}' 'http://{address}'", host(name));
-        for (visitor, address) in &entrances {
+        for (visitor, address) in &entry_points {
             for port in [port, 80] {
                 until("a page", || fetch(world, visitor, &at(&format!("{address}:{port}")), PAGE_FILE, 10));
             }
@@ -212,12 +212,12 @@ fn a_volume_moves_between_homes(world: &mut WanCluster) {
     let cluster = &world.cluster;
     let admin = User::admin(&world.cluster);
     world.block_on(async {
-        let keeper = VolumePod::deployment(cluster, &admin, "notes").await;
-        keeper.write(cluster, "on the move").await;
+        let volume_pod = VolumePod::deployment(cluster, &admin, "notes").await;
+        volume_pod.write(cluster, "on the move").await;
         for site in [Site::Home, Site::Mobile, Site::Six] {
             admin.ok(&format!("volume move notes --to {}", site.name()));
-            assert_eq!(keeper.running(cluster).await.node_name(), Some(site.name()));
-            assert_eq!(keeper.read(cluster).await, "on the move");
+            assert_eq!(volume_pod.running(cluster).await.node_name(), Some(site.name()));
+            assert_eq!(volume_pod.read(cluster).await, "on the move");
         }
     });
     admin.ok("delete deployment/notes persistentvolumeclaim/notes");
@@ -228,9 +228,9 @@ fn until_line(world: &WanCluster, command: &str, parts: &[&str]) {
     until(&format!("another output of `minictl {command}`"), || find_line(&world.try_minictl(command)?, parts));
 }
 
-fn find_line(said: &str, parts: &[&str]) -> Result<(), String> {
-    let is_said = said.lines().any(|line| parts.iter().all(|part| line.contains(part)));
-    if is_said { Ok(()) } else { Err(format!("no line has {parts:?}:\n{said}")) }
+fn find_line(output: &str, parts: &[&str]) -> Result<(), String> {
+    let is_said = output.lines().any(|line| parts.iter().all(|part| line.contains(part)));
+    if is_said { Ok(()) } else { Err(format!("no line has {parts:?}:\n{output}")) }
 }
 
 fn commands_name_relayed_paths(world: &mut WanCluster) {
@@ -265,8 +265,8 @@ fn commands_name_a_broken_path(world: &mut WanCluster) {
         until_line(world, "why node/mobile", &["no working path", "hub"]);
         until_line(world, "network status", &["no working path", "mobile", "hub"]);
         until("`check` to fail", || match world.try_minictl("check") {
-            Ok(said) => Err(said),
-            Err(said) => find_line(&said, &["no working path", "mobile", "hub"]),
+            Ok(output) => Err(output),
+            Err(output) => find_line(&output, &["no working path", "mobile", "hub"]),
         });
     });
     router.run("nft delete table ip strict");

@@ -105,9 +105,11 @@ pub fn host(service: &str) -> String {
 pub fn until_all_arrive(world: &WanCluster) {
     let file = world.shared_dir().join("heard");
     let start = fs::read(&file).expect("the file").len();
-    let of_pods = world.members.iter().flat_map(|site| OF_PODS.map(|way| (way, site.name())));
+    let of_pods = world.members.iter().flat_map(|site| OF_PODS.map(|traffic_path| (traffic_path, site.name())));
     let of_visitor = SERVICES.into_iter().flat_map(|(name, _)| [("node-port", name), ("gateway", name)]);
-    let mut missing = Vec::from_iter(of_pods.chain(of_visitor).map(|(way, name)| format!("{MARKER} {way} {name}\n")));
+    let mut missing = Vec::from_iter(
+        of_pods.chain(of_visitor).map(|(traffic_path, name)| format!("{MARKER} {traffic_path} {name}\n")),
+    );
     until("the markers to arrive", || {
         let heard = fs::read_to_string(&file).map_err(|error| error.to_string())?;
         missing.retain(|line| !heard[start..].contains(line));

@@ -27,7 +27,7 @@ const CLOSE_PORT: &str =
 /// A request has this many markers, so it fills several packets of the full size.
 const MARKERS: usize = 1_000;
 /// The pause of a client between two requests.
-const PAUSE: Duration = Duration::from_millis(10);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// A connection that is silent for this time counts as lost.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -37,9 +37,9 @@ async fn encryption_is_enabled_and_disabled_under_load() {
     let admin = User::admin(&cluster);
     let names = cluster.local.names();
     let node_b = Netns::named(&names.netns(1));
-    let ways = start_servers(&cluster, &node_b).await;
-    let load = Load::start(&ways);
-    let mut open: Vec<Connection> = ways.iter().map(TrafficPath::open).collect();
+    let traffic_paths = start_servers(&cluster, &node_b).await;
+    let load = Load::start(&traffic_paths);
+    let mut open: Vec<Connection> = traffic_paths.iter().map(TrafficPath::open).collect();
 
     node_b.run(CLOSE_PORT);
     let refusal = admin.run("network encrypt --timeout 6s");
@@ -55,7 +55,7 @@ async fn encryption_is_enabled_and_disabled_under_load() {
     assert_eq!(admin.ok("get nodes -o wide").matches(" encrypted").count(), 2);
     load.goes_on();
     listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster));
-    open.extend(ways.iter().map(TrafficPath::open));
+    open.extend(traffic_paths.iter().map(TrafficPath::open));
     open.iter_mut().for_each(|connection| connection.assert_alive("`network encrypt`"));
 
     let cluster_ip = admin.ok("get service server -o 'jsonpath={.spec.clusterIP}'");
@@ -83,16 +83,18 @@ async fn start_servers(cluster: &Cluster, node_b: &Netns) -> Vec<TrafficPath> {
     [&server, node_b].into_iter().for_each(serve_echoes);
     let cluster_ip = User::admin(cluster).ok("get service server -o 'jsonpath={.spec.clusterIP}'");
     let names = cluster.local.names();
-    let mut ways = vec![TrafficPath { from: None, to: (names.node_ip(0), NODE_PORT).into() }];
+    let mut traffic_paths = vec![TrafficPath { from: None, to: (names.node_ip(0), NODE_PORT).into() }];
     for address in [pod_ip, cluster_ip, names.node_ip(1).to_string()] {
         let to = SocketAddr::new(address.trim().parse().expect("an address"), PORT);
-        ways.push(TrafficPath { from: Some(client.clone()), to });
+        traffic_paths.push(TrafficPath { from: Some(client.clone()), to });
     }
-    for way in &ways {
-        wait::blocking("a first connection", || way.connect(Duration::from_secs(1)).map_err(|error| error.to_string()));
+    for traffic_path in &traffic_paths {
+        wait::blocking("a first connection", || {
+            traffic_path.connect(Duration::from_secs(1)).map_err(|error| error.to_string())
+        });
     }
 
-    ways
+    traffic_paths
 }
 
 async fn start_pod(cluster: &Cluster, name: &str, node: &str) -> (String, Netns) {
@@ -169,15 +171,15 @@ struct Load {
 }
 
 impl Load {
-    fn start(ways: &[TrafficPath]) -> Load {
+    fn start(traffic_paths: &[TrafficPath]) -> Load {
         let rounds = Arc::new(AtomicUsize::new(0));
-        let ways = ways.to_vec();
+        let traffic_paths = traffic_paths.to_vec();
         let counter = Arc::clone(&rounds);
         let client = std::thread::spawn(move || {
             while Arc::strong_count(&counter) > 1 {
-                for way in &ways {
-                    way.open();
-                    std::thread::sleep(PAUSE);
+                for traffic_path in &traffic_paths {
+                    traffic_path.open();
+                    std::thread::sleep(REQUEST_INTERVAL);
                 }
                 counter.fetch_add(1, Ordering::Relaxed);
             }

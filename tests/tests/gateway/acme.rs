@@ -30,8 +30,8 @@ struct Pebble {
 
 impl Pebble {
     /// Leaves two files in the shell's directory: `https.crt` signs pebble's HTTPS, and `root.crt` its certificates.
-    fn start(cluster: &Cluster, shell: &Shell, life: Duration) -> Pebble {
-        Pebble::start_with(cluster, shell, life, |pebble, address| {
+    fn start(cluster: &Cluster, shell: &Shell, lifetime: Duration) -> Pebble {
+        Pebble::start_with(cluster, shell, lifetime, |pebble, address| {
             let mut arguments = format!(
                 "--no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/#/ --bind-interfaces \
                  --listen-address={address} --port=14053"
@@ -58,7 +58,7 @@ impl Pebble {
     fn start_with(
         cluster: &Cluster,
         shell: &Shell,
-        life: Duration,
+        lifetime: Duration,
         nameserver: impl Fn(&mut Pebble, Ipv4Addr),
     ) -> Pebble {
         let address = cluster.local.names().gateway();
@@ -75,7 +75,7 @@ impl Pebble {
             "privateKey": format!("{home}/https.key"),
             "httpPort": 80,
             "tlsPort": 443,
-            "certificateValidityPeriod": life.as_secs(),
+            "certificateValidityPeriod": lifetime.as_secs(),
         }});
         shell.save("pebble.json", &config.to_string());
 
@@ -86,7 +86,7 @@ impl Pebble {
             r"printf 'GET /roots/0 HTTP/1.0\r\n\r\n' | openssl s_client -quiet -connect {address}:14001 |
               openssl x509 -out root.crt && : </dev/tcp/{address}/14000"
         );
-        wait::blocking("pebble", || shell.run(&fetch).map_err(|said| said + &pebble.log()));
+        wait::blocking("pebble", || shell.run(&fetch).map_err(|output| output + &pebble.log()));
         pebble
     }
 
@@ -221,10 +221,12 @@ async fn the_home_network_commands_issue_one_wildcard_certificate_for_two_namesp
         let answer = until_printed(&shell, &request, &format!("my {}", &host[..5])).await;
         assert!(answer.contains("strict-transport-security"), "{answer}");
     }
-    let said = shell.output_of("minictl gateway renew notes.home.example.org");
-    assert_eq!(said, "certificate for *.home.example.org requested\n");
+    let output = shell.output_of("minictl gateway renew notes.home.example.org");
+    assert_eq!(output, "certificate for *.home.example.org requested\n");
     until_signed(&shell, node, hosts[0], "root.crt", &first);
-    assert!(shell.run("minictl gateway renew example.org").is_err_and(|said| said.contains("keeps no certificate")));
+    assert!(
+        shell.run("minictl gateway renew example.org").is_err_and(|output| output.contains("keeps no certificate"))
+    );
 
     let as_team =
         |words: &str| shell.run(&format!("env -u MINIPOD_SERVER minictl --kubeconfig admin.conf --as bob {words}"));
@@ -242,8 +244,8 @@ async fn until_secret(cluster: &Cluster, shell: &Shell, host: &str, state: &str)
     wait::until(&format!("the certificate of {host} to say {state:?}"), || async {
         let name = shell.run(&format!("minictl get secrets -n kube-system -o name | grep -o '{start}.*'"))?;
         let secret: Secret = cluster.client().get("kube-system", name.trim()).await.map_err(|it| it.to_string())?;
-        let said = secret.meta().annotations.get("minipod.dev/certificate-state").cloned().unwrap_or_default();
-        if said.contains(state) { Ok(secret) } else { Err(said) }
+        let output = secret.meta().annotations.get("minipod.dev/certificate-state").cloned().unwrap_or_default();
+        if output.contains(state) { Ok(secret) } else { Err(output) }
     })
     .await
 }

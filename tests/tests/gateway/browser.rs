@@ -30,7 +30,7 @@ async fn chromium_logs_in_loads_a_page_over_http2_and_holds_a_websocket() {
 
     // The end of `unshare` ends all processes of the browser.
     let netns = cluster.local.names().netns(0);
-    let said = shell.output_of(&format!(
+    let output = shell.output_of(&format!(
         r#": >log; unshare --net --pid --mount-proc --kill-child sh chromium.sh {netns} >log 2>&1 &
            trap 'kill -9 $!; cat log >&2' EXIT
            until grep -q 'page: echo\|page: end' log; do sleep 0.1; done
@@ -47,6 +47,6 @@ async fn chromium_logs_in_loads_a_page_over_http2_and_holds_a_websocket() {
         "echo b",
         "end",
     ];
-    assert_eq!(said.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(output.lines().collect::<Vec<_>>(), expected);
     cluster.local.stop().expect("taken down");
 }

@@ -62,7 +62,7 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
         ))
     };
     assert!(wait::blocking("the gateway's Service", || by_service(PUBLIC)).contains("version 1"));
-    assert!(by_service(INTERNAL).is_err_and(|said| said.contains("404")));
+    assert!(by_service(INTERNAL).is_err_and(|output| output.contains("404")));
 
     cluster.until_output_has(&["why", "service/ssh"], "minictl address set --share").await;
     shell.output_of(&format!("minictl address set --share {public}=default"));

@@ -48,7 +48,7 @@ async fn the_documented_gateway_api_commands_work_and_leave_nothing_behind() {
     let uid = "minictl get service main-minipod -o yaml | grep uid:";
     let first_service = shell.output_of(uid);
     let why = format!("minictl why http://shop.localhost:{}/", ports.http);
-    for (right, wrong, said) in [
+    for (right, wrong, output) in [
         ("shop, port: 80", "shop, port: 81", "has no TCP port 81"),
         ("    - backendRefs:", "    - filters: [{type: RequestMirror}]\n      backendRefs:", "has no filter"),
         ("- name: main", "- name: lost", "there is no Gateway default/lost"),
@@ -56,7 +56,7 @@ async fn the_documented_gateway_api_commands_work_and_leave_nothing_behind() {
         ("gatewayClassName: minipod", "gatewayClassName: other", "no such GatewayClass"),
     ] {
         apply(&healthy.replace(right, wrong));
-        assert!(!until_printed(&shell, &why, said).await.contains(HEALTHY), "{wrong}");
+        assert!(!until_printed(&shell, &why, output).await.contains(HEALTHY), "{wrong}");
         apply(&healthy);
         until_printed(&shell, &why, HEALTHY).await;
     }

@@ -34,7 +34,7 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     shell.output_of("minictl uncordon node-1 && minictl uncordon node-2");
     assert!(voters(&cluster, 0).is_empty());
     let taken = shell.run(&format!("minictl address set --pool {}-{local}", node_ip(&cluster, 1)));
-    assert!(taken.is_err_and(|said| said.contains("node node-1 has this address")));
+    assert!(taken.is_err_and(|output| output.contains("node node-1 has this address")));
 
     shell.output_of(&format!("minictl address set --pool {first}-{local} --gateway {of_gateway}"));
     cluster.create_all(&balancer("local", &format!("externalTrafficPolicy: Local, loadBalancerIP: {local}"))).await;
@@ -44,7 +44,7 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     cluster.create_all(&balancer("third", "")).await;
     cluster.until_output_has(&["why", "service/third"], "the pool has no free one").await;
     // A wrong pool takes no address back, and the Service that gets one of it learns why that does not work.
-    assert!(shell.run("minictl address set --pool 192.0.2.1 2>&1").is_ok_and(|said| said.contains("first keeps")));
+    assert!(shell.run("minictl address set --pool 192.0.2.1 2>&1").is_ok_and(|output| output.contains("first keeps")));
     cluster.until_output_has(&["why", "service/third"], "192.0.2.1 of the pool lies in no network of the nodes").await;
     cluster.create_all(&ingress("web", "web.localhost")).await;
     cluster.until_output_has(&["get", "ingress", "web"], &of_gateway.to_string()).await;
@@ -132,8 +132,11 @@ async fn the_api_virtual_ip_moves_to_a_ready_server() {
 
     let on_first = relay_api(&cluster, 0, server.trim(), port);
     assert_eq!(until_holder(&cluster, address, &[]), 0);
-    let login = shell.output_of("minictl --kubeconfig admin.conf create kubeconfig default | tee new.conf");
-    assert_eq!(login.split("https://").nth(1).and_then(|rest| rest.split(':').next()), Some(&*address.to_string()));
+    let kubeconfig = shell.output_of("minictl --kubeconfig admin.conf create kubeconfig default | tee new.conf");
+    assert_eq!(
+        kubeconfig.split("https://").nth(1).and_then(|rest| rest.split(':').next()),
+        Some(&*address.to_string())
+    );
     let ask = format!("minictl --kubeconfig new.conf --server https://{address}:{port} auth whoami");
     assert!(wait::blocking("the API", || shell.run(&ask)).contains("system:serviceaccount:default:default"));
 

@@ -39,8 +39,8 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
     let failure = one.try_run("minictl init --address 192.0.2.1").expect_err("no scheduler");
     assert!(failure.contains("run `minictl init` again to encrypt"), "{failure}");
     one.run("minictl auth whoami; mv minipod-scheduler.service /etc/systemd/system; systemctl daemon-reload");
-    let said = one.run("minictl init");
-    assert!(said.contains("runs at https://192.0.2.1:6443") && said.contains("is encrypted"), "{said}");
+    let output = one.run("minictl init");
+    assert!(output.contains("runs at https://192.0.2.1:6443") && output.contains("is encrypted"), "{output}");
 
     let join = format!("minictl join '{}'", one.run("minictl token create --for=machine").trim());
     let refusal = two.try_run(&join).expect_err("no address");
@@ -49,8 +49,8 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
     one.until("minictl store member list | grep 192.0.2.9");
     two.run(&format!("kill {mistaken}"));
     for command in [format!("{join} --address 192.0.2.2"), join] {
-        let said = two.run(&command);
-        assert!(said.contains("its store has 2 members") && said.contains("node two is ready"), "{said}");
+        let output = two.run(&command);
+        assert!(output.contains("its store has 2 members") && output.contains("node two is ready"), "{output}");
     }
     one.until("minictl store member list | grep ' two  *yes  *https://192.0.2.2:7660'");
     one.run("minictl get nodes -o wide | grep -c '^one .* 192.0.2.1 \\|^two .* 192.0.2.2 ' | grep -x 2");
@@ -73,8 +73,8 @@ fn api_servers_join_over_ipv6() {
 
     // The machine `two` keeps its IPv4 address, which `one` cannot reach.
     one.run("ip -4 address flush dev eth0");
-    let said = one.run("minictl init --no-node");
-    assert!(said.contains("runs at https://[fd00:1::1]:6443") && said.contains("is encrypted"), "{said}");
+    let output = one.run("minictl init --no-node");
+    assert!(output.contains("runs at https://[fd00:1::1]:6443") && output.contains("is encrypted"), "{output}");
 
     two.run(&format!("minictl join '{}'", one.run("minictl token create --for=apiserver").trim()));
     one.run("minictl store member list | grep -c ' yes  *https://.fd00:1::[12].:7660' | grep -x 2");

@@ -25,11 +25,11 @@ fn install(page: &Page, one: &Machine, two: &Machine) {
     for machine in [one, two] {
         machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
     }
-    let said = one.run(&format!("{} 2>&1", page.take("install.sh --init")));
+    let output = one.run(&format!("{} 2>&1", page.take("install.sh --init")));
     // The machine has no wireguard-go, so the host's kernel decides.
     let has_wireguard = one.try_run("ip link add probe type wireguard; ip link delete probe").is_ok();
-    assert!(said.contains(if has_wireguard { "is encrypted" } else { "is not encrypted" }), "{said}");
-    assert!(said.contains("node one is ready") && said.contains("minictl token create"), "{said}");
+    assert!(output.contains(if has_wireguard { "is encrypted" } else { "is not encrypted" }), "{output}");
+    assert!(output.contains("node one is ready") && output.contains("minictl token create"), "{output}");
     assert!(page.run(one, "minictl init").contains("node one is ready"), "a second run does no harm");
 
     two.run(
@@ -38,8 +38,8 @@ fn install(page: &Page, one: &Machine, two: &Machine) {
     let refusal = two.try_run("sh install.sh --from damaged").expect_err("the checksum differs");
     assert!(refusal.contains("nothing was installed"), "{refusal}");
     let token = page.run(one, "minictl token create");
-    let said = page.run_with(two, "--from URL", &[("URL", "http://10.0.0.254:8000"), ("TOKEN", &token)]);
-    assert!(said.contains("node two is ready"), "{said}");
+    let output = page.run_with(two, "--from URL", &[("URL", "http://10.0.0.254:8000"), ("TOKEN", &token)]);
+    assert!(output.contains("node two is ready"), "{output}");
     let refusal = two.try_run("minictl init").expect_err("it is a node");
     assert!(refusal.contains("is a node of a cluster already"), "{refusal}");
     page.run_with(two, "minictl join", &[("TOKEN", &one.run("minictl token create"))]);
@@ -97,8 +97,8 @@ fn look_around(page: &Page, one: &Machine) {
     assert!(page::UPGRADE.contains(rotate) && page::UPGRADE.contains(check));
 
     one.run(rotate);
-    let said = one.try_run(check).expect_err("the cluster has no sites");
-    assert!(said.contains("found no Ingress"), "{said}");
+    let output = one.try_run(check).expect_err("the cluster has no sites");
+    assert!(output.contains("found no Ingress"), "{output}");
 }
 
 /// An upgrade to the next package, a stop and a crash of the agent leave each container as it is, with its limits.
@@ -154,8 +154,8 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     // `drain` refuses a pod with an emptyDir volume.
     one.run("minictl delete pod stayer; minictl cordon one; minictl run last --image=nginx");
     one.run("minictl wait pod/last --for=condition=Ready --timeout=2m");
-    let said = page.run_with(one, "node remove", &[("NAME", "two")]);
-    assert!(said.contains("node/two drained") && said.contains("node/two deleted"), "{said}");
+    let output = page.run_with(one, "node remove", &[("NAME", "two")]);
+    assert!(output.contains("node/two drained") && output.contains("node/two deleted"), "{output}");
 
     two.run("mkdir -p /var/lib/minipod/claims/shop_db_1");
     let refusal = two.try_run("minictl uninstall").expect_err("nobody can answer");

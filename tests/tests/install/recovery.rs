@@ -46,13 +46,13 @@ fn one_command_recovers_a_cluster() {
     assert!(failure.contains("the image minipod.local/own is missing on node one"), "{failure}");
     assert!(failure.contains("error: the cluster runs, but"), "{failure}");
     new.run(&format!("{LOAD} {OWN_IMAGE}; minictl wait pod/dead --for=condition=Ready --timeout=2m"));
-    let said = Vec::from_iter(new.run(&format!("{recover} --yes")).split_whitespace()).join(" ");
+    let output = Vec::from_iter(new.run(&format!("{recover} --yes")).split_whitespace()).join(" ");
     for (claim, row, content) in [
         ("dead", format!("restored one {partial}"), "second\n"),
         ("erased", format!("restored two {complete}"), "first\n"),
         ("alive", "kept two -".to_owned(), "second\n"),
     ] {
-        assert!(said.contains(&format!("default {claim} {row}")), "{said}");
+        assert!(output.contains(&format!("default {claim} {row}")), "{output}");
         assert_eq!(new.run(&format!("minictl exec {claim} -- cat /data/note")), content, "{claim}");
     }
     new.run("minictl backup create --cluster; grep MINIPOD_IPV6 /etc/minipod/apiserver.env");

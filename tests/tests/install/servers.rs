@@ -40,8 +40,8 @@ fn join(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
 
     let token = page.run(a, "--for=apiserver");
     for (machine, words, members) in [(b, format!("--archive {token}"), 2), (c, token.clone(), 3)] {
-        let said = page.run_with(machine, "release/install.sh TOKEN", &[("TOKEN", &words)]);
-        assert!(said.contains(&format!("its store has {members} members")), "{said}");
+        let output = page.run_with(machine, "release/install.sh TOKEN", &[("TOKEN", &words)]);
+        assert!(output.contains(&format!("its store has {members} members")), "{output}");
     }
     assert_eq!(page.run(c, "store member list").matches(" yes ").count(), 3);
     assert_eq!(c.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
@@ -92,8 +92,8 @@ fn move_one_of_three(page: &Page, a: &Machine, c: &Machine) {
     c.until(
         "journalctl -u minipod-apiserver | grep 'known as https://10.0.0.6:7660, but its machine now has 10.0.0.16'",
     );
-    let said = page.run_with(c, "minictl join TOKEN", &[("TOKEN", &a.until(SERVER_TOKEN))]);
-    assert!(said.contains("member c is removed") && said.contains("its store has 3 members"), "{said}");
+    let output = page.run_with(c, "minictl join TOKEN", &[("TOKEN", &a.until(SERVER_TOKEN))]);
+    assert!(output.contains("member c is removed") && output.contains("its store has 3 members"), "{output}");
     a.until("minictl store member list | grep ' c  *yes  *https://10.0.0.16:7660'");
     c.run("test -d /var/lib/minipod/store/former-*/wal");
 }
@@ -126,8 +126,8 @@ fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
     assert_eq!(b.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
 
     change_address(b, "10.0.0.15");
-    let said = page.run(b, "minictl init");
-    assert!(said.contains("https://10.0.0.15:6443") && said.contains("node b is ready"), "{said}");
+    let output = page.run(b, "minictl init");
+    assert!(output.contains("https://10.0.0.15:6443") && output.contains("node b is ready"), "{output}");
     b.until("journalctl -u minipod-apiserver | grep 'was at https://10.0.0.5:6443 and is now at 10.0.0.15'");
     a.run(&format!("minictl join {}", b.run("minictl token create")));
     b.until("minictl top nodes | grep -c '^[ab] .*%' | grep -x 2");

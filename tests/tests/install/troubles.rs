@@ -20,12 +20,12 @@ fn a_machine_waits_for_its_disk() {
 
     let mount = "mount --bind /mnt /var/lib/minipod";
     one.run(&format!("mkdir /var/lib/minipod; {mount}; ip route delete default"));
-    let said = one.run("minictl init --no-node --no-encryption 2>&1");
-    assert!(said.contains("other machines cannot join") && said.contains("--address"), "{said}");
+    let output = one.run("minictl init --no-node --no-encryption 2>&1");
+    assert!(output.contains("other machines cannot join") && output.contains("--address"), "{output}");
     assert!(one.run("minictl token create 2>&1 >/dev/null").contains("loopback address"));
-    let said = one.run("minictl init --name one --address 10.0.0.1 2>&1");
-    assert!(said.contains("runs at https://10.0.0.1:6443"), "{said}");
-    assert!(said.contains("is not encrypted; to change that"), "a second run leaves the network as it is: {said}");
+    let output = one.run("minictl init --name one --address 10.0.0.1 2>&1");
+    assert!(output.contains("runs at https://10.0.0.1:6443"), "{output}");
+    assert!(output.contains("is not encrypted; to change that"), "a second run leaves the network as it is: {output}");
     one.run("minictl create namespace kept; minictl get node one -o wide | grep 10.0.0.1");
     // An earlier release has no marker files, and its upgrade restarts the services.
     one.run("rm /etc/minipod/*.data; systemctl restart minipod-apiserver minipod-nodeagent");

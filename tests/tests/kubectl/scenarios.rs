@@ -246,9 +246,10 @@ async fn play(plane: &ControlPlane, at_once: usize, expected: &[&str], rest_time
     for (name, zone, taints) in
         [("n1", "a", "[]"), ("n2", "a", "[]"), ("n3", "b", "[]"), ("n4", "b", "[{key: k, effect: NoSchedule}]")]
     {
-        let room = "{cpu: '99', memory: 99Gi, pods: '999'}";
-        let status =
-            format!("{{capacity: {room}, allocatable: {room}, conditions: [{{type: Ready, status: 'True'}}]}}");
+        let node_resources = "{cpu: '99', memory: 99Gi, pods: '999'}";
+        let status = format!(
+            "{{capacity: {node_resources}, allocatable: {node_resources}, conditions: [{{type: Ready, status: 'True'}}]}}"
+        );
         let node = format!(
             "{{apiVersion: v1, kind: Node, metadata: {{name: {name}, labels: {{zone: {zone}}}}}, spec: {{taints: {taints}}}, status: {status}}}"
         );

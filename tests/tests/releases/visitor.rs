@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use minipod_tests::wait;
 
-const PAUSE: Duration = Duration::from_millis(100);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 /// A busy machine may delay an answer, and that is no failure.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -46,7 +46,7 @@ impl Visitor {
             let mut outcomes = BTreeMap::new();
             while is_wanted.strong_count() > 0 {
                 *outcomes.entry(fetch(address)).or_default() += 1;
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(REQUEST_INTERVAL);
             }
             outcomes
         });

@@ -47,8 +47,8 @@ async fn workloads(team: &TestNamespace) -> Vec<(String, i64)> {
 async fn assert_released(team: &TestNamespace, before: &Processes, version: &str) {
     team.assert_runs(before, &[version; PODS]).await;
     for pod in team.pods().await {
-        let helpers = pod.status().init_container_statuses.iter();
-        let shown: Vec<_> = helpers.map(|helper| (helper.name.as_str(), helper.restart_count)).collect();
+        let sidecars = pod.status().init_container_statuses.iter();
+        let shown: Vec<_> = sidecars.map(|sidecar| (sidecar.name.as_str(), sidecar.restart_count)).collect();
         assert_eq!(shown, [("helper", 0)], "{}", pod.name());
     }
 }

@@ -23,8 +23,8 @@ async fn all_pods_get_one_image_with_the_pull_secret_of_another_namespace() {
     let pulled = format!("image: '{}/tool:stable', imagePullPolicy: Always", registry.host);
     let platform = TestNamespace::new(&cluster, "platform").await;
     let shop = TestNamespace::new(&cluster, "shop").await;
-    let login = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, registry.host);
-    let secret = format!("type: kubernetes.io/dockerconfigjson, stringData: {{.dockerconfigjson: '{login}'}}");
+    let credentials = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, registry.host);
+    let secret = format!("type: kubernetes.io/dockerconfigjson, stringData: {{.dockerconfigjson: '{credentials}'}}");
     platform.add(Kind::Secret, "login", &secret).await;
     let rollout = "rollout: {steps: [1, 100%], pauseSeconds: 3600}";
     let sidecar = platform.add_sidecar_as(Kind::ClusterSidecar, "tool", rollout).await;

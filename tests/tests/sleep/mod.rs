@@ -68,7 +68,7 @@ async fn until_woken_by(cluster: &Cluster, waker: &str) {
     cluster.until_output_has(&["get", "events"], &format!("woken by {waker}")).await;
 }
 
-async fn assert_stays(cluster: &Cluster, sleeper: &SleepingApp, state: State) {
-    sleeper.until(cluster, state).await;
-    wait::stays(&format!("{state:?}"), A_WHILE, || async { sleeper.is(cluster, state).await.map(drop) }).await;
+async fn assert_stays(cluster: &Cluster, sleeping_app: &SleepingApp, state: State) {
+    sleeping_app.until(cluster, state).await;
+    wait::stays(&format!("{state:?}"), A_WHILE, || async { sleeping_app.is(cluster, state).await.map(drop) }).await;
 }

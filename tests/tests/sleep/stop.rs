@@ -180,7 +180,7 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     let claim =
         "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce],
         resources: {requests: {storage: 8Mi}}}}";
-    let keeper = SleepingApp {
+    let app_with_data = SleepingApp {
         after: "3s",
         of_pod: "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}],".to_owned(),
         of_container: "volumeMounts: [{name: v, mountPath: /v}],".to_owned(),
@@ -188,18 +188,18 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     };
 
     shell.output_of("minictl delete pod friend stranger --grace-period=1 && minictl cordon a");
-    cluster.create_all(&format!("{claim}\n---\n{}", keeper.manifest())).await;
-    keeper.until_asleep(cluster).await;
+    cluster.create_all(&format!("{claim}\n---\n{}", app_with_data.manifest())).await;
+    app_with_data.until_asleep(cluster).await;
     shell.output_of("minictl uncordon a");
-    a_user_with_few_rights(cluster, shell, &keeper).await;
+    a_user_with_few_rights(cluster, shell, &app_with_data).await;
 
     let said = shell.output_of("minictl drain b");
     assert!(said.contains(r#"claim "default/data" moved to a"#), "{said}");
-    assert!(get(keeper.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
+    assert!(get(app_with_data.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
 }
 
-/// The user may drain nodes and patch the Deployment `web`, but not `keeper`.
-async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &SleepingApp) {
+/// The user may drain nodes and patch the Deployment `web`, but not `app_with_data`.
+async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, app_with_data: &SleepingApp) {
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: few}, rules: [
         {apiGroups: ['*'], resources: ['*'], verbs: [get, list, watch]},
         {apiGroups: ['', apps], resources: [nodes, deployments], resourceNames: [b, web], verbs: [patch]}]}";
@@ -217,6 +217,6 @@ async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &Sleep
     let said = shell.output_of(&format!("{as_bob} drain b 2>&1"));
     assert!(said.contains("keeper sleeps on") && said.contains("node/b drained"), "{said}");
 
-    keeper.is(cluster, State::Stopped).await.expect("the drain has not woken it");
+    app_with_data.is(cluster, State::Stopped).await.expect("the drain has not woken it");
     shell.output_of("minictl uncordon b && minictl uncordon a");
 }

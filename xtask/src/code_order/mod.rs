@@ -82,9 +82,9 @@ fn prepare(built: &Path, work: &Path) -> Result<(), String> {
 fn use_cluster(work: &Path) -> Result<(), String> {
     let mut up = minictl(work);
     up.args(["up", "--isolated", "--node=a", "--name", CLUSTER, "--bin-dir"]).arg(work);
-    let said = run::output(up.arg("--images").arg(images::dir()))?;
-    let server = said.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER="));
-    let server = server.ok_or_else(|| format!("`minictl up` has named no server: {said}"))?;
+    let output = run::output(up.arg("--images").arg(images::dir()))?;
+    let server = output.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER="));
+    let server = server.ok_or_else(|| format!("`minictl up` has named no server: {output}"))?;
 
     // The target gets no message, because the cluster has no problem.
     let add_target = format!("alarms add quiet {server} --format=alertmanager --no-test");

@@ -72,9 +72,9 @@ fn strip(from: &Path, to: &Path) -> Result<(), String> {
     run::output(Command::new("strip").arg("-o").arg(to).arg(from)).map(|_| ())
 }
 
-/// Copies a program to the path `place` below `root`, and its shared libraries to their usual paths there.
-fn with_libraries(program: &Path, place: &Path, root: &Path) -> Result<(), String> {
-    copy(program, &root.join(place))?;
+/// Copies a program to the path `destination` below `root`, and its shared libraries to their usual paths there.
+fn with_libraries(program: &Path, destination: &Path, root: &Path) -> Result<(), String> {
+    copy(program, &root.join(destination))?;
     for library in shared_libraries(program)? {
         copy(&library, &root.join(library.strip_prefix("/").unwrap_or(&library)))?;
     }

@@ -49,13 +49,13 @@ pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
 /// Copies the administrator's kubeconfig out of an API server's container. If it has another CA than the previous copy,
 /// the cluster is new and does not know the old join tokens, so this function discards them.
 pub fn copy_admin(container: &str) -> Result<(), String> {
-    let authority = || {
+    let ca = || {
         let text = fs::read_to_string(admin()).ok()?;
         text.lines().find(|line| line.contains("certificate-authority-data")).map(str::to_owned)
     };
-    let before = authority();
+    let before = ca();
     run::output(Command::new("docker").args(["cp", &format!("{container}:/data/pki/admin.conf")]).arg(admin()))?;
-    if authority() == before { Ok(()) } else { forget_tokens() }
+    if ca() == before { Ok(()) } else { forget_tokens() }
 }
 
 /// Makes the tokens that are missing. Keeps the existing tokens, because Compose would recreate every container whose

@@ -121,8 +121,8 @@ fn busybox_rootfs(platform: Platform, root: &Path) -> Result<(), String> {
     for applet in run::output(platform.command(busybox).arg("--list"))?.lines().filter(|a| *a != "busybox") {
         link("busybox", &root.join("bin").join(applet))?;
     }
-    for (place, target) in [("sbin", "bin"), ("usr/bin", "../bin"), ("usr/sbin", "../bin")] {
-        link(target, &root.join(place))?;
+    for (destination, target) in [("sbin", "bin"), ("usr/bin", "../bin"), ("usr/sbin", "../bin")] {
+        link(target, &root.join(destination))?;
     }
 
     write(&root.join("etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n")?;
@@ -135,8 +135,8 @@ fn copy_with_libraries(platform: Platform, program: &Path, root: &Path, to: &str
     copy(program, &root.join(to))?;
     let libraries = platform.shared_libraries(program)?;
     for library in &libraries {
-        let place = library.strip_prefix("/").unwrap_or(library);
-        copy(&platform.file(library), &root.join(place))?;
+        let destination = library.strip_prefix("/").unwrap_or(library);
+        copy(&platform.file(library), &root.join(destination))?;
     }
     Ok(())
 }
@@ -290,6 +290,6 @@ pub fn write(file: &Path, text: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// When the link cannot be created.
-pub fn link(target: &str, place: &Path) -> Result<(), String> {
-    symlink(target, place).map_err(|e| format!("link {}: {e}", place.display()))
+pub fn link(target: &str, destination: &Path) -> Result<(), String> {
+    symlink(target, destination).map_err(|e| format!("link {}: {e}", destination.display()))
 }

@@ -44,7 +44,7 @@ fn build_in(work: &Path, to: &Path) -> Result<(), String> {
     // The image gets this machine's libraries. If one is missing, this command fails and names it.
     run::output(Command::new(&nginx).arg("-v"))?;
     copy_with_libraries(Native, &nginx, &root, "bin/nginx")?;
-    DIRECTORIES.iter().try_for_each(|place| make_dir(&root.join(place)))?;
+    DIRECTORIES.iter().try_for_each(|destination| make_dir(&root.join(destination)))?;
     busybox_rootfs(Native, &base)?;
 
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;

@@ -83,8 +83,8 @@ fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
     names.push(&java);
     setup::unpack(&names, &packages, &root)?;
     java_rootfs(&root)?;
-    for place in LEFT_OUT {
-        remove(&root.join(place))?;
+    for destination in LEFT_OUT {
+        remove(&root.join(destination))?;
     }
 
     // Debian's package scripts would do this during installation: copy the configuration and create Tomcat's writable
@@ -96,11 +96,11 @@ fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
     write(&root.join("etc/tomcat10/server.xml"), SERVER_XML)?;
     write(&root.join("etc/passwd"), PASSWD)?;
     write(&root.join("etc/group"), GROUP)?;
-    for place in ["tmp", "var/cache/tomcat10", "var/log/tomcat10"] {
-        let place = root.join(place);
-        make_dir(&place)?;
-        fs::set_permissions(&place, fs::Permissions::from_mode(0o1777))
-            .map_err(|e| format!("chmod {}: {e}", place.display()))?;
+    for destination in ["tmp", "var/cache/tomcat10", "var/log/tomcat10"] {
+        let destination = root.join(destination);
+        make_dir(&destination)?;
+        fs::set_permissions(&destination, fs::Permissions::from_mode(0o1777))
+            .map_err(|e| format!("chmod {}: {e}", destination.display()))?;
     }
 
     let layer = Layer::pack(&root, &work.join("tomcat.tar"))?;
@@ -155,10 +155,10 @@ fn sample(work: &Path, to: &Path) -> Result<(), String> {
 }
 
 /// Removes a file or a whole directory, if it exists.
-fn remove(place: &Path) -> Result<(), String> {
-    let done = if place.is_dir() { fs::remove_dir_all(place) } else { fs::remove_file(place) };
+fn remove(destination: &Path) -> Result<(), String> {
+    let done = if destination.is_dir() { fs::remove_dir_all(destination) } else { fs::remove_file(destination) };
     match done {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(format!("remove {}: {e}", place.display())),
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(format!("remove {}: {e}", destination.display())),
         _ => Ok(()),
     }
 }

@@ -20,7 +20,7 @@ const MIN_WEIGHT: f64 = 0.12;
 /// A test computes most while it starts its servers. So a job has at least this weight for this long.
 const STARTUP_WEIGHT: f64 = 0.5;
 const STARTUP_PERIOD: Duration = Duration::from_secs(2);
-const POLL_PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How much may run at the same time.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +58,7 @@ pub fn run<'a>(
             continue;
         }
 
-        std::thread::sleep(POLL_PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
         running.retain_mut(|Running { job, process, log }| {
             let Some(end) = process.poll(job.time_limit()) else { return true };
             let outcome = outcome_of(job, end, log);

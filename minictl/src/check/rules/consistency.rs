@@ -11,21 +11,21 @@ use crate::check::finding::Confirmation::{Lasting, Once, Twice};
 use crate::check::finding::Invariant::{Bounded, Converged, Durable};
 use crate::check::finding::{CoverageGap, Evaluation, Finding, Source};
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
-    for (kind, key, why) in &facts.store.damaged {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
+    for (kind, key, why) in &cluster_state.store.damaged {
         out.findings.push(Finding::new(Durable, Once, format!("the stored {kind} {key} cannot be decoded: {why}")));
     }
 
-    for (server, answer) in &facts.lists {
-        match answer {
-            Ok(listed) => check_list(&facts.store, server, listed, &mut out.findings),
+    for (server, response) in &cluster_state.lists {
+        match response {
+            Ok(listed) => check_list(&cluster_state.store, server, listed, &mut out.findings),
             Err(why) => {
                 out.gaps.push(gap(Source::Lists, format!("API server {server}: {}", why.reason), why.is_transient))
             }
         }
     }
 
-    match &facts.members {
+    match &cluster_state.members {
         Some((revision, Ok(members))) => {
             check_hashes(members, *revision, out);
             check_statuses(members, &mut out.findings);

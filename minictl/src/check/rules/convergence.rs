@@ -70,19 +70,19 @@ fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
             Some(format!("is bound to the ready node {name}, which has not taken it up"))
         }
         Some(node) if node.is_ready() && node.declares(features::HELPERS) => {
-            pod.spec().helpers.iter().find_map(|helper| sidecar_problem(pod, helper, store.now_ms))
+            pod.spec().helpers.iter().find_map(|sidecar| sidecar_problem(pod, sidecar, store.now_ms))
         }
         Some(_) => None,
     }
 }
 
 /// A sidecar's previous version may run indefinitely, because it serves until the new one works.
-fn sidecar_problem(pod: &Pod, helper: &PodHelper, now_ms: i64) -> Option<String> {
-    let title = || format!("container {} ({})", helper.name(), origin(helper));
-    if pod.status().of_helper(helper).is_none() {
+fn sidecar_problem(pod: &Pod, sidecar: &PodHelper, now_ms: i64) -> Option<String> {
+    let title = || format!("container {} ({})", sidecar.name(), origin(sidecar));
+    if pod.status().of_helper(sidecar).is_none() {
         return Some(format!("has the {}, which its node has not taken up", title()));
     }
     let grace_ms = pod.spec().grace_seconds().saturating_mul(1000);
-    let is_late = helper.role() == Role::Leaving && helper.since?.unix_ms().saturating_add(grace_ms) < now_ms;
+    let is_late = sidecar.role() == Role::Leaving && sidecar.since?.unix_ms().saturating_add(grace_ms) < now_ms;
     is_late.then(|| format!("still has the {}, although its grace period has ended", title()))
 }

@@ -17,12 +17,15 @@ use crate::container_states::{is_running, statuses};
 /// A pod or node that holds something that should be unique: the node's name, and a description for messages.
 type Holder<'a> = (&'a str, String);
 
-pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
-    instances(facts, pods, out);
-    injected_sidecars(facts, pods, out);
-    addresses(facts, pods, out);
-    let ranges =
-        facts.store.nodes.iter().map(|(name, node)| (node.spec().pod_cidr.as_str(), (name.as_str(), name.clone())));
+pub(super) fn evaluate(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    instances(cluster_state, pods, out);
+    injected_sidecars(cluster_state, pods, out);
+    addresses(cluster_state, pods, out);
+    let ranges = cluster_state
+        .store
+        .nodes
+        .iter()
+        .map(|(name, node)| (node.spec().pod_cidr.as_str(), (name.as_str(), name.clone())));
     for (range, nodes) in shared(ranges.filter(|(range, _)| !range.is_empty())) {
         out.push(Finding::new(Resources, Once, format!("the nodes {} have the same pod range {range}", list(&nodes))));
     }
@@ -30,15 +33,16 @@ pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Fin
 
 /// Finds pods that run more than once. A moved pod keeps its name and gets a new uid, so movable pods are compared by
 /// name, and other pods by uid.
-fn instances(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
-    let stored = facts.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
-    let on_nodes =
-        all_pod_resources(facts).filter(|(_, remains)| remains.is_movable).map(|(_, remains)| remains.key.clone());
+fn instances(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    let stored = cluster_state.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
+    let on_nodes = all_pod_resources(cluster_state)
+        .filter(|(_, remains)| remains.is_movable)
+        .map(|(_, remains)| remains.key.clone());
     let movable: BTreeSet<String> = stored.chain(on_nodes).collect();
     let mut by_name = Vec::new();
     let mut by_uid = Vec::new();
 
-    for (node, remains) in all_pod_resources(facts) {
+    for (node, remains) in all_pod_resources(cluster_state) {
         let Some(run) = live_runs(remains).min_by_key(|run| run.process.start_ticks) else { continue };
         let holder = (node, format!("on node {node} (uid {}, {})", remains.uid, describe_process(run.process)));
         let name = name_of(remains, pods);
@@ -59,11 +63,11 @@ fn instances(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
 
 /// Finds injected sidecars that run alongside their previous version without `Overlap`. Resources are reserved for only
 /// one.
-fn injected_sidecars(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
-    for (node, remains) in all_pod_resources(facts) {
+fn injected_sidecars(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    for (node, remains) in all_pod_resources(cluster_state) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
-        let runs = |helper: &PodHelper| live_runs(remains).any(|run| run.container == helper.run_name);
-        for new in pod.spec().current_helpers().filter(|helper| !helper.overlaps && runs(helper)) {
+        let runs = |sidecar: &PodHelper| live_runs(remains).any(|run| run.container == sidecar.run_name);
+        for new in pod.spec().current_helpers().filter(|sidecar| !sidecar.overlaps && runs(sidecar)) {
             if pod.spec().helper_from(&new.source, Role::Predecessor).is_some_and(runs) {
                 let text = format!(
                     "pod {} runs two versions of the Sidecar container {} without Overlap",
@@ -76,9 +80,9 @@ fn injected_sidecars(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Findi
     }
 }
 
-fn addresses(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+fn addresses(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let mut in_kernels = Vec::new();
-    for (node, remains) in all_pod_resources(facts) {
+    for (node, remains) in all_pod_resources(cluster_state) {
         let holder = (node, format!("{} (uid {}, node {node})", name_of(remains, pods), remains.uid));
         in_kernels.extend(remains.addresses.iter().map(|address| (address.as_str(), holder.clone())));
     }
@@ -91,7 +95,8 @@ fn addresses(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
 
     // Also compares the addresses in the pods' statuses, because they cover the nodes that cannot be inspected.
-    let running = facts.store.pods.iter().filter(|pod| !pod.spec().host_network && statuses(pod).any(is_running));
+    let running =
+        cluster_state.store.pods.iter().filter(|pod| !pod.spec().host_network && statuses(pod).any(is_running));
     let reported = running.filter_map(|pod| Some((pod.status().pod_ip.as_str(), (pod.node_name()?, pod.key()))));
     for (address, holders) in shared(reported.filter(|(address, _)| !address.is_empty() && !known.contains(address))) {
         let text = format!("the pods {} report the same address {address}", list(&holders));

@@ -8,9 +8,9 @@ use minipod_proto::{Kind, names, releases, v1::Object};
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{Evaluation, LISTED_KINDS};
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     for &(kind, _) in LISTED_KINDS {
-        out.warnings.extend(facts.objects_of(kind).iter().filter_map(|object| warning(kind, object)));
+        out.warnings.extend(cluster_state.objects_of(kind).iter().filter_map(|object| warning(kind, object)));
     }
 }
 
@@ -59,12 +59,12 @@ mod tests {
     use super::*;
 
     fn warnings(kinds: &[Kind], objects: impl Fn(Kind) -> Vec<Document>) -> Vec<String> {
-        let mut facts = ClusterState::default();
+        let mut cluster_state = ClusterState::default();
         let mut out = Evaluation::default();
         for &kind in kinds {
-            facts.objects.insert(kind, Ok(objects(kind).into_iter().map(Into::into).collect()));
+            cluster_state.objects.insert(kind, Ok(objects(kind).into_iter().map(Into::into).collect()));
         }
-        evaluate(&facts, &mut out);
+        evaluate(&cluster_state, &mut out);
         out.warnings
     }
 
@@ -176,10 +176,10 @@ mod tests {
                 _ => enforce(meta),
             }
 
-            let mut facts = ClusterState::default();
-            facts.objects.insert(kind, Ok(vec![stored, written]));
+            let mut cluster_state = ClusterState::default();
+            cluster_state.objects.insert(kind, Ok(vec![stored, written]));
             let mut out = Evaluation::default();
-            evaluate(&facts, &mut out);
+            evaluate(&cluster_state, &mut out);
             assert_eq!(out.warnings.len(), count, "{fields}: {:?}", out.warnings);
         }
     }

@@ -7,9 +7,11 @@ use minipod_proto::Kind;
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::Evaluation;
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
-    let classes = ingress::classes(facts.objects_of(Kind::IngressClass));
-    for object in facts.objects_of(Kind::Ingress).iter().filter(|it| classes.serves(ingress::class(it).as_deref())) {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
+    let classes = ingress::classes(cluster_state.objects_of(Kind::IngressClass));
+    for object in
+        cluster_state.objects_of(Kind::Ingress).iter().filter(|it| classes.serves(ingress::class(it).as_deref()))
+    {
         let name = &object.meta().name;
         let namespace = &object.meta().namespace;
         for note in Ingress::of(object, &classes).notes.iter().filter(|note| note.reason == AWAITS_WRITE) {

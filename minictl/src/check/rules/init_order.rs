@@ -10,13 +10,13 @@ use crate::check::finding::Invariant::InitOrder;
 use crate::check::finding::{Confirmation, Finding};
 use crate::container_states::{is_running, status_of, terminated_state};
 
-pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
-    for pod in facts.store.pods.iter().filter(|pod| !pod.spec().init_containers.is_empty()) {
+pub(super) fn evaluate(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    for pod in cluster_state.store.pods.iter().filter(|pod| !pod.spec().init_containers.is_empty()) {
         let finding = |problem| Finding::new(InitOrder, Confirmation::Twice, format!("pod {}: {problem}", pod.key()));
         out.extend(pairs(pod).filter_map(|(earlier, later)| in_status(pod, earlier, later)).map(finding));
     }
 
-    for (node, remains) in all_pod_resources(facts) {
+    for (node, remains) in all_pod_resources(cluster_state) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
         let finding = |problem| {
             Finding::new(InitOrder, Confirmation::Twice, format!("pod {} on node {node}: {problem}", pod.key()))
@@ -38,11 +38,11 @@ fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
 /// Whether the start order applies to a container. It applies to an injected sidecar only if the app waited for this
 /// exact version.
 fn is_ordered(pod: &Pod, container: &Container) -> bool {
-    let mut versions = pod.spec().helpers.iter().filter(|helper| helper.name() == container.name);
-    versions.all(|helper| {
-        let is_original = helper.run_name == container.name && !helper.joined_later;
-        let is_first_run = pod.status().of_helper(helper).and_then(|status| status.attempt).unwrap_or(0) == 0;
-        is_original && is_first_run && helper.required && !helper.starts_with_app
+    let mut versions = pod.spec().helpers.iter().filter(|sidecar| sidecar.name() == container.name);
+    versions.all(|sidecar| {
+        let is_original = sidecar.run_name == container.name && !sidecar.joined_later;
+        let is_first_run = pod.status().of_helper(sidecar).and_then(|status| status.attempt).unwrap_or(0) == 0;
+        is_original && is_first_run && sidecar.required && !sidecar.starts_with_app
     })
 }
 

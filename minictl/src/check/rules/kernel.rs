@@ -23,23 +23,23 @@ const DESCRIPTORS_PER_POD: u64 = 16;
 const MEMORY_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES_PER_POD: u64 = 1 << 20;
 
-pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn evaluate(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let mut on_nodes = HashMap::new();
-    for (node, remains) in all_pod_resources(facts) {
+    for (node, remains) in all_pod_resources(cluster_state) {
         on_nodes.insert((node, remains.uid.as_str()), remains);
         out.extend(orphans(node, remains, pods.get(remains.uid.as_str()).copied()));
     }
 
     let nothing = PodRemains::default();
-    for pod in facts.store.pods.iter().filter(|pod| !pod.is_terminal()) {
-        let has_answered = |node: &&str| facts.kernels.get(*node).is_some_and(Result::is_ok);
+    for pod in cluster_state.store.pods.iter().filter(|pod| !pod.is_terminal()) {
+        let has_answered = |node: &&str| cluster_state.kernels.get(*node).is_some_and(Result::is_ok);
         if let Some(node) = pod.node_name().filter(has_answered) {
             check_pod(node, pod, on_nodes.get(&(node, pod.uid())).copied().unwrap_or(&nothing), out);
         }
     }
 
-    for (node, answer) in &facts.kernels {
-        out.extend(answer.iter().flat_map(|kernel| bounds(node, kernel)));
+    for (node, response) in &cluster_state.kernels {
+        out.extend(response.iter().flat_map(|kernel| bounds(node, kernel)));
     }
 }
 
@@ -140,8 +140,9 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
     let mut runs = BTreeMap::new();
     for status in statuses(pod) {
         // Each version of an injected sidecar has its own name on the node, and counts its runs from 0.
-        let is_helper = pod.spec().helpers.iter().any(|helper| helper.name() == status.name);
-        let run = if is_helper { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };
+        let is_injected_sidecar = pod.spec().helpers.iter().any(|sidecar| sidecar.name() == status.name);
+        let run =
+            if is_injected_sidecar { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };
         runs.extend(run.map(|run| (run, state(is_running(status), terminated_state(status).is_some()))));
     }
 

@@ -42,35 +42,35 @@ const NEED_KERNELS: &[Invariant] = &[
 type ByUid<'a> = HashMap<&'a str, &'a Pod>;
 
 /// Applies all rules.
-pub fn evaluate(facts: &ClusterState) -> Evaluation {
+pub fn evaluate(cluster_state: &ClusterState) -> Evaluation {
     let mut out = Evaluation::default();
-    let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
+    let pods: ByUid<'_> = cluster_state.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
 
     // The text report shows only the first warnings, so failures come before advice.
-    problems::evaluate(facts, &mut out);
-    consistency::evaluate(facts, &mut out);
-    settings::evaluate(&facts.store, &mut out);
-    network::evaluate(&facts.store, &mut out);
-    ledgers::evaluate(&facts.store, &mut out.findings);
-    services::evaluate(facts, &mut out);
-    convergence::evaluate(&facts.store, &mut out.findings);
-    init_order::evaluate(facts, &pods, &mut out.findings);
-    inactive_objects::evaluate(facts, &mut out);
-    ingresses::evaluate(facts, &mut out);
-    protection::evaluate(facts, &mut out);
-    kernel::evaluate(facts, &pods, &mut out.findings);
-    duplicates::evaluate(facts, &pods, &mut out.findings);
-    placement::evaluate(facts, &mut out);
-    out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
+    problems::evaluate(cluster_state, &mut out);
+    consistency::evaluate(cluster_state, &mut out);
+    settings::evaluate(&cluster_state.store, &mut out);
+    network::evaluate(&cluster_state.store, &mut out);
+    ledgers::evaluate(&cluster_state.store, &mut out.findings);
+    services::evaluate(cluster_state, &mut out);
+    convergence::evaluate(&cluster_state.store, &mut out.findings);
+    init_order::evaluate(cluster_state, &pods, &mut out.findings);
+    inactive_objects::evaluate(cluster_state, &mut out);
+    ingresses::evaluate(cluster_state, &mut out);
+    protection::evaluate(cluster_state, &mut out);
+    kernel::evaluate(cluster_state, &pods, &mut out.findings);
+    duplicates::evaluate(cluster_state, &pods, &mut out.findings);
+    placement::evaluate(cluster_state, &mut out);
+    out.warnings.extend(cluster_state.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
 
-    let events = facts.objects_of(Kind::Event).iter().filter_map(|listed| match &listed.kind {
+    let events = cluster_state.objects_of(Kind::Event).iter().filter_map(|listed| match &listed.kind {
         Some(object::Kind::Event(event)) => Some(event),
         _ => None,
     });
-    out.warnings.extend(admission_denials::lines(events, facts.store.now_ms));
+    out.warnings.extend(admission_denials::lines(events, cluster_state.store.now_ms));
 
-    for (node, answer) in &facts.kernels {
-        if let Err(why) = answer {
+    for (node, response) in &cluster_state.kernels {
+        if let Err(why) = response {
             let source = Source::Node(node.clone());
             let text = format!("node {node}: {}", why.reason);
             out.gaps.push(CoverageGap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
@@ -78,7 +78,7 @@ pub fn evaluate(facts: &ClusterState) -> Evaluation {
     }
 
     for &(kind, invariants) in LISTED_KINDS {
-        if let Some(Err(why)) = facts.objects.get(&kind) {
+        if let Some(Err(why)) = cluster_state.objects.get(&kind) {
             let text = why.reason.clone();
             out.gaps.push(CoverageGap { invariants, source: Source::Objects, text, is_transient: why.is_transient });
         }
@@ -88,8 +88,9 @@ pub fn evaluate(facts: &ClusterState) -> Evaluation {
 }
 
 /// The processes, mounts, addresses and other resources of each pod on the nodes, with the name of the node.
-fn all_pod_resources(facts: &ClusterState) -> impl Iterator<Item = (&str, &PodRemains)> {
-    let answered = facts.kernels.iter().filter_map(|(node, answer)| Some((node.as_str(), answer.as_ref().ok()?)));
+fn all_pod_resources(cluster_state: &ClusterState) -> impl Iterator<Item = (&str, &PodRemains)> {
+    let answered =
+        cluster_state.kernels.iter().filter_map(|(node, response)| Some((node.as_str(), response.as_ref().ok()?)));
     answered.flat_map(|(node, kernel)| kernel.pods.iter().map(move |remains| (node, remains)))
 }
 

@@ -9,8 +9,8 @@ use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{Confirmation, Evaluation, Finding, Invariant};
 use crate::view::why_placement;
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
-    for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
+    for claim in cluster_state.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
         if let Some(node) = claim.node().filter(|_| claim.is_lost()) {
             let text = format!("{}; minictl why POD says what to do", claims::lost(&claim.key(), node));
             out.findings.push(Finding::new(Invariant::Volumes, Confirmation::Twice, text));
@@ -18,14 +18,14 @@ pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     }
 
     let mut workloads: BTreeMap<String, Vec<&Pod>> = BTreeMap::new();
-    for pod in &facts.store.pods {
+    for pod in &cluster_state.store.pods {
         if let Some(workload) = workload_of(pod) {
             workloads.entry(workload).or_default().push(pod);
         }
     }
 
     for (workload, pods) in workloads {
-        if let Some(text) = why_placement::one_node(&pods, facts.store.nodes.values()) {
+        if let Some(text) = why_placement::one_node(&pods, cluster_state.store.nodes.values()) {
             out.warnings.push(format!("{workload}: {text}"));
         }
     }
@@ -44,12 +44,12 @@ mod tests {
 
     #[test]
     fn a_lost_claim_is_a_finding_and_replicas_on_one_node_are_a_warning() {
-        let mut facts = ClusterState::default();
+        let mut cluster_state = ClusterState::default();
         for name in ["a", "b"] {
             let mut node = Node::default();
             node.meta_mut().name = name.into();
             node.status_mut().set_condition("Ready", "True", "", "", Time::from_unix(0, 0));
-            facts.store.nodes.insert(name.into(), node);
+            cluster_state.store.nodes.insert(name.into(), node);
         }
 
         for (kind, name, node) in [
@@ -67,7 +67,7 @@ mod tests {
             meta.labels.insert("pod-template-hash".into(), "h".into());
             let owner = OwnerReference { kind: kind.into(), name: name.into(), ..OwnerReference::default() };
             meta.owner_references.push(OwnerReference { controller: Some(true), ..owner });
-            facts.store.pods.push(pod);
+            cluster_state.store.pods.push(pod);
         }
 
         let mut bound = PersistentVolumeClaim::default();
@@ -75,10 +75,10 @@ mod tests {
         let mut lost = bound.clone();
         lost.meta_mut().name = "data".into();
         lost.mark_lost();
-        facts.objects.insert(Kind::PersistentVolumeClaim, Ok(vec![bound.into(), lost.into()]));
+        cluster_state.objects.insert(Kind::PersistentVolumeClaim, Ok(vec![bound.into(), lost.into()]));
 
         let mut out = Evaluation::default();
-        evaluate(&facts, &mut out);
+        evaluate(&cluster_state, &mut out);
         let [finding] = &out.findings[..] else { panic!("{:?}", out.findings) };
         assert!(finding.invariant == Invariant::Volumes && finding.text.contains("\"data\" is Lost"), "{finding:?}");
 

@@ -5,8 +5,8 @@ use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{CoverageGap, Evaluation, Source};
 use crate::view::problems::subject;
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
-    match &facts.problems {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
+    match &cluster_state.problems {
         Some(Ok(list)) => {
             let (critical, other): (Vec<_>, Vec<_>) =
                 list.problems.iter().chain(&list.young).partition(|one| one.severity == "critical");

@@ -12,34 +12,34 @@ use crate::view::backups::resume_command;
 /// The clocks of healthy machines differ by less.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     let destinations =
-        Vec::from_iter(facts.objects_of(Kind::BackupDestination).iter().filter_map(BackupDestination::read));
+        Vec::from_iter(cluster_state.objects_of(Kind::BackupDestination).iter().filter_map(BackupDestination::read));
     let mut schedules = Vec::new();
-    for object in PLAN_KINDS.into_iter().flat_map(|kind| facts.objects_of(kind)) {
+    for object in PLAN_KINDS.into_iter().flat_map(|kind| cluster_state.objects_of(kind)) {
         let Some(plan) = BackupPlan::read(object) else { continue };
-        let advice = of_plan(&plan, facts).map(|advice| format!("{} {}: {advice}", plan.kind(), object.key()));
+        let advice = of_plan(&plan, cluster_state).map(|advice| format!("{} {}: {advice}", plan.kind(), object.key()));
         out.warnings.extend(advice);
         schedules.extend(Some(plan).filter(|plan| !plan.spec.schedule.is_empty()));
     }
 
-    for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
+    for claim in cluster_state.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
         let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
         out.warnings
             .extend([left_out(claim, &schedules), size, shared_machine(claim, &destinations)].into_iter().flatten());
     }
 }
 
-fn of_plan(plan: &BackupPlan, facts: &ClusterState) -> Option<String> {
+fn of_plan(plan: &BackupPlan, cluster_state: &ClusterState) -> Option<String> {
     if plan.spec.suspend && !plan.spec.schedule.is_empty() {
         // The API server lists a plan that stays suspended.
         let command = resume_command(&plan.metadata);
-        let mut listed = facts.problems.iter().flatten().flat_map(|list| &list.problems);
+        let mut listed = cluster_state.problems.iter().flatten().flat_map(|list| &list.problems);
         let is_listed = listed.any(|problem| problem.command == command);
         return (!is_listed).then(|| format!("it is suspended, and makes no backups until: {command}"));
     }
 
-    let latest = Time::from_unix_ms(facts.store.now_ms).plus_seconds(CLOCK_TOLERANCE_SECONDS);
+    let latest = Time::from_unix_ms(cluster_state.store.now_ms).plus_seconds(CLOCK_TOLERANCE_SECONDS);
     let time = plan.status.last_backup_at.filter(|time| time.seconds > latest.seconds)?;
     Some(format!("the last backup has the time {time}, in the future: check the clocks"))
 }
@@ -58,7 +58,8 @@ fn left_out(claim: &Claim, schedules: &[BackupPlan]) -> Option<String> {
 
 fn shared_machine(claim: &Claim, destinations: &[BackupDestination]) -> Option<String> {
     let name = claim.data().backup?.destination;
-    let directory = destinations.iter().find(|place| place.metadata.name == name)?.spec.directory.as_ref()?;
+    let directory =
+        destinations.iter().find(|destination| destination.metadata.name == name)?.spec.directory.as_ref()?;
     (claim.node() == Some(&directory.node)).then(|| {
         format!(
             "claim {} and its backups in destination {name} are on the same node {}. Unless {} is a mount of another \
@@ -95,16 +96,16 @@ mod tests {
     #[track_caller]
     fn assert_warns(objects: Vec<Object>, listed: &str, want: &str) {
         let problems = vec![Problem { command: listed.to_owned(), ..Problem::default() }];
-        let mut facts = ClusterState {
+        let mut cluster_state = ClusterState {
             problems: Some(Ok(ProblemList { problems, ..Default::default() })),
             ..ClusterState::default()
         };
         for object in objects {
-            facts.objects.insert(object.kind_of().expect("a kind"), Ok(vec![object]));
+            cluster_state.objects.insert(object.kind_of().expect("a kind"), Ok(vec![object]));
         }
 
         let mut out = Evaluation::default();
-        evaluate(&facts, &mut out);
+        evaluate(&cluster_state, &mut out);
         let found = out.warnings.join("\n");
         assert!(out.findings.is_empty());
         assert!(found.contains(want) && found.is_empty() == want.is_empty(), "want {want:?}: {found}");

@@ -10,9 +10,9 @@ use minipod_proto::cidr::{self, Ipv4Net};
 use super::super::cluster_state::ClusterState;
 use super::super::finding::{Confirmation, Evaluation, Finding, Invariant};
 
-pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
-    let ranges = ranges(facts);
-    for object in facts.objects_of(Kind::Service) {
+pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
+    let ranges = ranges(cluster_state);
+    for object in cluster_state.objects_of(Kind::Service) {
         let service = Service::of(object);
         if let (Some(ranges), Ok(address)) = (&ranges, service.spec.cluster_ip.parse::<Ipv4Addr>())
             && !ranges.iter().any(|range| range.contains(&address))
@@ -38,17 +38,17 @@ pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
 }
 
 /// The cluster's own range of Services, and those of the usable ServiceCIDRs. `None` if one of them is unknown.
-fn ranges(facts: &ClusterState) -> Option<Vec<Ipv4Net>> {
-    let mut all = vec![range_of_setting(facts, "--service-cidr=")?];
-    let pods = range_of_setting(facts, "--cluster-cidr=")?;
-    let listed = facts.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
+fn ranges(cluster_state: &ClusterState) -> Option<Vec<Ipv4Net>> {
+    let mut all = vec![range_of_setting(cluster_state, "--service-cidr=")?];
+    let pods = range_of_setting(cluster_state, "--cluster-cidr=")?;
+    let listed = cluster_state.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
     let further = listed.iter().filter(|object| service_cidr::is_additional(object.meta()));
     all.extend(further.filter_map(|object| service_cidr::usable_network(&ServiceCIDR::of(object), pods).ok()));
     Some(all)
 }
 
-fn range_of_setting(facts: &ClusterState, prefix: &str) -> Option<Ipv4Net> {
-    cidr::parse_v4(facts.store.settings.iter().find_map(|flag| flag.strip_prefix(prefix))?)
+fn range_of_setting(cluster_state: &ClusterState, prefix: &str) -> Option<Ipv4Net> {
+    cidr::parse_v4(cluster_state.store.settings.iter().find_map(|flag| flag.strip_prefix(prefix))?)
 }
 
 #[cfg(test)]
@@ -72,10 +72,10 @@ mod tests {
             service("fine", "Other", "PortTaken"),
         ];
 
-        let mut facts = ClusterState::default();
-        facts.objects.insert(Kind::Service, Ok(services));
+        let mut cluster_state = ClusterState::default();
+        cluster_state.objects.insert(Kind::Service, Ok(services));
         let mut out = Evaluation::default();
-        evaluate(&facts, &mut out);
+        evaluate(&cluster_state, &mut out);
         assert_eq!(out.findings.iter().map(|it| it.text.as_str()).collect::<Vec<_>>(), ["service n/lost: why"]);
         assert_eq!(out.warnings, ["service n/some: why"]);
     }
@@ -93,15 +93,15 @@ mod tests {
         ] {
             let range = json!({"kind": "ServiceCIDR", "metadata": meta, "spec": {"cidrs": [further]}});
             let service = json!({"kind": "Service", "metadata": {"name": "a"}, "spec": {"clusterIP": address}});
-            let mut facts = ClusterState::default();
-            facts.store.settings.push("--service-cidr=10.43.0.0/16".to_owned());
-            facts.store.settings.push("--cluster-cidr=10.42.0.0/16".to_owned());
+            let mut cluster_state = ClusterState::default();
+            cluster_state.store.settings.push("--service-cidr=10.43.0.0/16".to_owned());
+            cluster_state.store.settings.push("--cluster-cidr=10.42.0.0/16".to_owned());
             for (kind, json) in [(Kind::Service, service), (Kind::ServiceCIDR, range)] {
-                facts.objects.insert(kind, Ok(vec![Document::from_json(json).expect("an object").into()]));
+                cluster_state.objects.insert(kind, Ok(vec![Document::from_json(json).expect("an object").into()]));
             }
 
             let mut out = Evaluation::default();
-            evaluate(&facts, &mut out);
+            evaluate(&cluster_state, &mut out);
             assert_eq!(out.warnings.len(), count, "{address}: {:?}", out.warnings);
         }
     }

@@ -223,7 +223,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let object = new_object(Kind::AlarmTarget, &meta, &spec);
     write(connection, object.clone(), before.is_some(), true).await?;
     let request = AlarmTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };
-    let answer = if options.no_test { None } else { Some(test(connection, &request).await?) };
+    let response = if options.no_test { None } else { Some(test(connection, &request).await?) };
 
     let secret_meta = named(SECRETS_NAMESPACE, &spec.secret_name);
     let has_same_url =
@@ -243,7 +243,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let verb = if before.is_some() { "configured" } else { "created" };
     let is_heartbeat = spec.format == AlarmFormat::Heartbeat;
     let gets = scope(&AlarmTarget { spec, ..AlarmTarget::default() });
-    let tested = answer.map_or("is not tested", |_| "has taken the test");
+    let tested = response.map_or("is not tested", |_| "has taken the test");
     print(&format!("alarmtarget/{name} {verb}: it {tested}, and gets {gets}\n"))?;
     if !is_heartbeat && all.is_empty() {
         print_note!(

@@ -104,8 +104,8 @@ fn backoff_reset_annotation(target: &AlarmTarget) -> Option<(String, String)> {
 
 async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<(), CliError> {
     let name = &target.metadata.name;
-    let answer = test(connection, &AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() }).await?;
-    print(&format!("alarmtarget/{name} has taken the test: {answer}\n"))?;
+    let response = test(connection, &AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() }).await?;
+    print(&format!("alarmtarget/{name} has taken the test: {response}\n"))?;
     let Some((key, time)) = backoff_reset_annotation(target) else { return Ok(()) };
     let patch = serde_json::json!({"metadata": {"annotations": {key: time}}}).to_string();
     match connection.client.patch_object(Kind::AlarmTarget, "", name, &patch).await {
@@ -122,13 +122,13 @@ async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<Str
         ClientError::Unsupported { .. } => explain_old_server(error),
         other => other.into(),
     })?;
-    let answer = text::line(&result.answer);
+    let response = text::line(&result.answer);
     if result.failure.is_empty() {
-        return Ok(format!("{} {answer}", result.status).trim_end().to_owned());
+        return Ok(format!("{} {response}", result.status).trim_end().to_owned());
     }
 
     let outcome = if request.target.is_some() { "is not saved" } else { "has not taken the test" };
-    let quoted = if result.failure.contains(&*answer) { String::new() } else { format!(": {answer}") };
+    let quoted = if result.failure.contains(&*response) { String::new() } else { format!(": {response}") };
     let failure = text::line(&result.failure);
     Err(CliError::failed(format!("target {} {outcome}: {failure}{quoted}", request.name), text::line(&result.advice)))
 }

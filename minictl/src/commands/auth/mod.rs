@@ -53,16 +53,16 @@ pub async fn run(connection: &Connection, command: &AuthCommand) -> Result<(), C
 
 async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliError> {
     let request = request(options, connection.scope(options.all_namespaces));
-    let answer = connection.client.can_i(&request).await?;
+    let response = connection.client.can_i(&request).await?;
     if !options.quiet {
-        print(if answer.allowed { "yes\n" } else { "no\n" })?;
+        print(if response.allowed { "yes\n" } else { "no\n" })?;
         // The reason goes to standard error, because scripts compare standard output with `no`.
-        if !answer.reason.is_empty() {
-            print_stderr!("{}", text::line(&answer.reason));
+        if !response.reason.is_empty() {
+            print_stderr!("{}", text::line(&response.reason));
         }
     }
 
-    if answer.allowed { Ok(()) } else { Err(CliError::Exit(1)) }
+    if response.allowed { Ok(()) } else { Err(CliError::Exit(1)) }
 }
 
 /// Builds the request for the API server from the arguments of `can-i`.

@@ -125,14 +125,14 @@ pub async fn run(connection: &Connection, options: &DestinationArgs) -> Result<(
     saved.contents.print(&options.name, saved.verb)
 }
 
-/// Gives a destination the directory or the bucket of `place`, and keeps its other settings.
+/// Gives a destination the directory or the bucket of `location`, and keeps its other settings.
 pub async fn define(
     connection: &Connection,
     name: &str,
-    place: DestinationSpec,
+    location: DestinationSpec,
     password: Option<String>,
 ) -> Result<(), CliError> {
-    let DestinationSpec { directory, s3, .. } = place;
+    let DestinationSpec { directory, s3, .. } = location;
     let (region, host_style) = s3.as_ref().map(|bucket| (bucket.region.clone(), bucket.host_style)).unzip();
     let options = DestinationArgs { name: name.to_owned(), directory, s3, region, host_style, ..Default::default() };
     save(connection, &options, password).await.map(drop)
@@ -158,10 +158,10 @@ async fn save(
     let stored = operations::find(connection, Kind::BackupDestination, &named("", name)).await?;
     let stored = stored.as_ref().and_then(BackupDestination::read).unwrap_or_default().spec;
     let spec = options.applied_to(stored.clone())?;
-    let is_new_place = spec.directory != stored.directory || spec.s3 != stored.s3;
+    let is_new_location = spec.directory != stored.directory || spec.s3 != stored.s3;
 
     let secret = find_system_secret(connection, &password_secret(name)).await?.unwrap_or_default();
-    let plan = passwords::plan(name, &secret, password, is_new_place.then(minipod_backup::new_password))?;
+    let plan = passwords::plan(name, &secret, password, is_new_location.then(minipod_backup::new_password))?;
 
     match (save_with(connection, options, &plan.first).await, plan.fallback) {
         (Err(error), Some(fallback @ PasswordChange::MoveToNamespaces(_))) => {

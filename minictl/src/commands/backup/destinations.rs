@@ -40,14 +40,14 @@ pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<
     }
 
     let namespace = connection.scope(is_whole);
-    let answers = join_all(all.iter().map(|place| async move {
-        let destination = place.metadata.name.clone();
+    let responses = join_all(all.iter().map(|stored| async move {
+        let destination = stored.metadata.name.clone();
         client.backup_usage(&BackupName { destination, namespace: namespace.to_owned(), name: String::new() }).await
     }));
 
     let mut rows = Vec::new();
     let mut errors = Vec::new();
-    for (destination, answer) in all.iter().zip(answers.await) {
+    for (destination, answer) in all.iter().zip(responses.await) {
         rows.push(DestinationRow { destination, usage: answer.map_err(|error| errors.push(error.into())).ok() });
     }
 

@@ -128,7 +128,7 @@ impl BackupSourceArgs {
 
     /// The options of `backup destination` for the same location and password file.
     fn destination_options(&self) -> String {
-        let place = if let Some(bucket) = self.bucket() {
+        let location = if let Some(bucket) = self.bucket() {
             let url = format!("{}/{}/{}", bucket.endpoint, bucket.bucket, bucket.prefix);
             let style = if bucket.host_style { " --host-style" } else { "" };
             format!("--s3 {} --region {}{style}", shell_quote(&url), shell_quote(&bucket.region))
@@ -137,7 +137,7 @@ impl BackupSourceArgs {
             let absolute = path.canonicalize().unwrap_or(path);
             format!("--directory NODE:{}", shell_quote(&absolute.to_string_lossy()))
         };
-        format!("{place} --password-file {}", shell_quote(&self.password_file.to_string_lossy()))
+        format!("{location} --password-file {}", shell_quote(&self.password_file.to_string_lossy()))
     }
 
     /// Writes the datastore snapshot to `file`, and the keys beside it. Returns the backup from which they come.

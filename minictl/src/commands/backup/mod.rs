@@ -101,13 +101,13 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     let all = connection.client.list_backups(&repository).await?;
     let is_of_cluster = options.repository.cluster;
     let others = if is_of_cluster { "" } else { "; for others, add -n NAMESPACE or --cluster" };
-    let place = repository::describe_location(&repository);
+    let location = repository::describe_location(&repository);
     if all.is_empty() {
-        print_stderr!("no backups of {place}{others}");
+        print_stderr!("no backups of {location}{others}");
         return Ok(());
     }
 
-    print_stderr!("backups of {place}{others}");
+    print_stderr!("backups of {location}{others}");
     print(&backups::table(&all, is_of_cluster, options.output.is_some(), minipod_clock::now().into()).render(true))?;
     for sentence in all.iter().flat_map(backups::damage) {
         print_warning!("{sentence}");

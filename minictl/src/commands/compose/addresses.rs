@@ -25,12 +25,12 @@ const PORT_REJECTION_WINDOW: Duration = Duration::from_secs(2);
 
 /// The address of a published port and a warning, or the reason why the port is unreachable.
 pub fn checked_address(
-    entrance: &AccessPoint,
+    access_point: &AccessPoint,
     service: &Object,
     node: &str,
 ) -> Result<(String, Option<String>), String> {
     let service = Service::of(service);
-    match (access_points::published(entrance, &service, node), access_points::port_conflict(&service)) {
+    match (access_points::published(access_point, &service, node), access_points::port_conflict(&service)) {
         (Some(address), None) => Ok((address, None)),
         (Some(address), Some((why, true))) => Ok((address, Some(why.to_owned()))),
         (_, Some((why, _))) => Err(why.to_owned()),
@@ -68,8 +68,8 @@ pub async fn print_all(
     let mut first_failed = None;
     for service in choice.services(plan) {
         let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
-        for entrance in &service.entrances {
-            let way = match entrance {
+        for access_point in &service.entrances {
+            let way = match access_point {
                 AccessPoint::Host { host, path } => sites::url(host, path, site_ports),
                 AccessPoint::Loopback { port, target } => {
                     format!("minictl port-forward deployment/{} {port}:{target} -n {namespace}", service.workload)
@@ -77,7 +77,7 @@ pub async fn print_all(
                 AccessPoint::Published { service_object: name, .. } => {
                     let mut lack = "its Service cannot be read".to_owned();
                     let found = waiting::within(connection, Kind::Service, (namespace, name), deadline, |object| {
-                        checked_address(entrance, object?, node).map_err(|why| lack = why).ok()
+                        checked_address(access_point, object?, node).map_err(|why| lack = why).ok()
                     })
                     .await?;
                     let Some((address, warning)) = found else {

@@ -83,7 +83,7 @@ impl WatchedProject {
     }
 
     /// Why a Job cannot run a pod. `None` if a pod is running or starting.
-    fn obstacle(&self, job: &Object, pods: &[&Pod]) -> Option<String> {
+    fn blocker(&self, job: &Object, pods: &[&Pod]) -> Option<String> {
         let mut cause = None;
         for pod in pods.iter().copied().filter(|pod| !pod.is_terminal()) {
             if pod.phase() == Phase::Running || waits_with(pod, &[fill::AWAITS_UPLOAD]) {
@@ -245,7 +245,7 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
 
     match job_failure(job) {
         Some(cause) => GroupStage::Failed(format!("has failed: {}", pod_problem(pods).unwrap_or(cause))),
-        None => repeated_failure(pods).unwrap_or_else(|| match project.obstacle(job, pods) {
+        None => repeated_failure(pods).unwrap_or_else(|| match project.blocker(job, pods) {
             None => under_way(pods, "is not complete yet".to_owned()),
             Some(cause) if blocked_for < MAX_BLOCKED_TIME => GroupStage::Blocked(cause),
             Some(cause) => GroupStage::Failed(format!("cannot run for {} s: {cause}", MAX_BLOCKED_TIME.as_secs())),

@@ -95,9 +95,9 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         writer.apply(object).await?;
         // A namespace-scoped user may lack permission to list the destinations.
         if let Ok(all) = connection.client.list_objects(Kind::BackupDestination, &Query::namespace("")).await
-            && let Some(obstacle) = backup_obstacle(object, &all.items)
+            && let Some(blocker) = backup_obstacle(object, &all.items)
         {
-            print_warning!("no backup will be made: {obstacle}; see: minictl get backupdestinations");
+            print_warning!("no backup will be made: {blocker}; see: minictl get backupdestinations");
         }
     }
     check_stages(&writer, &changes.groups, &stages, &watched).await?;

@@ -137,9 +137,9 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
     }
 
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
-    let authority = ca_certificate(connection).await?;
+    let ca = ca_certificate(connection).await?;
     let name = &options.name;
     let end = issued.expires.unwrap_or_default();
     print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
-    Ok(Kubeconfig::with_token(&servers, &authority, name, issued.token, namespace).to_yaml())
+    Ok(Kubeconfig::with_token(&servers, &ca, name, issued.token, namespace).to_yaml())
 }

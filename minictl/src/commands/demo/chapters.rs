@@ -106,17 +106,17 @@ pub async fn shared_data(runner: &DemoRunner) -> Result<(), CliError> {
         (&["wget", "-q", "-O", "-", "http://127.0.0.1/"], true),
         (&["cat", "/who-am-i"], false),
     ] {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for container in ["reader", "writer"] {
             let (code, output) = runner.exec("shared-data", container, command).await?;
             runner.prove(&format!("{:?} works in {container}", command.join(" ")), code == 0, &output)?;
             runner.quote(&output);
-            answers.push(output);
+            responses.push(output);
         }
 
-        let same = answers.windows(2).all(|pair| pair.first() == pair.last());
+        let same = responses.windows(2).all(|pair| pair.first() == pair.last());
         let claim = if shared { "both see the same" } else { "each has its own" };
-        runner.prove(claim, same == shared, &format!("{answers:?}"))?;
+        runner.prove(claim, same == shared, &format!("{responses:?}"))?;
     }
 
     runner.delete("shared-data").await

@@ -35,17 +35,17 @@ pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> 
     runner.prove("this machine reaches the shop by its name", page.contains("sells"), &page)?;
 
     runner.show_command(&format!("why {url}"));
-    let question = ExplainRouteRequest { namespace: NAMESPACE.to_owned(), url, ..ExplainRouteRequest::default() };
+    let request = ExplainRouteRequest { namespace: NAMESPACE.to_owned(), url, ..ExplainRouteRequest::default() };
     let explain = async || {
-        let steps = runner.client.explain_route(question.clone()).await?.steps;
+        let steps = runner.client.explain_route(request.clone()).await?.steps;
         Ok(if steps.iter().any(|step| step.is_wrong) { Err(gateway::steps(&steps)) } else { Ok(steps) })
     };
     runner.quote(&gateway::steps(&runner.until_some("no step of the request is wrong", explain).await?));
 
     runner.show_command("logs ingress/shop --tail=1");
-    let question = AccessLogRequest { namespace: NAMESPACE.to_owned(), name: "shop".to_owned(), ..Default::default() };
+    let request = AccessLogRequest { namespace: NAMESPACE.to_owned(), name: "shop".to_owned(), ..Default::default() };
     let read_log = async || {
-        let log = runner.client.access_log(question.clone()).await?;
+        let log = runner.client.access_log(request.clone()).await?;
         Ok(log.entries.last().cloned().ok_or_else(|| format!("an empty log, with the problems {:?}", log.problems)))
     };
     let last = runner.until_some("the log has the request", read_log).await?;
@@ -60,13 +60,13 @@ async fn get(port: u16) -> Result<String, String> {
     let ask = async {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
         stream.write_all(format!("GET / HTTP/1.0\r\nHost: {HOST}:{port}\r\n\r\n").as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.map(|_| answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.map(|_| response)
     };
-    let answer = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.map_err(|_| "no answer")?;
-    let answer = answer.map_err(|error| error.to_string())?;
-    match answer.split_once("\r\n\r\n") {
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.map_err(|_| "no answer")?;
+    let response = response.map_err(|error| error.to_string())?;
+    match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
-        _ => Err(format!("the answer {answer:?}")),
+        _ => Err(format!("the answer {response:?}")),
     }
 }

@@ -46,10 +46,10 @@ pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> 
             Ok(if left == 0 { Ok(()) } else { Err(format!("{left} are left")) })
         })
         .await?;
-    let answers = runner.until_logged("customer", "ask", &["version 2"]).await?;
-    let [old, new] = ["version 1", "version 2"].map(|version| answers.matches(version).count());
+    let responses = runner.until_logged("customer", "ask", &["version 2"]).await?;
+    let [old, new] = ["version 1", "version 2"].map(|version| responses.matches(version).count());
     let claim = format!("no request has failed: {old} answers of version 1, and {new} of version 2");
-    runner.prove(&claim, !answers.contains("FAILED"), &answers)?;
+    runner.prove(&claim, !responses.contains("FAILED"), &responses)?;
 
     runner.delete("customer").await?;
     super::host_name::run(runner, ports).await?;

@@ -117,13 +117,13 @@ fn show(
         Some(Format::Simple(SimpleFormat::Wide) | Format::Columns(_)) | None => {
             tables::print_all(options, targets, found)?;
             if found.is_empty() && targets.iter().all(|target| target.names.is_empty()) {
-                let place =
+                let scope =
                     if options.target.select.all_namespaces || !targets.iter().any(|target| target.kind.namespaced()) {
                         String::new()
                     } else {
                         format!(" in namespace {}", text::line(&connection.namespace))
                     };
-                print_stderr!("nothing found{place}");
+                print_stderr!("nothing found{scope}");
             }
             Ok(())
         }

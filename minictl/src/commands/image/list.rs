@@ -28,17 +28,17 @@ pub struct ListArgs {
 pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let client = &connection.client;
     let nodes = &options.nodes;
-    let away = loaded_images::unready_nodes(client).await;
+    let unready_nodes = loaded_images::unready_nodes(client).await;
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
         let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));
-        print(&images::copies(&kept, nodes, &away).render(true))?;
+        print(&images::copies(&kept, nodes, &unready_nodes).render(true))?;
         warn_of_unavailable(&kept);
         return Ok(());
     }
 
     let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
-    let copies = images::copies(&kept, nodes, &away);
+    let copies = images::copies(&kept, nodes, &unready_nodes);
     let printed = print_images(&unpacked?, if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" });
     if !copies.is_empty() {
         print_stderr!("\nthe cluster keeps:\n{}", copies.render(true).trim_end());

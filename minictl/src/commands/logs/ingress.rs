@@ -36,12 +36,12 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
 
     let mut told = BTreeMap::new();
     loop {
-        let answer = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
-        for (node, problem) in answer.problems.iter().filter(|(node, problem)| told.get(*node) != Some(*problem)) {
+        let response = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
+        for (node, problem) in response.problems.iter().filter(|(node, problem)| told.get(*node) != Some(*problem)) {
             print_warning!("the log lacks requests of node {node}: {problem}");
         }
 
-        let read = answer.entries.iter().map(|json| serde_json::from_slice::<AccessLogEntry>(json));
+        let read = response.entries.iter().map(|json| serde_json::from_slice::<AccessLogEntry>(json));
         let mut entries = read.collect::<Result<Vec<_>, _>>().map_err(objects::unreadable)?;
         entries.retain(|entry| entry.time_ms >= first_ms);
         let skipped = tail.take().map_or(0, |lines| entries.len().saturating_sub(lines));
@@ -50,8 +50,8 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
             return Ok(());
         }
 
-        told = answer.problems;
-        request.cursors = answer.cursors;
+        told = response.problems;
+        request.cursors = response.cursors;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

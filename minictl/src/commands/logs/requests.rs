@@ -155,9 +155,9 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
 /// Prints a note for each sleeping (scaled-to-zero) workload whose pods would match the selector.
 async fn name_stopped_workloads(connection: &Connection, selector: &str) {
     let Ok(selector) = LabelSelector::parse(selector) else { return };
-    for sleeper in sleep_workloads::all(connection, &connection.namespace).await {
-        if let Some(lack) = sleeper.no_pods_error()
-            && templates::pods_of(&sleeper.object).iter().any(|pod| selector.matches(&pod.meta().labels))
+    for sleep_workload in sleep_workloads::all(connection, &connection.namespace).await {
+        if let Some(lack) = sleep_workload.no_pods_error()
+            && templates::pods_of(&sleep_workload.object).iter().any(|pod| selector.matches(&pod.meta().labels))
         {
             print_note!("{}", lack.sentence());
         }

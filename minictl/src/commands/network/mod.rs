@@ -116,8 +116,8 @@ pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
 }
 
 /// Prints remarks on standard error.
-fn print_remarks(remarks: Vec<NetworkFinding>) {
-    for NetworkFinding { weight, text, .. } in network::shortened(remarks) {
+fn print_remarks(findings: Vec<NetworkFinding>) {
+    for NetworkFinding { weight, text, .. } in network::shortened(findings) {
         if weight == Severity::Note {
             print_note!("{text}");
         } else {

@@ -74,9 +74,13 @@ pub fn give_up(request: EncryptionRequest, stage: EncryptionStage, blocker: Tran
 }
 
 fn blocker(request: EncryptionRequest, stage: EncryptionStage, nodes: &[Node]) -> Option<TransitionBlocker> {
-    let survey = NetworkReports::new(nodes);
-    of_kind(BlockerKind::Lasting, permanent_blockers(request, stage, nodes, &survey)).or_else(|| {
-        if request.goal == On { encryption_blocker(stage, &survey) } else { decryption_blocker(stage, &survey) }
+    let network_reports = NetworkReports::new(nodes);
+    of_kind(BlockerKind::Lasting, permanent_blockers(request, stage, nodes, &network_reports)).or_else(|| {
+        if request.goal == On {
+            encryption_blocker(stage, &network_reports)
+        } else {
+            decryption_blocker(stage, &network_reports)
+        }
     })
 }
 
@@ -84,8 +88,8 @@ fn of_kind(kind: BlockerKind, lines: Vec<String>) -> Option<TransitionBlocker> {
     (!lines.is_empty()).then_some(TransitionBlocker { kind, lines })
 }
 
-fn texts(remarks: Vec<NetworkFinding>) -> Vec<String> {
-    network::shortened(remarks).into_iter().map(|remark| remark.text).collect()
+fn texts(findings: Vec<NetworkFinding>) -> Vec<String> {
+    network::shortened(findings).into_iter().map(|finding| finding.text).collect()
 }
 
 /// The reasons not to take the next step, however long the command waits.
@@ -93,7 +97,7 @@ fn permanent_blockers(
     request: EncryptionRequest,
     stage: EncryptionStage,
     nodes: &[Node],
-    survey: &NetworkReports<'_>,
+    network_reports: &NetworkReports<'_>,
 ) -> Vec<String> {
     if stage == Unspecified {
         return vec!["this minictl does not know the cluster's stage of encryption: upgrade it".to_owned()];
@@ -109,12 +113,12 @@ fn permanent_blockers(
         ));
     }
 
-    let old = survey.names(|node| !node.can_encrypt());
+    let old = network_reports.names(|node| !node.can_encrypt());
     if request.goal == On && !old.is_empty() {
         lines.push(network::old_agents(&old));
     }
     if request.goal == Off && stage.sends_encrypted() && !request.is_forced {
-        lines.extend(connectivity_losses(nodes, survey));
+        lines.extend(connectivity_losses(nodes, network_reports));
     }
 
     lines
@@ -126,7 +130,7 @@ fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
 
 /// The nodes that an unencrypted network would cut off. Unreachable nodes count too, because they return with the same
 /// address.
-fn connectivity_losses(nodes: &[Node], survey: &NetworkReports<'_>) -> Vec<String> {
+fn connectivity_losses(nodes: &[Node], network_reports: &NetworkReports<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     let behind_nat = names(nodes, network::is_behind_nat);
     let ipv6 = names(nodes, network::has_ipv6_address);
@@ -136,21 +140,21 @@ fn connectivity_losses(nodes: &[Node], survey: &NetworkReports<'_>) -> Vec<Strin
         }
     }
 
-    lines.extend(texts(survey.relayed_paths()));
+    lines.extend(texts(network_reports.relayed_paths()));
     if !lines.is_empty() {
         lines.push("the pods of these nodes would be cut off: remove the nodes first, or add --force".to_owned());
     }
     lines
 }
 
-fn encryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Option<TransitionBlocker> {
+fn encryption_blocker(stage: EncryptionStage, network_reports: &NetworkReports<'_>) -> Option<TransitionBlocker> {
     if stage == Off {
         return None;
     }
 
-    let problems = texts(survey.problems());
+    let problems = texts(network_reports.problems());
     // Wait for the other nodes first, so that a single run reports every node with a problem.
-    let behind = survey.names(|node| node.encryption_stage() < stage && node.network_problem().is_none());
+    let behind = network_reports.names(|node| node.encryption_stage() < stage && node.network_problem().is_none());
     if !behind.is_empty() {
         return of_kind(BlockerKind::Slow, [vec![not_reached(stage, &behind)], problems].concat());
     }
@@ -161,8 +165,8 @@ fn encryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Op
         return None;
     }
 
-    let mut lines = texts(survey.failing_paths());
-    let unsure = survey.names(hides_failing_paths);
+    let mut lines = texts(network_reports.failing_paths());
+    let unsure = network_reports.names(hides_failing_paths);
     if lines.is_empty() && !unsure.is_empty() {
         lines.push(format!(
             "the paths to absent nodes fill the report of {}: remove the nodes that are gone for good",
@@ -174,14 +178,14 @@ fn encryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Op
 }
 
 /// A node in a lower stage does not block, because `decrypt` is the fix for a node that cannot encrypt.
-fn decryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Option<TransitionBlocker> {
+fn decryption_blocker(stage: EncryptionStage, network_reports: &NetworkReports<'_>) -> Option<TransitionBlocker> {
     // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
-    let behind =
-        survey.names(|node| node.encryption_stage() > stage || (stage == Off && node.network_problem().is_some()));
+    let behind = network_reports
+        .names(|node| node.encryption_stage() > stage || (stage == Off && node.network_problem().is_some()));
     if behind.is_empty() {
         return None;
     }
-    of_kind(BlockerKind::Slow, [vec![not_reached(stage, &behind)], texts(survey.problems())].concat())
+    of_kind(BlockerKind::Slow, [vec![not_reached(stage, &behind)], texts(network_reports.problems())].concat())
 }
 
 fn not_reached(stage: EncryptionStage, names: &[&str]) -> String {

@@ -91,8 +91,8 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
 }
 
 async fn find_target(connection: &Connection, options: &ForwardArgs) -> Result<ForwardTarget, CliError> {
-    let visit = WakeOptions { command: "port-forward", timeout: options.pod_running_timeout, is_quiet: false };
-    Box::pin(ForwardTarget::find(connection, &options.pod, &options.ports, visit)).await
+    let wake_options = WakeOptions { command: "port-forward", timeout: options.pod_running_timeout, is_quiet: false };
+    Box::pin(ForwardTarget::find(connection, &options.pod, &options.ports, wake_options)).await
 }
 
 /// Listens on all addresses with the same port. For port 0 the first address gets a free port, and the others use that

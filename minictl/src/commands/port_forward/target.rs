@@ -28,20 +28,20 @@ impl ForwardTarget {
         connection: &Connection,
         word: &str,
         ports: &[Ports],
-        visit: WakeOptions,
+        wake_options: WakeOptions,
     ) -> Result<ForwardTarget, CliError> {
-        let sleeper = visit.wake(connection, word).await?;
+        let sleeper = wake_options.wake(connection, word).await?;
         let selection;
         let (name, service) = match targets::pod_name(word) {
             Ok(name) => (name, None),
             Err(_) => {
-                selection = pod_choice::select(connection, word, PodPurpose::Connect, visit.timeout).await?;
+                selection = pod_choice::select(connection, word, PodPurpose::Connect, wake_options.timeout).await?;
                 let service = Some(&selection.object).filter(|object| object.kind_of() == Some(Kind::Service));
                 (selection.first.name(), service)
             }
         };
 
-        let pod = waiting::for_start(connection, (&connection.namespace, name), "", visit.timeout).await?;
+        let pod = waiting::for_start(connection, (&connection.namespace, name), "", wake_options.timeout).await?;
         if pod.phase() != Phase::Running {
             let message = format!("pod {name:?} is not running: {}", summary(&pod).status);
             return Err(CliError::usage(message, "wait for it: --pod-running-timeout=1m"));

@@ -76,13 +76,13 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
 /// Saves the snapshot that the API server sends. Also returns the server's address.
 async fn from_api(args: &ConnectionArgs, file: &Path) -> Result<(SavedSnapshot, String), CliError> {
     let client = connection::open(args)?.client;
-    let mut pieces = client.store_snapshot().await?;
+    let mut chunks = client.store_snapshot().await?;
     let mut arriving = SnapshotDownload::create(file)?;
-    while let Some(piece) = pieces.next().await? {
-        if !piece.warning.is_empty() {
-            print_warning!("{}", piece.warning);
+    while let Some(chunk) = chunks.next().await? {
+        if !chunk.warning.is_empty() {
+            print_warning!("{}", chunk.warning);
         }
-        arriving.write_chunk(&piece.data)?;
+        arriving.write_chunk(&chunk.data)?;
     }
 
     let servers = client.servers();

@@ -62,17 +62,17 @@ async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
 
 /// Queries datastore members directly.
 async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreReport {
-    let answers = join_all(endpoints.iter().map(async |endpoint| {
-        let answer = async {
+    let responses = join_all(endpoints.iter().map(async |endpoint| {
+        let response = async {
             let remote = MemberClient::new(endpoint, tls).await?;
             Ok::<_, RemoteError>((remote.members().await?, remote.status().await?))
         };
-        (endpoint, answer.await)
+        (endpoint, response.await)
     }));
 
     let mut report = StoreReport::default();
-    for (endpoint, answer) in answers.await {
-        match answer {
+    for (endpoint, response) in responses.await {
+        match response {
             Ok((members, status)) => {
                 report.kind = if status.is_minipod_store() { "minipod-store" } else { "etcd" }.to_owned();
                 for member in members {

@@ -132,8 +132,8 @@ async fn add_certificate(context: &ViewContext<'_>, connection: &Connection, add
 /// One entry for each revision of each injected sidecar.
 fn helpers(pods: &[Rc<PodSummary>]) -> Vec<LabeledValue> {
     let mut versions = BTreeMap::<(&str, &str), Vec<Option<&str>>>::new();
-    for helper in pods.iter().flat_map(|pod| &pod.helpers) {
-        versions.entry((&helper.name, &helper.origin)).or_default().push(helper.problem.as_deref());
+    for sidecar in pods.iter().flat_map(|pod| &pod.helpers) {
+        versions.entry((&sidecar.name, &sidecar.origin)).or_default().push(sidecar.problem.as_deref());
     }
 
     let facts = versions.into_iter().map(|((name, origin), problems)| {

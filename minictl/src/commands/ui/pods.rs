@@ -61,10 +61,10 @@ impl PodSummary {
     pub fn new(pod: &Pod) -> PodSummary {
         let columns = pod_status::summary(pod);
         let requests = NodeAmounts::from(resources::pod_requests(pod.spec()).unwrap_or_default());
-        let helpers = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|helper| SidecarSummary {
-            name: helper.name().to_owned(),
-            origin: injected_sidecars::origin(helper),
-            problem: injected_sidecars::problem(pod, helper),
+        let helpers = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|sidecar| SidecarSummary {
+            name: sidecar.name().to_owned(),
+            origin: injected_sidecars::origin(sidecar),
+            problem: injected_sidecars::problem(pod, sidecar),
         });
         PodSummary {
             tile: PodTile {

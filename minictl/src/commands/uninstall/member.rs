@@ -66,8 +66,8 @@ impl MemberRemoval {
 
         // The local server comes last, because it does not learn of changes while it is cut off.
         asked.push(own_server.clone());
-        let answers = join_all(asked.iter().map(Client::store_status)).await;
-        let Some(all) = answers.into_iter().flatten().next().map(|status| status.members) else {
+        let responses = join_all(asked.iter().map(Client::store_status)).await;
+        let Some(all) = responses.into_iter().flatten().next().map(|status| status.members) else {
             if urls.others.is_empty() {
                 return Ok(MemberRemoval::LastServer);
             }

@@ -202,10 +202,10 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
 /// Adds the injected sidecar versions that are starting or being replaced.
 fn handovers(page: &mut Page, pod: &Pod) {
     let mut lines = Vec::new();
-    for helper in &pod.spec().helpers {
-        if let Some(part) = injected_sidecars::handover(pod, helper) {
-            let state = injected_sidecars::problem(pod, helper).unwrap_or_else(|| "ready".to_owned());
-            lines.push(format!("{} {part}; state: {state}", injected_sidecars::title(helper)));
+    for sidecar in &pod.spec().helpers {
+        if let Some(part) = injected_sidecars::handover(pod, sidecar) {
+            let state = injected_sidecars::problem(pod, sidecar).unwrap_or_else(|| "ready".to_owned());
+            lines.push(format!("{} {part}; state: {state}", injected_sidecars::title(sidecar)));
         }
     }
     page.list("Hand-over", &lines, |page, line| page.line(line));
@@ -215,14 +215,14 @@ fn handovers(page: &mut Page, pod: &Pod) {
 /// agree.
 fn init_container(page: &mut Page, pod: &Pod, container: &Container, now: Time) {
     let status = pod.status().init_container_statuses.iter().find(|status| status.name == container.name);
-    let helper =
+    let sidecar =
         status.map_or(pod.spec().helper(&container.name), |status| injected_sidecars::shown_version(pod, status));
     page.within(&container.name, |page| {
-        if let Some(helper) = helper {
-            let need = if helper.required { "required" } else { "not required" };
-            page.field("From", &format!("{} ({need})", injected_sidecars::origin(helper)));
+        if let Some(sidecar) = sidecar {
+            let need = if sidecar.required { "required" } else { "not required" };
+            page.field("From", &format!("{} ({need})", injected_sidecars::origin(sidecar)));
         }
-        one_container(page, helper.and_then(|helper| helper.container.as_ref()).unwrap_or(container), status, now);
+        one_container(page, sidecar.and_then(|sidecar| sidecar.container.as_ref()).unwrap_or(container), status, now);
     });
 }
 

@@ -87,12 +87,12 @@ impl<'a> NetworkReports<'a> {
 
     /// Everything that is unusual in the cluster, the worst first.
     pub fn remarks(&self) -> Vec<NetworkFinding> {
-        let mut remarks = self.problems();
-        remarks.extend(self.stage());
-        remarks.extend(self.needs_of_encryption(&self.names(needs_encryption)));
-        remarks.extend(self.unusual_paths());
-        remarks.sort_by_key(|remark| remark.weight);
-        remarks
+        let mut findings = self.problems();
+        findings.extend(self.stage());
+        findings.extend(self.needs_of_encryption(&self.names(needs_encryption)));
+        findings.extend(self.unusual_paths());
+        findings.sort_by_key(|finding| finding.weight);
+        findings
     }
 
     /// Everything that is unusual for one node, the worst first.
@@ -101,14 +101,14 @@ impl<'a> NetworkReports<'a> {
             return Vec::new();
         }
 
-        let mut remarks = NetworkReports::new([node]).problems();
+        let mut findings = NetworkReports::new([node]).problems();
         if needs_encryption(node) {
-            remarks.extend(self.needs_of_encryption(&[node.name()]));
+            findings.extend(self.needs_of_encryption(&[node.name()]));
         }
 
-        remarks.extend(self.paths_of(node));
-        remarks.sort_by_key(|remark| remark.weight);
-        remarks
+        findings.extend(self.paths_of(node));
+        findings.sort_by_key(|finding| finding.weight);
+        findings
     }
 
     /// The nodes that cannot reach the cluster's stage. Nodes with the same problem share a sentence.
@@ -122,12 +122,12 @@ impl<'a> NetworkReports<'a> {
             }
         }
 
-        let mut remarks = Vec::new();
+        let mut findings = Vec::new();
         for ((weight, problem), names) in groups {
             let text = format!("{} cannot encrypt: {problem}", listed(&names));
-            remarks.push(NetworkFinding { weight, id: problem.to_owned(), text });
+            findings.push(NetworkFinding { weight, id: problem.to_owned(), text });
         }
-        remarks
+        findings
     }
 
     /// Infers the cluster's stage from the nodes' reports, so that permission to read nodes is enough.
@@ -204,12 +204,12 @@ pub fn listed(names: &[&str]) -> String {
 }
 
 /// The first findings, followed by a count of the rest.
-pub fn shortened(mut remarks: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
-    if let Some(first_hidden) = remarks.get(MAX_LINES) {
-        let text = format!("and {} more; `minictl check -o json` shows all", remarks.len() - MAX_LINES);
+pub fn shortened(mut findings: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
+    if let Some(first_hidden) = findings.get(MAX_LINES) {
+        let text = format!("and {} more; `minictl check -o json` shows all", findings.len() - MAX_LINES);
         let rest = NetworkFinding::new(first_hidden.weight, text);
-        remarks.truncate(MAX_LINES);
-        remarks.push(rest);
+        findings.truncate(MAX_LINES);
+        findings.push(rest);
     }
-    remarks
+    findings
 }

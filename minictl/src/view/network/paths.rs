@@ -64,12 +64,12 @@ impl NetworkReports<'_> {
 
     /// The unusual paths that one node reports.
     pub(super) fn paths_of(&self, node: &Node) -> Vec<NetworkFinding> {
-        let mut remarks = self.sentences(node, self.shapes(node));
+        let mut findings = self.sentences(node, self.shapes(node));
         if let Some(network) = node.network().filter(|network| network.more_paths > 0) {
             let text = format!("node {} has {} more unusual paths", node.name(), network.more_paths);
-            remarks.push(NetworkFinding::new(Severity::Note, text));
+            findings.push(NetworkFinding::new(Severity::Note, text));
         }
-        remarks
+        findings
     }
 
     /// The peer and the anomaly of each meaningful path in a node's report. Skips nodes without a working device, and
@@ -125,7 +125,7 @@ impl NetworkReports<'_> {
             groups.entry((shape, cause)).or_default().push(other);
         }
 
-        let mut remarks = Vec::new();
+        let mut findings = Vec::new();
         for ((shape, cause), others) in groups {
             let name = node.name();
             let ends = listed(&others);
@@ -146,10 +146,10 @@ impl NetworkReports<'_> {
                 (PathAnomaly::Broken, _) | (PathAnomaly::Relayed(_), Some(Cause::ClosedPort)) => Severity::Risk,
                 _ => Severity::Note,
             };
-            remarks.push(NetworkFinding { weight, id: format!("{name} {shape:?} {cause:?}"), text });
+            findings.push(NetworkFinding { weight, id: format!("{name} {shape:?} {cause:?}"), text });
         }
 
-        remarks
+        findings
     }
 
     /// The cause in words, with its remedy if there is one.

@@ -37,13 +37,13 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         page += &table.render(true);
     }
 
-    for remark in shortened(reports.remarks()) {
-        let title = match remark.weight {
+    for finding in shortened(reports.remarks()) {
+        let title = match finding.weight {
             Severity::Fault => "broken",
             Severity::Risk => "warning",
             Severity::Note => "note",
         };
-        page += &format!("{title}: {}\n", text::line(&remark.text));
+        page += &format!("{title}: {}\n", text::line(&finding.text));
     }
 
     page

@@ -3,8 +3,8 @@
 use super::fixture::nodes;
 use super::*;
 
-fn lines(remarks: &[NetworkFinding]) -> Vec<String> {
-    remarks.iter().map(|remark| format!("{:?}: {}", remark.weight, remark.text)).collect()
+fn lines(findings: &[NetworkFinding]) -> Vec<String> {
+    findings.iter().map(|finding| format!("{:?}: {}", finding.weight, finding.text)).collect()
 }
 
 #[test]

@@ -42,13 +42,13 @@ fn log_hint(status: &Status, namespace: &str) -> Option<String> {
 /// Says where the pods of a Sidecar would have to be, if it selects none.
 fn unreached(sidecar: &Sidecar) -> Option<String> {
     let Sidecar { metadata, spec, status, .. } = sidecar;
-    let place = match (metadata.namespace.as_str(), labels(spec.namespace_selector.as_ref())) {
+    let scope = match (metadata.namespace.as_str(), labels(spec.namespace_selector.as_ref())) {
         ("", None) => "outside of kube-system".to_owned(),
         ("", Some(labels)) => format!("in a namespace with the labels {labels}"),
         (namespace, _) => format!("in the namespace {namespace}"),
     };
     let with = labels(spec.selector.as_ref()).map(|labels| format!(" with the labels {labels}"));
-    (status.selected_pods == 0).then(|| format!("no pod{} runs {place}", with.unwrap_or_default()))
+    (status.selected_pods == 0).then(|| format!("no pod{} runs {scope}", with.unwrap_or_default()))
 }
 
 /// The pods of the status, grouped by their reasons.

@@ -20,7 +20,7 @@ use crate::journal::{Journal, lock};
 use crate::run::Run;
 
 /// How often the write logs and disks are checked.
-const PAUSE: Duration = Duration::from_millis(300);
+const INTERVAL: Duration = Duration::from_millis(300);
 /// A search can miss a directory that an agent renames meanwhile, so a copy is gone only if this many searches fail.
 const SEARCHES: usize = 5;
 
@@ -178,7 +178,7 @@ impl Writers {
             while let Some(evidence) = shared_evidence.upgrade() {
                 evidence.check_invariants();
                 drop(evidence);
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(INTERVAL).await;
             }
         });
         let writers = Writers { claims, evidence };
@@ -187,8 +187,8 @@ impl Writers {
     }
 
     /// Reads or changes the record of a claim.
-    pub fn history<T>(&self, claim: &Claim, look: impl FnOnce(&mut WriteHistory) -> T) -> T {
-        look(lock(&self.evidence.histories).get_mut(&claim.name).expect("a claim of this test"))
+    pub fn history<T>(&self, claim: &Claim, inspect: impl FnOnce(&mut WriteHistory) -> T) -> T {
+        inspect(lock(&self.evidence.histories).get_mut(&claim.name).expect("a claim of this test"))
     }
 
     pub fn ballast(&self) -> &Ballast {

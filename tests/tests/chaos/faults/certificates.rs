@@ -28,14 +28,13 @@ fn restart_with_certificate(run: &mut Run, node: &str, issued: SystemTime) -> (P
         .map(|flag| std::fs::read_to_string(file_of_flag(run, &server, flag)).expect("readable"));
     let subject =
         Subject { name: User::node(node).name, group: NODES.to_owned(), hosts: Vec::new(), lifetime: LIFETIME };
-    let own =
-        CertificateAuthority::from_pem(&certificate, &key).and_then(|authority| authority.issue(&subject, issued));
+    let own = CertificateAuthority::from_pem(&certificate, &key).and_then(|ca| ca.issue(&subject, issued));
     let servers: Vec<String> = run.cluster.local.server().split(',').map(str::to_owned).collect();
-    let login = Kubeconfig::new(&servers, &certificate, "node", &own.expect("a certificate")).to_yaml();
+    let kubeconfig = Kubeconfig::new(&servers, &certificate, "node", &own.expect("a certificate")).to_yaml();
     let path = file_of_flag(run, node, "--kubeconfig=");
-    std::fs::write(&path, &login).expect("written");
+    std::fs::write(&path, &kubeconfig).expect("written");
     run.restart(node);
-    (path, login)
+    (path, kubeconfig)
 }
 
 /// Restarts an agent with an expired certificate, whose key the cluster does not know.
@@ -57,8 +56,9 @@ pub async fn expired_certificate(run: &mut Run) {
     let node = run.any_node();
     run.journal.note(format_args!("STRIKE the certificate of {node} expires soon"));
     let expired = tokio::time::sleep(LIFETIME + Duration::from_secs(1));
-    let (path, login) = restart_with_certificate(run, &node, SystemTime::now());
-    wait::until_true("a renewed certificate", || std::fs::read_to_string(&path).is_ok_and(|now| now != login)).await;
+    let (path, kubeconfig) = restart_with_certificate(run, &node, SystemTime::now());
+    wait::until_true("a renewed certificate", || std::fs::read_to_string(&path).is_ok_and(|now| now != kubeconfig))
+        .await;
     expired.await;
     run.until_served(&node).await;
     run.settle().await;

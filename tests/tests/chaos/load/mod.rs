@@ -25,7 +25,7 @@ use crate::journal::Journal;
 /// Number of watchers of the counter.
 const WATCHERS: usize = 2;
 /// Pause of a client after an error.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state that the clients share.
 pub struct Load {
@@ -157,7 +157,7 @@ impl Load {
                     self.journal.note(format_args!("a watcher lists again: {error}"));
                     position = None;
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }

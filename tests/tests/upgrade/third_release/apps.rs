@@ -82,9 +82,9 @@ impl Apps<'_> {
         let user = self.user;
         user.old(r#"patch sidecar halfway -p {"spec":{"rollout":{"pauseSeconds":1}}}"#);
         user.old("rollout status sidecar/halfway");
-        let helpers =
+        let sidecars =
             |app| user.old(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.initContainers[*].name}}"));
-        assert_eq!(helpers("visitor"), "halfway halfway");
+        assert_eq!(sidecars("visitor"), "halfway halfway");
 
         user.old("delete daemonset visitor");
         let fetch = |address: &str| format!("exec deployment/site -c main -- wget -qO- http://{address}/");
@@ -93,7 +93,7 @@ impl Apps<'_> {
             assert_eq!(user.old(&fetch(app)), app);
         }
 
-        assert_eq!(["wiki", "site"].map(helpers), ["late", "helper"]);
+        assert_eq!(["wiki", "site"].map(sidecars), ["late", "helper"]);
         let container = "get pods -l app=site -o jsonpath={.items[*].status.containerStatuses[0].state}";
         let before = user.old(container);
         user.old(r#"patch sidecar helper -p {"spec":{"files":{"/www/index.html":"released"}}}"#);

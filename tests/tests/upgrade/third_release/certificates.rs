@@ -18,10 +18,10 @@ use crate::daemons::run;
 /// Gives the key of the first node a certificate of last year, and renews that. `data` is the cluster's directory.
 pub fn assert_expired_one_is_renewed(data: &Path) {
     let read = |name| fs::read_to_string(data.join("certs").join(CLUSTER_KEYS).join(name)).expect("a file of the CA");
-    let authority = CertificateAuthority::from_pem(&read(CA_CERTIFICATE), &read(CA_KEY)).expect("the CA");
+    let ca = CertificateAuthority::from_pem(&read(CA_CERTIFICATE), &read(CA_KEY)).expect("the CA");
     let path = data.join("agent-0.conf");
-    let mut login = Kubeconfig::read(&path).and_then(|file| file.login(None, &path)).expect("the node's login");
-    let own = login.certificate.as_mut().expect("a certificate");
+    let mut credentials = Kubeconfig::read(&path).and_then(|file| file.login(None, &path)).expect("the node's login");
+    let own = credentials.certificate.as_mut().expect("a certificate");
     let key = data.join("agent-0.key");
     fs::write(&key, &own.key).expect("written");
 
@@ -29,9 +29,10 @@ pub fn assert_expired_one_is_renewed(data: &Path) {
         run(Command::new("openssl").args(["req", "-new", "-subj", "/CN=node", "-key"]).arg(key)).expect("a request");
     let name = Certificate::from_pem(&own.certificate).expect("PEM").user.name;
     let subject = Subject { name, group: NODES.to_owned(), hosts: Vec::new(), lifetime: MONTH };
-    own.certificate = authority.sign(&signing_request, &subject, SystemTime::now() - YEAR).expect("signed");
+    own.certificate = ca.sign(&signing_request, &subject, SystemTime::now() - YEAR).expect("signed");
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
-        let channel = Credentials::of(&login).and_then(|expired| expired.channel(&login.server, |endpoint| endpoint));
+        let channel =
+            Credentials::of(&credentials).and_then(|expired| expired.channel(&credentials.server, |endpoint| endpoint));
         IdentitiesClient::new(channel.expect("TLS")).renew(RenewRequest { signing_request }).await.expect("renewed");
     });
 }

@@ -80,29 +80,31 @@ fn pod(name: &str, node: &str, address: &str) -> (Pod, PodRemains) {
 
 /// Pod ns/p runs on node a, and pod ns/q on node b.
 fn healthy() -> ClusterState {
-    let mut facts = ClusterState::default();
+    let mut cluster_state = ClusterState::default();
     let nodes = [node("a", "10.0.1.0/24"), node("b", "10.0.2.0/24")].into();
-    facts.store = StoreSnapshot { revision: 20, now_ms: NOW_MS, nodes, ..StoreSnapshot::default() };
+    cluster_state.store = StoreSnapshot { revision: 20, now_ms: NOW_MS, nodes, ..StoreSnapshot::default() };
     for (name, node, address) in [("p", "a", "10.0.1.2"), ("q", "b", "10.0.2.2")] {
         let (pod, remains) = pod(name, node, address);
-        facts.store.pods.push(pod);
+        cluster_state.store.pods.push(pod);
         let amounts = |cpu, pods| [("cpu".to_owned(), cpu), ("pods".to_owned(), pods)].into();
         let ledger = StoredLedger { allocatable: amounts(1000, 10), used: amounts(600, 1), ..StoredLedger::default() };
-        facts.store.ledgers.insert(node.into(), ledger);
+        cluster_state.store.ledgers.insert(node.into(), ledger);
         let kernel =
             NodeInspection { pods: vec![remains], descriptors: 30, descriptor_limit: 1024, memory_bytes: 1 << 24 };
-        facts.kernels.insert(node.into(), Ok(kernel));
+        cluster_state.kernels.insert(node.into(), Ok(kernel));
     }
 
     let listed = [(Kind::Node, "a", 5), (Kind::Node, "b", 5), (Kind::Pod, "ns/p", 9), (Kind::Pod, "ns/q", 9)];
-    facts.lists.insert("s".into(), Ok(listed.map(|(kind, key, revision)| ((kind, key.to_owned()), revision)).into()));
+    cluster_state
+        .lists
+        .insert("s".into(), Ok(listed.map(|(kind, key, revision)| ((kind, key.to_owned()), revision)).into()));
     let member =
         |id, name: &str| StoreMember { id, name: name.into(), status: Some(Default::default()), ..Default::default() };
     let hash = |member: &str| MemberHash { member: member.into(), hash: 1, ..MemberHash::default() };
     let members =
         MembersInspection { members: vec![member(1, "m"), member(2, "n")], hashes: vec![hash("m"), hash("n")] };
-    facts.members = Some((20, Ok(members)));
-    facts
+    cluster_state.members = Some((20, Ok(members)));
+    cluster_state
 }
 
 impl ClusterState {
@@ -127,7 +129,7 @@ impl ClusterState {
     }
 
     fn kernel(&mut self, node: &str) -> &mut NodeInspection {
-        self.kernels.get_mut(node).and_then(|answer| answer.as_mut().ok()).expect("its answer")
+        self.kernels.get_mut(node).and_then(|response| response.as_mut().ok()).expect("its answer")
     }
 
     fn remains(&mut self) -> &mut PodRemains {
@@ -135,11 +137,11 @@ impl ClusterState {
     }
 
     fn listed(&mut self) -> &mut ListedRevisions {
-        self.lists.get_mut("s").and_then(|answer| answer.as_mut().ok()).expect("its list")
+        self.lists.get_mut("s").and_then(|response| response.as_mut().ok()).expect("its list")
     }
 
     fn members(&mut self) -> &mut MembersInspection {
-        self.members.as_mut().and_then(|(_, answer)| answer.as_mut().ok()).expect("their answer")
+        self.members.as_mut().and_then(|(_, response)| response.as_mut().ok()).expect("their answer")
     }
 
     fn alarm(&mut self, kind: &str) {
@@ -198,7 +200,7 @@ impl ClusterState {
     }
 }
 
-fn away() -> SourceError {
+fn unavailable_error() -> SourceError {
     SourceError { reason: "away".into(), is_transient: true }
 }
 
@@ -212,9 +214,9 @@ type Case = (fn(&mut ClusterState), &'static [&'static str]);
 
 fn check(cases: &[Case]) {
     for (index, (change, wanted)) in cases.iter().enumerate() {
-        let mut facts = healthy();
-        change(&mut facts);
-        let evaluation = evaluate(&facts);
+        let mut cluster_state = healthy();
+        change(&mut cluster_state);
+        let evaluation = evaluate(&cluster_state);
         let mut got: Vec<(String, &str)> = Vec::new();
         got.extend(evaluation.findings.iter().map(|one| (one.invariant.words().0.to_string(), one.text.as_str())));
         for gap in &evaluation.gaps {
@@ -300,9 +302,9 @@ fn healthy_states_are_no_findings() {
 #[test]
 fn an_unresponsive_source_is_reported_as_a_gap() {
     check(&[
-        (|f| drop(f.kernels.insert("a".into(), Err(away()))), &["?SOIABR node a: away"]),
-        (|f| drop(f.lists.insert("s".into(), Err(away()))), &["?D API server s: away"]),
-        (|f| f.members = Some((20, Err(away()))), &["?D away"]),
+        (|f| drop(f.kernels.insert("a".into(), Err(unavailable_error()))), &["?SOIABR node a: away"]),
+        (|f| drop(f.lists.insert("s".into(), Err(unavailable_error()))), &["?D API server s: away"]),
+        (|f| f.members = Some((20, Err(unavailable_error()))), &["?D away"]),
         (|f| f.members().hashes[1].problem = "away".into(), &["?D member n of the store: away"]),
         (|f| drop(f.members().hashes.pop()), &["?D the address of every member"]),
         (|f| (f.members().hashes[1].compacted, f.members().hashes[1].hash) = (3, 2), &["?D different revisions"]),

@@ -209,6 +209,6 @@ fn no_copy(all: &[BackupSummary], named: Option<&BackupSummary>, claim: &str) ->
         return CliError::failed(message, "look for another backup: minictl backup list -o wide");
     }
     let known = BTreeSet::from_iter(copies.map(|copy| copy.name.as_str()));
-    let place = named.map_or("backup with".to_owned(), |backup| format!("data in backup {} for", backup.name));
-    CliError::unknown(&format!("{place} the claim"), claim, &Vec::from_iter(known), "minictl backup create")
+    let location = named.map_or("backup with".to_owned(), |backup| format!("data in backup {} for", backup.name));
+    CliError::unknown(&format!("{location} the claim"), claim, &Vec::from_iter(known), "minictl backup create")
 }

@@ -41,8 +41,8 @@ impl Application {
         let images = images::of_spec(pod.spec()).map(|(image, _)| image.to_owned()).collect();
         let decoded = DecodedObject::from(object);
         let is_paused = decoded.content::<Deployment>().is_some_and(|deployment| deployment.spec.paused);
-        let may_rest = is_paused || decoded.object().meta().annotations.contains_key(sleep::AFTER);
-        let needs_pod = decoded.workload().is_some_and(|workload| workload.replicas > 0) && !may_rest;
+        let may_have_no_pods = is_paused || decoded.object().meta().annotations.contains_key(sleep::AFTER);
+        let needs_pod = decoded.workload().is_some_and(|workload| workload.replicas > 0) && !may_have_no_pods;
         let selector = decoded.workload().and_then(|workload| workload.selector().ok());
         Application { object: decoded.into_object(), selector, needs_pod, images }
     }

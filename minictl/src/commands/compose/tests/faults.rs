@@ -143,7 +143,7 @@ fn a_missing_backup_destination_is_named() {
     let nas = [Object::from_json(Kind::BackupDestination, json!({"metadata": {"name": "nas"}})).expect("an object")];
     for (name, is_missing) in [("typo", true), ("nas", false), ("default", false)] {
         let json = json!({"metadata": {"name": "compose", "namespace": "shop"}, "spec": {"destination": name}});
-        let obstacle = backup_obstacle(&Object::from_json(Kind::BackupPlan, json).expect("a plan"), &nas);
-        assert_eq!(obstacle == Some(format!("destination {name:?} does not exist")), is_missing, "{name}");
+        let blocker = backup_obstacle(&Object::from_json(Kind::BackupPlan, json).expect("a plan"), &nas);
+        assert_eq!(blocker == Some(format!("destination {name:?} does not exist")), is_missing, "{name}");
     }
 }
