@@ -68,7 +68,7 @@ pub struct ResourceCatalog(Vec<HttpResource>);
 
 impl ResourceCatalog {
     /// The resource of an object from a manifest, and the namespace of that object.
-    pub async fn place(
+    pub async fn resource_and_namespace(
         &mut self,
         connection: &Connection,
         object: &Object,

@@ -285,8 +285,8 @@ async fn a_backup_that_lacks_claims_is_never_called_complete() {
     ] {
         let server = end(&fake, Kind::ClusterBackupPlan, "manual", status);
         let (ran, ()) = tokio::join!(run(&fake, "backup create --cluster"), server);
-        let told = ran.stdout + &ran.stderr;
-        assert!(told.contains("has 3 claims, and lacks claim shop/db, namespace bank"), "{told}");
+        let output = ran.stdout + &ran.stderr;
+        assert!(output.contains("has 3 claims, and lacks claim shop/db, namespace bank"), "{output}");
         assert_eq!(ran.code, Some(code));
     }
 

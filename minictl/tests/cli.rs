@@ -408,12 +408,12 @@ async fn port_forward_carries_connections_and_reports_errors() {
         let _ = std::io::Read::read_to_end(&mut stream, &mut nothing);
         assert!(nothing.is_empty());
 
-        let mut told = String::new();
-        std::io::BufRead::read_line(&mut std::io::BufReader::new(stderr), &mut told).expect("UTF-8");
-        told
+        let mut output = String::new();
+        std::io::BufRead::read_line(&mut std::io::BufReader::new(stderr), &mut output).expect("UTF-8");
+        output
     });
-    let told = tokio::time::timeout(WAIT_TIMEOUT, serving).await.expect("in time").expect("as expected");
-    assert!(told.contains("port 9") && told.contains("nothing listens"), "{told}");
+    let output = tokio::time::timeout(WAIT_TIMEOUT, serving).await.expect("in time").expect("as expected");
+    assert!(output.contains("port 9") && output.contains("nothing listens"), "{output}");
 }
 
 #[tokio::test]

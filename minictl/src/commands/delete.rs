@@ -243,7 +243,7 @@ async fn delete_custom(
     object: &Object,
     options: &DeleteArgs,
 ) -> Result<(), CliError> {
-    let (resource, namespace) = catalog.place(connection, object).await?;
+    let (resource, namespace) = catalog.resource_and_namespace(connection, object).await?;
     let name = &object.meta().name;
     if name.is_empty() {
         return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));

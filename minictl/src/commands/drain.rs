@@ -170,7 +170,7 @@ impl Drain<'_> {
         // A pod that came after the cordon and tolerates it was put there on purpose, for example to maintain the node.
         // Its creator would replace it after an eviction, so it stays.
         pods.retain(|pod| self.before_cordon.contains(pod.uid()) || !tolerates_unschedulable(&pod.spec().tolerations));
-        self.report_gone(&pods)?;
+        self.report_deleted(&pods)?;
         check_data(&pods, self.options, "the nodes stay cordoned")?;
         self.moves.advance(&pods).await?;
 
@@ -248,7 +248,7 @@ impl Drain<'_> {
     }
 
     /// Reports the evicted pods that are no longer among `pods`.
-    fn report_gone(&mut self, pods: &[Pod]) -> Result<(), CliError> {
+    fn report_deleted(&mut self, pods: &[Pod]) -> Result<(), CliError> {
         let mut gone = self.terminating.extract_if(.., |uid, _| pods.iter().all(|pod| pod.uid() != uid));
         gone.try_for_each(|(_, key)| print(&format!("pod {:?} gone\n", text::line(&key))))
     }
@@ -267,11 +267,11 @@ mod tests {
     use minipod_proto::v1::Volume;
 
     use super::*;
-    use crate::view::injected_sidecars::tests::pod_in_handover;
+    use crate::view::injected_sidecars::tests::pod_with_overlapping_sidecars;
 
     #[test]
     fn only_the_pods_own_volumes_count_as_data() {
-        let mut pod = pod_in_handover();
+        let mut pod = pod_with_overlapping_sidecars();
         assert!(!has_data(&pod));
         let own = Volume { name: "work".into(), ..pod.spec().volumes[0].clone() };
         pod.spec_mut().volumes.push(own);

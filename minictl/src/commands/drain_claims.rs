@@ -26,7 +26,7 @@ struct ClaimGroup {
     node: String,
     claims: BTreeSet<String>,
     /// Why the claims must stay, if their pods depend on host paths of the node.
-    host_path_obstacle: Option<String>,
+    host_path_blocker: Option<String>,
 }
 
 impl ClaimGroup {
@@ -62,19 +62,19 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
         if !claims.is_empty() {
             claims.extend(groups.extract_if(.., |group| group.is_used_by(pod)).flat_map(|group| group.claims));
             let namespace = pod.namespace().to_owned();
-            groups.push(ClaimGroup { namespace, node: node.to_owned(), claims, host_path_obstacle: None });
+            groups.push(ClaimGroup { namespace, node: node.to_owned(), claims, host_path_blocker: None });
         }
     }
 
     for group in &mut groups {
-        group.host_path_obstacle = host_path_obstacle(group, pods, all);
+        group.host_path_blocker = host_path_blocker(group, pods, all);
     }
     groups
 }
 
 /// Why host paths prevent the move. The API server checks this too, but not in version 0.1.2, and a dry run does not
 /// reach it.
-fn host_path_obstacle(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
+fn host_path_blocker(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
     let members = all.iter().filter(|claim| group.contains(claim));
     let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
     let anchor = HostPathAnchor::among(members, &users)?;
@@ -106,7 +106,7 @@ impl AnchoredClaims {
         }
 
         for group in &anchored {
-            if let Some(why) = &group.host_path_obstacle {
+            if let Some(why) = &group.host_path_blocker {
                 return Err(removal_error(group, why, "nothing was changed"));
             }
         }
@@ -256,8 +256,8 @@ impl<'a> VolumeMoves<'a> {
 
     /// Why a group cannot leave its node.
     async fn blocker(&self, group: &ClaimGroup) -> Result<Option<String>, ClientError> {
-        if group.host_path_obstacle.is_some() {
-            return Ok(group.host_path_obstacle.clone());
+        if group.host_path_blocker.is_some() {
+            return Ok(group.host_path_blocker.clone());
         }
 
         let Some(node) = if_found(self.connection.client.get::<Node>("", &group.node).await)? else {

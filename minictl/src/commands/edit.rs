@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn an_edit_of_an_injected_sidecar_is_noticed() {
-        let live = injected_sidecars::tests::pod_in_handover();
+        let live = injected_sidecars::tests::pod_with_overlapping_sidecars();
         let mut edited = live.clone();
         edited.spec_mut().containers[0].image = "other".into();
         assert_eq!(edited_sidecars(&live, &edited).count(), 0);

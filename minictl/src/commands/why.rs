@@ -197,8 +197,8 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
 /// A line for each finding about a node's network paths with at least the severity `least`.
 async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) -> String {
     let all = super::network::nodes_around(&connection.client, &[node]).await;
-    let mut findings = NetworkReports::new(&all).remarks_on(node);
-    findings.retain(|finding| finding.weight <= least);
+    let mut findings = NetworkReports::new(&all).findings_for(node);
+    findings.retain(|finding| finding.severity <= least);
     network::shortened(findings).iter().map(|finding| format!("{}\n", text::line(&finding.text))).collect()
 }
 

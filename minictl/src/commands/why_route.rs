@@ -114,8 +114,8 @@ async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Opti
 /// A step for each failure of the network between the nodes. These are warnings, because a request may take another
 /// path.
 fn network_steps(nodes: &[Node]) -> Vec<Step> {
-    let mut faults = NetworkReports::new(nodes).remarks();
-    faults.retain(|remark| remark.weight == Severity::Fault);
+    let mut faults = NetworkReports::new(nodes).findings();
+    faults.retain(|finding| finding.severity == Severity::Fault);
     let faults = network::shortened(faults).into_iter();
     faults.map(|fault| Step { name: "network".to_owned(), ..warning(fault.text) }).collect()
 }

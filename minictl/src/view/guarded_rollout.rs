@@ -72,7 +72,7 @@ pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str
 
 /// Says where the earlier contents of these [`changed_sources`] are.
 pub fn earlier_contents(changed: &[(SourceName, String)]) -> String {
-    let place = |(source, copy): &(SourceName, String)| match copy.ends_with(rollout_sources::ABSENT) {
+    let resource_and_namespace = |(source, copy): &(SourceName, String)| match copy.ends_with(rollout_sources::ABSENT) {
         true => format!("{source} did not exist"),
         false => format!("the earlier content of {source} is in {}/{copy}", source.kind.name()),
     };

@@ -76,7 +76,7 @@ pub(crate) mod tests {
     use crate::view::{describe, why};
 
     /// A running pod whose injected sidecar `proxy` has revision 1. The node cannot pull the image of revision 2.
-    pub fn pod_in_handover() -> Pod {
+    pub fn pod_with_overlapping_sidecars() -> Pod {
         let running = |name: &str| {
             let id = format!("minipod://u/{name}/0");
             json!({"name": name, "ready": true, "containerID": id, "state": {"running": {}}})
@@ -116,7 +116,7 @@ pub(crate) mod tests {
 
     #[test]
     fn why_lists_each_failing_version_once() {
-        let mut pod = pod_in_handover();
+        let mut pod = pod_with_overlapping_sidecars();
         let text = |pod: &Pod| why::why(pod, None, &[], Time::from_unix(60, 0));
         let expected = r"pod shop/web: Running, on a
 helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
@@ -132,7 +132,7 @@ helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
 
     #[test]
     fn only_a_required_sidecar_makes_a_pod_unready() {
-        let mut pod = pod_in_handover();
+        let mut pod = pod_with_overlapping_sidecars();
         pod.status_mut().init_container_statuses[0].ready = false;
         pod.status_mut().container_statuses[0].ready = false;
         for (required, culprit) in [(false, "container app"), (true, "helper proxy (sidecar/mesh, revision 1)")] {
@@ -143,7 +143,7 @@ helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
 
     #[test]
     fn describe_shows_the_origin_and_the_handover() {
-        let mut pod = pod_in_handover();
+        let mut pod = pod_with_overlapping_sidecars();
         let expected = r"
 Hand-over:
   helper proxy (sidecar/mesh, revision 1) ends when revision 2 is ready; state: ready

@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_later_sidecar_version_has_no_stages() {
-        let mut pod = crate::view::injected_sidecars::tests::pod_in_handover();
+        let mut pod = crate::view::injected_sidecars::tests::pod_with_overlapping_sidecars();
         let stages = |pod: &Pod| rows(pod, &Timeline::default()).iter().filter(|row| row.container == "proxy").count();
         assert_eq!(stages(&pod), 0);
         pod.spec_mut().helpers.pop();

@@ -7,8 +7,8 @@ use crate::check::finding::{Evaluation, Finding};
 use crate::view::network::{NetworkFinding, NetworkReports, Severity};
 
 pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Evaluation) {
-    for NetworkFinding { weight, id, text } in NetworkReports::new(store.nodes.values()).remarks() {
-        match weight {
+    for NetworkFinding { severity, id, text } in NetworkReports::new(store.nodes.values()).findings() {
+        match severity {
             Severity::Fault => out.findings.push(Finding { id, ..Finding::new(Network, Probed, text) }),
             Severity::Risk => out.warnings.push(text),
             Severity::Note => out.notes.push(text),

@@ -222,7 +222,7 @@ async fn apply_client_side(
 ) -> Result<Applied, CliError> {
     check_name(object)?;
 
-    let (resource, namespace) = catalog.place(connection, object).await?;
+    let (resource, namespace) = catalog.resource_and_namespace(connection, object).await?;
     let mut object = object.clone();
     if let Some(meta) = object.meta_mut()
         && resource.is_namespaced

@@ -19,7 +19,7 @@ pub(super) async fn apply(
 ) -> Result<Applied, CliError> {
     super::check_name(object)?;
 
-    let (resource, namespace) = catalog.place(connection, object).await?;
+    let (resource, namespace) = catalog.resource_and_namespace(connection, object).await?;
     let name = &object.meta().name;
     let before = if_found(resource.get(connection, &namespace, name).await)?;
 

@@ -95,7 +95,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         writer.apply(object).await?;
         // A namespace-scoped user may lack permission to list the destinations.
         if let Ok(all) = connection.client.list_objects(Kind::BackupDestination, &Query::namespace("")).await
-            && let Some(blocker) = backup_obstacle(object, &all.items)
+            && let Some(blocker) = backup_blocker(object, &all.items)
         {
             print_warning!("no backup will be made: {blocker}; see: minictl get backupdestinations");
         }
@@ -149,7 +149,7 @@ fn warn_still_open(closings: &[PortClosing]) {
 }
 
 /// Why a BackupPlan cannot use its destination.
-pub fn backup_obstacle(plan: &Object, destinations: &[Object]) -> Option<String> {
+pub fn backup_blocker(plan: &Object, destinations: &[Object]) -> Option<String> {
     BackupPlan::read(plan)?
         .destination_obstacle(&Vec::from_iter(destinations.iter().filter_map(BackupDestination::read)))
 }

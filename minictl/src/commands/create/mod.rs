@@ -134,7 +134,7 @@ async fn create_custom(
     object: &Object,
     dry_run: bool,
 ) -> Result<Object, CliError> {
-    let (resource, namespace) = catalog.place(connection, object).await?;
+    let (resource, namespace) = catalog.resource_and_namespace(connection, object).await?;
     let parameters =
         [("fieldManager", "minictl"), ("fieldValidation", "Strict"), ("dryRun", if dry_run { "All" } else { "" })];
     let request = HttpRequest {

@@ -34,10 +34,11 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
         cursors: BTreeMap::new(),
     };
 
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     loop {
         let response = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
-        for (node, problem) in response.problems.iter().filter(|(node, problem)| told.get(*node) != Some(*problem)) {
+        for (node, problem) in response.problems.iter().filter(|(node, problem)| reported.get(*node) != Some(*problem))
+        {
             print_warning!("the log lacks requests of node {node}: {problem}");
         }
 
@@ -50,7 +51,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
             return Ok(());
         }
 
-        told = response.problems;
+        reported = response.problems;
         request.cursors = response.cursors;
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -109,16 +109,16 @@ pub async fn warn_if_unencrypted(client: &Client) {
 /// All nodes of the cluster, if one of `nodes` has remarks that depend on the others. Empty if none has, or if the
 /// user may not list the nodes.
 pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
-    if nodes.iter().all(|node| network::NetworkReports::default().remarks_on(node).is_empty()) {
+    if nodes.iter().all(|node| network::NetworkReports::default().findings_for(node).is_empty()) {
         return Vec::new();
     }
     client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
 }
 
 /// Prints remarks on standard error.
-fn print_remarks(findings: Vec<NetworkFinding>) {
-    for NetworkFinding { weight, text, .. } in network::shortened(findings) {
-        if weight == Severity::Note {
+fn print_findings(findings: Vec<NetworkFinding>) {
+    for NetworkFinding { severity, text, .. } in network::shortened(findings) {
+        if severity == Severity::Note {
             print_note!("{text}");
         } else {
             print_warning!("{text}");

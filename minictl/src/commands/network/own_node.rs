@@ -26,7 +26,7 @@ pub async fn report_paths(client: &Client, name: &str) -> Result<(), CliError> {
         let node = client.get::<Node>("", name).await.inspect_err(|_| progress.clear())?;
         if !is_probing(&node) || Instant::now() >= deadline {
             progress.clear();
-            super::print_remarks(NetworkReports::default().remarks_on(&node));
+            super::print_findings(NetworkReports::default().findings_for(&node));
             return Ok(());
         }
         progress.show("probing the paths to the other nodes");

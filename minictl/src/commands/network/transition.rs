@@ -67,7 +67,7 @@ fn conclude(request: EncryptionRequest, end: TransitionOutcome) -> Result<(), Cl
         return print("the network between the nodes is not encrypted\n");
     }
 
-    super::print_remarks(NetworkReports::new(&nodes).remarks());
+    super::print_findings(NetworkReports::new(&nodes).findings());
     print("the network between the nodes is encrypted\n")
 }
 

@@ -146,7 +146,7 @@ async fn serve(
 ) -> std::convert::Infallible {
     let mut waiting = Vec::new();
     while accepted.recv_many(&mut waiting, WAITING).await > 0 {
-        let present = if first.sleeper.is_some() { Some(find_target(connection, options).await) } else { None };
+        let present = if first.sleep_workload.is_some() { Some(find_target(connection, options).await) } else { None };
         let ForwardTarget { pod, ports, .. } = match &present {
             None => first,
             Some(Ok(target)) => target,

@@ -19,7 +19,7 @@ pub struct ForwardTarget {
     /// The local port and the pod's port, in the order of the command line.
     pub ports: Vec<(u16, u16)>,
     /// The workload or Service, if it can sleep (scale to zero) and wake with a different pod.
-    pub sleeper: Option<Object>,
+    pub sleep_workload: Option<Object>,
 }
 
 impl ForwardTarget {
@@ -30,7 +30,7 @@ impl ForwardTarget {
         ports: &[Ports],
         wake_options: WakeOptions,
     ) -> Result<ForwardTarget, CliError> {
-        let sleeper = wake_options.wake(connection, word).await?;
+        let sleep_workload = wake_options.wake(connection, word).await?;
         let selection;
         let (name, service) = match targets::pod_name(word) {
             Ok(name) => (name, None),
@@ -53,12 +53,12 @@ impl ForwardTarget {
             Ok((ports.local.or(of_service.map(|port| port.number)).unwrap_or(remote), remote))
         });
         let ports = numbers.collect::<Result<_, CliError>>()?;
-        Ok(ForwardTarget { pod, ports, sleeper })
+        Ok(ForwardTarget { pod, ports, sleep_workload })
     }
 
     /// Waits until no later connection can be served, and returns the reason.
     pub async fn until_lost(&self, connection: &Connection) -> CliError {
-        let (what, why) = match self.sleeper.as_ref().and_then(|object| Some((object.kind_of()?, object))) {
+        let (what, why) = match self.sleep_workload.as_ref().and_then(|object| Some((object.kind_of()?, object))) {
             Some((kind, object)) => {
                 let meta = object.meta();
                 let deleted = waiting::until(connection, kind, (&meta.namespace, &meta.name), |now| {

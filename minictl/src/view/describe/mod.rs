@@ -333,7 +333,7 @@ pub fn node(node: &Node, reports: &NetworkReports<'_>, pods: &[Pod], events: &[E
     }
 
     page.field_if_set("Network", &network::status::summary(node).unwrap_or_default());
-    page.list("Paths", &network::shortened(reports.remarks_on(node)), |page, remark| page.line(&remark.text));
+    page.list("Paths", &network::shortened(reports.findings_for(node)), |page, finding| page.line(&finding.text));
     page.conditions(&node.status().conditions, node_condition, now);
     node_resources(&mut page, node, pods);
     node_pods(&mut page, pods, now);

@@ -41,15 +41,15 @@ pub enum Severity {
 /// A sentence about the network. It has text from nodes, which may have control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkFinding {
-    pub weight: Severity,
+    pub severity: Severity,
     /// Stays the same while the cause lasts, also if the text names other nodes by then.
     pub id: String,
     pub text: String,
 }
 
 impl NetworkFinding {
-    fn new(weight: Severity, text: String) -> NetworkFinding {
-        NetworkFinding { weight, id: text.clone(), text }
+    fn new(severity: Severity, text: String) -> NetworkFinding {
+        NetworkFinding { severity, id: text.clone(), text }
     }
 }
 
@@ -86,17 +86,17 @@ impl<'a> NetworkReports<'a> {
     }
 
     /// Everything that is unusual in the cluster, the worst first.
-    pub fn remarks(&self) -> Vec<NetworkFinding> {
+    pub fn findings(&self) -> Vec<NetworkFinding> {
         let mut findings = self.problems();
         findings.extend(self.stage());
         findings.extend(self.needs_of_encryption(&self.names(needs_encryption)));
         findings.extend(self.unusual_paths());
-        findings.sort_by_key(|finding| finding.weight);
+        findings.sort_by_key(|finding| finding.severity);
         findings
     }
 
     /// Everything that is unusual for one node, the worst first.
-    pub fn remarks_on(&self, node: &Node) -> Vec<NetworkFinding> {
+    pub fn findings_for(&self, node: &Node) -> Vec<NetworkFinding> {
         if is_absent(node) {
             return Vec::new();
         }
@@ -107,7 +107,7 @@ impl<'a> NetworkReports<'a> {
         }
 
         findings.extend(self.paths_of(node));
-        findings.sort_by_key(|finding| finding.weight);
+        findings.sort_by_key(|finding| finding.severity);
         findings
     }
 
@@ -117,15 +117,15 @@ impl<'a> NetworkReports<'a> {
         for (name, node) in &self.present {
             if let Some(problem) = node.network_problem() {
                 // A node stays ready as long as the cluster sends unencrypted packets.
-                let weight = if node.is_ready() { Severity::Risk } else { Severity::Fault };
-                groups.entry((weight, problem)).or_default().push(name);
+                let severity = if node.is_ready() { Severity::Risk } else { Severity::Fault };
+                groups.entry((severity, problem)).or_default().push(name);
             }
         }
 
         let mut findings = Vec::new();
-        for ((weight, problem), names) in groups {
+        for ((severity, problem), names) in groups {
             let text = format!("{} cannot encrypt: {problem}", listed(&names));
-            findings.push(NetworkFinding { weight, id: problem.to_owned(), text });
+            findings.push(NetworkFinding { severity, id: problem.to_owned(), text });
         }
         findings
     }
@@ -207,7 +207,7 @@ pub fn listed(names: &[&str]) -> String {
 pub fn shortened(mut findings: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
     if let Some(first_hidden) = findings.get(MAX_LINES) {
         let text = format!("and {} more; `minictl check -o json` shows all", findings.len() - MAX_LINES);
-        let rest = NetworkFinding::new(first_hidden.weight, text);
+        let rest = NetworkFinding::new(first_hidden.severity, text);
         findings.truncate(MAX_LINES);
         findings.push(rest);
     }

@@ -141,12 +141,12 @@ impl NetworkReports<'_> {
                 ),
             };
 
-            let weight = match (shape, cause) {
+            let severity = match (shape, cause) {
                 (PathAnomaly::Broken, _) if node.encryption_stage().sends_encrypted() => Severity::Fault,
                 (PathAnomaly::Broken, _) | (PathAnomaly::Relayed(_), Some(Cause::ClosedPort)) => Severity::Risk,
                 _ => Severity::Note,
             };
-            findings.push(NetworkFinding { weight, id: format!("{name} {shape:?} {cause:?}"), text });
+            findings.push(NetworkFinding { severity, id: format!("{name} {shape:?} {cause:?}"), text });
         }
 
         findings

@@ -37,8 +37,8 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         page += &table.render(true);
     }
 
-    for finding in shortened(reports.remarks()) {
-        let title = match finding.weight {
+    for finding in shortened(reports.findings()) {
+        let title = match finding.severity {
             Severity::Fault => "broken",
             Severity::Risk => "warning",
             Severity::Note => "note",

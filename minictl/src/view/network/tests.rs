@@ -4,7 +4,7 @@ use super::fixture::nodes;
 use super::*;
 
 fn lines(findings: &[NetworkFinding]) -> Vec<String> {
-    findings.iter().map(|finding| format!("{:?}: {}", finding.weight, finding.text)).collect()
+    findings.iter().map(|finding| format!("{:?}: {}", finding.severity, finding.text)).collect()
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
             ),
         ),
     ] {
-        assert_eq!(lines(&NetworkReports::new(&nodes(cluster)).remarks()).join("\n"), want, "{cluster}");
+        assert_eq!(lines(&NetworkReports::new(&nodes(cluster)).findings()).join("\n"), want, "{cluster}");
     }
 }
 
@@ -99,7 +99,7 @@ fn a_node_with_only_local_state_does_not_blame_a_possibly_offline_peer() {
         ("a On nat b@hub", "Note: node a reaches node b only through the relay hub: it is behind NAT"),
         ("a On more=3", "Note: node a has 3 more unusual paths"),
     ] {
-        let found = lines(&NetworkReports::default().remarks_on(&nodes(node)[0])).join("\n");
+        let found = lines(&NetworkReports::default().findings_for(&nodes(node)[0])).join("\n");
         assert!(found.starts_with(want) && found.is_empty() == want.is_empty(), "{node}: {found}");
     }
 }
@@ -107,13 +107,13 @@ fn a_node_with_only_local_state_does_not_blame_a_possibly_offline_peer() {
 #[test]
 fn a_thousand_nodes_need_few_sentences() {
     let one_closed: String = (0..999).map(|number| format!("n{number:03} On !shut;")).collect();
-    let found = lines(&NetworkReports::new(&nodes(&format!("{one_closed} shut On"))).remarks());
+    let found = lines(&NetworkReports::new(&nodes(&format!("{one_closed} shut On"))).findings());
     let want = "Fault: node shut has no working path to nodes n000, n001, n002, n003 and 995 more: a firewall probably \
                 drops the packets; open UDP port 7657 on node shut";
     assert_eq!(found, [want]);
 
     let pairs: String = (0..500).map(|number| format!("a{number} On !b{number}; b{number} On;")).collect();
-    let found = lines(&shortened(NetworkReports::new(&nodes(&pairs)).remarks()));
+    let found = lines(&shortened(NetworkReports::new(&nodes(&pairs)).findings()));
     assert_eq!(found.len(), MAX_LINES + 1);
     assert!(found[MAX_LINES].starts_with("Fault: and 490 more"), "{found:?}");
 }

@@ -122,7 +122,7 @@ pub async fn create(connection: &Connection, catalog: &mut ResourceCatalog, save
             },
         },
         None => {
-            let (resource, namespace) = catalog.place(connection, &object).await?;
+            let (resource, namespace) = catalog.resource_and_namespace(connection, &object).await?;
             let path = resource.path(&namespace, "", &[]);
             let body = objects::json(&object).to_string();
             let post = HttpRequest { method: "POST", path, media_type: "application/json", body };

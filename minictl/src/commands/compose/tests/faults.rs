@@ -12,7 +12,7 @@ use crate::commands::compose::addresses::{checked_address, gains_port};
 use crate::commands::compose::build_order;
 use crate::commands::compose::changes::{ProjectChanges, ServiceSelection};
 use crate::commands::compose::stages::{AppliedGroup, after_apply};
-use crate::commands::compose::up::backup_obstacle;
+use crate::commands::compose::up::backup_blocker;
 
 #[test]
 fn each_service_gets_a_shared_content_in_its_own_turn() {
@@ -143,7 +143,7 @@ fn a_missing_backup_destination_is_named() {
     let nas = [Object::from_json(Kind::BackupDestination, json!({"metadata": {"name": "nas"}})).expect("an object")];
     for (name, is_missing) in [("typo", true), ("nas", false), ("default", false)] {
         let json = json!({"metadata": {"name": "compose", "namespace": "shop"}, "spec": {"destination": name}});
-        let blocker = backup_obstacle(&Object::from_json(Kind::BackupPlan, json).expect("a plan"), &nas);
+        let blocker = backup_blocker(&Object::from_json(Kind::BackupPlan, json).expect("a plan"), &nas);
         assert_eq!(blocker == Some(format!("destination {name:?} does not exist")), is_missing, "{name}");
     }
 }
