@@ -72,9 +72,9 @@ pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str
 
 /// Says where the earlier contents of these [`changed_sources`] are.
 pub fn earlier_contents(changed: &[(SourceName, String)]) -> String {
-    let resource_and_namespace = |(source, copy): &(SourceName, String)| match copy.ends_with(rollout_sources::ABSENT) {
+    let describe_source = |(source, copy): &(SourceName, String)| match copy.ends_with(rollout_sources::ABSENT) {
         true => format!("{source} did not exist"),
         false => format!("the earlier content of {source} is in {}/{copy}", source.kind.name()),
     };
-    changed.iter().map(place).collect::<Vec<_>>().join("; ")
+    changed.iter().map(describe_source).collect::<Vec<_>>().join("; ")
 }

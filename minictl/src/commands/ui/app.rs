@@ -56,7 +56,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         ),
         addresses(context, &connection, app),
         claims(context, &connection, app),
-        gone_pods(context, *kind, name),
+        deleted_pods(context, *kind, name),
     );
 
     let mut problems = context.problems.shown().map(|list| problems::rows(list, &apps)).unwrap_or_default();
@@ -207,10 +207,10 @@ async fn claim_details(
     }
 }
 
-async fn gone_pods(context: &ViewContext<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
+async fn deleted_pods(context: &ViewContext<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
     let workload = kept_logs::workload(kind.name(), &app.name);
     let found = context
-        .gone_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
+        .deleted_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
         .await;
     map_part(&found, |list| deleted_pod_rows(list, context.now))
 }

@@ -209,7 +209,7 @@ async fn deleted_pod(
 ) -> Result<PodView, PageNotice> {
     let find =
         FindGonePodsRequest { namespace: request.namespace.clone(), pod: request.pod.clone(), ..Default::default() };
-    let found = match context.gone_pods(find, uid).await {
+    let found = match context.deleted_pods(find, uid).await {
         ViewPart::Failed(reason) => {
             Err(PageNotice::Failed(format!("{subject} is gone, and its log is unknown: {reason}")))
         }

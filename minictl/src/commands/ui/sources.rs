@@ -49,7 +49,7 @@ pub struct DashboardCaches {
     pub http_routes: ResponseCache<Vec<HostRoutes>>,
     pub certificates: ResponseCache<StateText>,
     pub claim_sizes: ResponseCache<Option<MeasuredClaim>>,
-    gone_pods: ResponseCache<GonePodList>,
+    deleted_pods: ResponseCache<GonePodList>,
     pub pod: ResponseCache<Option<Pod>>,
     pub timelines: ResponseCache<Timeline>,
     pub samples: ResponseCache<()>,
@@ -279,11 +279,11 @@ impl ViewContext<'_> {
 
     /// The deleted pods whose logs the nodes retain. An empty list counts only if all nodes have responded. A view that
     /// needs a specific `uid` gets its own cache entry, because an earlier response may lack that pod.
-    pub async fn gone_pods(&self, request: FindGonePodsRequest, uid: &str) -> ViewPart<Rc<GonePodList>> {
+    pub async fn deleted_pods(&self, request: FindGonePodsRequest, uid: &str) -> ViewPart<Rc<GonePodList>> {
         let key = format!("{uid} {} {} {}", request.namespace, request.pod, request.workload);
         let client = self.sources.connection.client.clone();
         let call = async move { client.find_gone_pods(request).await.map_err(CliError::from) };
-        let found = self.part(self.caches.gone_pods.fetch(key, RefreshPolicy::RARE, call).await);
+        let found = self.part(self.caches.deleted_pods.fetch(key, RefreshPolicy::RARE, call).await);
         match found.shown().filter(|list| list.pods.is_empty()).and_then(|list| list.silent_nodes.first_key_value()) {
             Some((node, reason)) => ViewPart::Failed(format!("node {node} has not answered: {reason}")),
             None => found,
