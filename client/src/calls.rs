@@ -695,8 +695,8 @@ fn subject_of_object(object: &Object) -> String {
 }
 
 pub(crate) fn listing(kind: Kind, query: &Query) -> Operation {
-    let place = if query.namespace.is_empty() { String::new() } else { format!(" of namespace {}", query.namespace) };
-    Operation::new("list", format!("{}{place}", kind.plural()))
+    let scope = if query.namespace.is_empty() { String::new() } else { format!(" of namespace {}", query.namespace) };
+    Operation::new("list", format!("{}{scope}", kind.plural()))
 }
 
 pub(crate) fn typed<K: Resource>(object: Object, operation: impl FnOnce() -> Operation) -> Result<K, ClientError> {

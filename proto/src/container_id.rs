@@ -39,8 +39,8 @@ pub fn split_path(id: &str) -> Option<(&str, i32)> {
 pub fn run_of<'a>(pod: &'a Pod, status: &'a ContainerStatus) -> Option<(&'a str, i32)> {
     split_path(&status.container_id).or_else(|| {
         let id = status.container_id.strip_prefix(SCHEME)?;
-        let of_helpers = pod.status().helpers.iter().filter_map(|it| Some((it.run_name.as_str(), it.attempt?)));
-        let mut runs = [(status.name.as_str(), status.restart_count)].into_iter().chain(of_helpers);
+        let from_sidecars = pod.status().helpers.iter().filter_map(|it| Some((it.run_name.as_str(), it.attempt?)));
+        let mut runs = [(status.name.as_str(), status.restart_count)].into_iter().chain(from_sidecars);
         runs.find(|(name, attempt)| IdForm::Digest.id(pod.uid(), name, attempt) == id)
     })
 }

@@ -172,7 +172,7 @@ pub fn is_healthy(pod: &Pod) -> bool {
 
 /// Whether a rollout has updated one of the pod's injected sidecars, and the update may still make the pod unready.
 pub fn is_on_trial(pod: &Pod) -> bool {
-    pod.spec().current_helpers().any(|helper| helper.on_trial)
+    pod.spec().current_helpers().any(|sidecar| sidecar.on_trial)
 }
 
 /// Whether a pod may be evicted whatever its budgets say: it is pending, has terminated, or is terminating already.

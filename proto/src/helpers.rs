@@ -81,22 +81,22 @@ impl PinnedImage {
 impl PodSpec {
     /// The current version of each injected sidecar.
     pub fn current_helpers(&self) -> impl Iterator<Item = &PodHelper> {
-        self.helpers.iter().filter(|helper| helper.role() == Role::Current)
+        self.helpers.iter().filter(|sidecar| sidecar.role() == Role::Current)
     }
 
     /// The current version of the injected sidecar whose container has this name.
     pub fn helper(&self, container: &str) -> Option<&PodHelper> {
-        self.current_helpers().find(|helper| helper.name() == container)
+        self.current_helpers().find(|sidecar| sidecar.name() == container)
     }
 
     /// The version of a Sidecar's injected sidecar that has this role.
     pub fn helper_from(&self, source: &str, role: Role) -> Option<&PodHelper> {
-        self.helpers.iter().find(|helper| helper.source == source && helper.role() == role)
+        self.helpers.iter().find(|sidecar| sidecar.source == source && sidecar.role() == role)
     }
 
     /// The version that has this name on the node.
     pub fn helper_run_as(&self, run_name: &str) -> Option<&PodHelper> {
-        self.helpers.iter().find(|helper| helper.run_name == run_name)
+        self.helpers.iter().find(|sidecar| sidecar.run_name == run_name)
     }
 }
 
@@ -116,8 +116,8 @@ impl Pod {
 
 impl PodStatus {
     /// The node's report on a version.
-    pub fn of_helper(&self, helper: &PodHelper) -> Option<&PodHelperStatus> {
-        self.helpers.iter().find(|status| status.run_name == helper.run_name)
+    pub fn of_helper(&self, sidecar: &PodHelper) -> Option<&PodHelperStatus> {
+        self.helpers.iter().find(|status| status.run_name == sidecar.run_name)
     }
 }
 
@@ -133,12 +133,12 @@ struct AnnotationEntry {
 }
 
 impl AnnotationEntry {
-    fn of(helper: &PodHelper) -> AnnotationEntry {
+    fn of(sidecar: &PodHelper) -> AnnotationEntry {
         AnnotationEntry {
-            container: helper.name().to_owned(),
-            from: helper.source.clone(),
-            revision: helper.revision,
-            volumes: helper.volumes.iter().map(|volume| volume.name.clone()).collect(),
+            container: sidecar.name().to_owned(),
+            from: sidecar.source.clone(),
+            revision: sidecar.revision,
+            volumes: sidecar.volumes.iter().map(|volume| volume.name.clone()).collect(),
         }
     }
 
@@ -179,14 +179,14 @@ pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodHelper>)) {
 }
 
 /// Puts the containers of these versions before or after the pod's own init containers, and adds their volumes.
-pub fn add_to_spec(spec: &mut PodSpec, helpers: &[PodHelper]) {
+pub fn add_to_spec(spec: &mut PodSpec, sidecars: &[PodHelper]) {
     let containers = |starts_with_app: bool| -> Vec<Container> {
-        let chosen = helpers.iter().filter(|helper| helper.starts_with_app == starts_with_app);
-        chosen.filter_map(|helper| helper.container.clone()).collect()
+        let chosen = sidecars.iter().filter(|sidecar| sidecar.starts_with_app == starts_with_app);
+        chosen.filter_map(|sidecar| sidecar.container.clone()).collect()
     };
     spec.init_containers.splice(..0, containers(false));
     spec.init_containers.extend(containers(true));
-    for volume in helpers.iter().flat_map(|helper| &helper.volumes) {
+    for volume in sidecars.iter().flat_map(|sidecar| &sidecar.volumes) {
         if spec.volumes.iter().all(|other| other.name != volume.name) {
             spec.volumes.push(volume.clone());
         }
@@ -195,9 +195,9 @@ pub fn add_to_spec(spec: &mut PodSpec, helpers: &[PodHelper]) {
 
 /// The host ports that only outgoing versions have. They stay reserved, so that a rollback is possible.
 pub(crate) fn outgoing_host_ports(spec: &PodSpec) -> Vec<&ContainerPort> {
-    let outgoing = spec.helpers.iter().filter(|helper| helper.role() != Role::Current);
+    let outgoing = spec.helpers.iter().filter(|sidecar| sidecar.role() != Role::Current);
     let mut ports: Vec<&ContainerPort> = Vec::new();
-    for port in outgoing.flat_map(|helper| &helper.container).flat_map(|container| &container.ports) {
+    for port in outgoing.flat_map(|sidecar| &sidecar.container).flat_map(|container| &container.ports) {
         let mut known = spec.all_containers().flat_map(|container| &container.ports).chain(ports.iter().copied());
         if port.host_port > 0 && !known.any(|it| it.host_port == port.host_port && it.protocol == port.protocol) {
             ports.push(port);
@@ -209,9 +209,10 @@ pub(crate) fn outgoing_host_ports(spec: &PodSpec) -> Vec<&ContainerPort> {
 /// The resources that outgoing versions need beyond those of the current ones. A version that terminates before the
 /// current one starts needs only the amount by which it is larger.
 pub(crate) fn outgoing_requests(spec: &PodSpec) -> Result<Resources, ResourceError> {
-    let requests = |helper: &PodHelper| helper.container.as_ref().map_or(Ok(Resources::default()), container_requests);
+    let requests =
+        |sidecar: &PodHelper| sidecar.container.as_ref().map_or(Ok(Resources::default()), container_requests);
     let mut sum = Resources::default();
-    for outgoing in spec.helpers.iter().filter(|helper| helper.role() != Role::Current) {
+    for outgoing in spec.helpers.iter().filter(|sidecar| sidecar.role() != Role::Current) {
         let mut extra = requests(outgoing)?;
         if let Some(current) = spec.helper_from(&outgoing.source, Role::Current)
             && !(current.overlaps && outgoing.role() == Role::Predecessor)

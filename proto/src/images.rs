@@ -62,7 +62,7 @@ pub fn keys_in(object: &Object) -> Vec<String> {
 /// The [`key`] of each image of a pod, and of the contents that its injected sidecars are pinned to.
 pub fn keys_of_spec(spec: &PodSpec) -> Vec<String> {
     let mut keys: Vec<String> = of_spec(spec).map(|(image, _)| key(image)).collect();
-    for pin in spec.helpers.iter().filter_map(|helper| helper.pinned_image.as_ref()) {
+    for pin in spec.helpers.iter().filter_map(|sidecar| sidecar.pinned_image.as_ref()) {
         keys.extend(keys_of_pin(pin));
     }
     keys

@@ -24,8 +24,8 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let Some(spec) = &pod.spec else { return all };
     of_environment(spec, &mut all);
     all.extend(spec.image_pull_secrets.iter().map(|secret| Reference::Secret(secret.name.clone())));
-    let of_helpers = spec.helpers.iter().flat_map(|helper| &helper.volumes);
-    spec.ordinary_volumes().chain(of_helpers).for_each(|volume| of_volume(volume, &mut all));
+    let from_sidecars = spec.helpers.iter().flat_map(|sidecar| &sidecar.volumes);
+    spec.ordinary_volumes().chain(from_sidecars).for_each(|volume| of_volume(volume, &mut all));
     all.extend(crate::claims::all_of_pod(pod).into_iter().map(Reference::Claim));
 
     // An empty name is not a reference. Validation refuses it.
@@ -37,8 +37,8 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
 }
 
 fn of_environment(spec: &PodSpec, all: &mut BTreeSet<Reference>) {
-    let helpers = spec.helpers.iter().flat_map(|helper| &helper.container);
-    let containers = spec.all_containers().chain(helpers).map(|one| (&one.env_from, &one.env));
+    let sidecars = spec.helpers.iter().flat_map(|sidecar| &sidecar.container);
+    let containers = spec.all_containers().chain(sidecars).map(|one| (&one.env_from, &one.env));
     let debug = spec.ephemeral_containers.iter().map(|one| (&one.env_from, &one.env));
     for (env_from, env) in containers.chain(debug) {
         for source in env_from {

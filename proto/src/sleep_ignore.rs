@@ -80,8 +80,8 @@ impl Ignored {
     /// none.
     #[must_use]
     pub fn ports_of(&self, pod: &Pod) -> Vec<u16> {
-        let helpers = pod.spec().helpers.iter().filter_map(|helper| helper.container.as_ref());
-        let declared = pod.spec().all_containers().chain(helpers).flat_map(|container| &container.ports);
+        let sidecars = pod.spec().helpers.iter().filter_map(|sidecar| sidecar.container.as_ref());
+        let declared = pod.spec().all_containers().chain(sidecars).flat_map(|container| &container.ports);
         let named = declared.filter(|port| self.ports.contains(&port.name));
         let named = named.filter_map(|port| u16::try_from(port.container_port).ok());
         self.ports.iter().filter_map(|port| port.parse().ok()).chain(named).collect()

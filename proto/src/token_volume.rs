@@ -36,12 +36,12 @@ fn source() -> ProjectedVolumeSource {
     let token =
         ServiceAccountTokenProjection { expiration_seconds: Some(3607), path: "token".into(), ..Default::default() };
     let certificate = KeyToPath { key: "ca.crt".into(), path: "ca.crt".into(), mode: None };
-    let authority = ConfigMapProjection { name: "kube-root-ca.crt".into(), items: vec![certificate], optional: None };
+    let ca_bundle = ConfigMapProjection { name: "kube-root-ca.crt".into(), items: vec![certificate], optional: None };
     let field = ObjectFieldSelector { api_version: "v1".into(), field_path: "metadata.namespace".into() };
     let namespace = DownwardApiVolumeFile { path: "namespace".into(), field_ref: Some(field), ..Default::default() };
     let sources = vec![
         VolumeProjection { service_account_token: Some(token), ..Default::default() },
-        VolumeProjection { config_map: Some(authority), ..Default::default() },
+        VolumeProjection { config_map: Some(ca_bundle), ..Default::default() },
         VolumeProjection { downward_api: Some(DownwardApiProjection { items: vec![namespace] }), ..Default::default() },
     ];
     ProjectedVolumeSource { sources, default_mode: Some(0o644) }
@@ -53,8 +53,8 @@ fn source() -> ProjectedVolumeSource {
 #[must_use]
 pub fn is_in_way(target: &Path, forbids_submounts: bool) -> bool {
     // In most images /var/run is a symbolic link to /run, so the token has two possible paths.
-    let places = [TOKEN_PATH, TOKEN_PATH.trim_start_matches("/var")].map(Path::new);
-    places.iter().any(|token| target.starts_with(token) || forbids_submounts && token.starts_with(target))
+    let paths = [TOKEN_PATH, TOKEN_PATH.trim_start_matches("/var")].map(Path::new);
+    paths.iter().any(|token| target.starts_with(token) || forbids_submounts && token.starts_with(target))
 }
 
 fn is_usual_mount(mount: &VolumeMount, name: &str) -> bool {
@@ -103,7 +103,7 @@ pub fn add(spec: &mut PodSpec) {
     let mut is_mounted = false;
     for container in init_containers.iter_mut().chain(containers) {
         // The Sidecar decides whether its injected sidecar gets the token.
-        if helpers.iter().any(|helper| helper.name() == container.name) {
+        if helpers.iter().any(|sidecar| sidecar.name() == container.name) {
             continue;
         }
 
@@ -122,8 +122,8 @@ pub fn add(spec: &mut PodSpec) {
             return;
         }
         // The volumes of injected sidecars are always the last ones.
-        let is_of_helper = |name: &str| helpers.iter().flat_map(|it| &it.volumes).any(|it| it.name == name);
-        let position = volumes.iter().position(|volume| is_of_helper(&volume.name)).unwrap_or(volumes.len());
+        let is_sidecar_volume = |name: &str| helpers.iter().flat_map(|it| &it.volumes).any(|it| it.name == name);
+        let position = volumes.iter().position(|volume| is_sidecar_volume(&volume.name)).unwrap_or(volumes.len());
         volumes.insert(position, Volume { name: name.clone(), projected: Some(source), ..Volume::default() });
     }
 
@@ -141,8 +141,8 @@ pub fn remove(spec: &mut PodSpec) -> Option<usize> {
         is_used |= mounts.iter().any(|mount| mount.name == name);
     }
 
-    let of_helpers = spec.helpers.iter_mut().flat_map(|helper| &mut helper.container);
-    for container in of_helpers {
+    let from_sidecars = spec.helpers.iter_mut().flat_map(|sidecar| &mut sidecar.container);
+    for container in from_sidecars {
         container.volume_mounts.retain(|mount| !is_usual_mount(mount, &name));
     }
     if !is_used {

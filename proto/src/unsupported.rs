@@ -232,14 +232,14 @@ spec:
                 _ => serde_json::json!("x"),
             };
 
-            let places: &[&[&str]] = match row.message {
+            let paths: &[&[&str]] = match row.message {
                 "LifecycleHandler" => {
                     &[&["containers", "lifecycle", "postStart"], &["initContainers", "lifecycle", "preStop"]]
                 }
                 other => panic!("where is a {other}?"),
             };
 
-            for place in places {
+            for place in paths {
                 let within = place.iter().rev().fold(serde_json::json!({row.field: value}), |inner, step| {
                     let inner = if step.ends_with("ontainers") { serde_json::json!([inner]) } else { inner };
                     serde_json::json!({*step: inner})

@@ -109,12 +109,12 @@ pub fn run_directory(directory: &Path) -> Result<Vec<CaseResult>, CasesError> {
     if verdicts.is_empty() { Err(CasesError::Empty { path: directory.display().to_string() }) } else { Ok(verdicts) }
 }
 
-/// Runs one case. `place` (the file and the line) is used as the id of a case without an id.
-pub fn run_line(line: &str, place: &str) -> CaseResult {
+/// Runs one case. `location` (the file and the line) is used as the id of a case without an id.
+pub fn run_line(line: &str, location: &str) -> CaseResult {
     match serde_json::from_str::<Case>(line) {
-        Err(error) => CaseResult { id: place.to_owned(), difference: Some(format!("not a case: {error}")) },
+        Err(error) => CaseResult { id: location.to_owned(), difference: Some(format!("not a case: {error}")) },
         Ok(case) => {
-            let id = if case.id.is_empty() { place.to_owned() } else { case.id.clone() };
+            let id = if case.id.is_empty() { location.to_owned() } else { case.id.clone() };
             CaseResult { id, difference: case.run().err() }
         }
     }

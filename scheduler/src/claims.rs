@@ -107,10 +107,10 @@ impl Claims {
         if is_same { Vec::new() } else { self.pods_waiting_for(&[key]) }
     }
 
-    /// Records whether a changed or deleted (`is_gone`) pod uses its PVCs. If the pod has just taken or released a
+    /// Records whether a changed or deleted (`is_deleted`) pod uses its PVCs. If the pod has just taken or released a
     /// `ReadWriteOncePod` PVC, returns the pods that wait for that PVC.
-    pub fn record_user(&mut self, pod: &Pod, is_gone: bool) -> Vec<Arc<Pod>> {
-        let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_gone;
+    pub fn record_user(&mut self, pod: &Pod, is_deleted: bool) -> Vec<Arc<Pod>> {
+        let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_deleted;
         let keys = self.claims_of_users.remove(pod.uid()).unwrap_or_else(|| keys(pod));
         if is_user && !keys.is_empty() {
             self.claims_of_users.insert(pod.uid().to_owned(), keys.clone());

@@ -110,12 +110,12 @@ async fn serve_stream(
 
 /// Passes a query to the loop and waits for the response.
 async fn forward_query(query: Query, queries: &mpsc::Sender<QueryRequest>) -> Message {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let ending = || failure(Code::Unavailable, "the scheduler is ending");
     if queries.send(QueryRequest { query, reply }).await.is_err() {
         return ending();
     }
-    answer.await.unwrap_or_else(|_| ending())
+    response.await.unwrap_or_else(|_| ending())
 }
 
 fn failure(code: Code, message: impl Into<String>) -> Message {
@@ -212,18 +212,18 @@ impl RunningQuery {
                 }
 
                 let Diagnosis { why, tried, note, .. } = *diagnosis;
-                let mut answer = explanation(name, &why, verdicts, tried);
+                let mut response = explanation(name, &why, verdicts, tried);
 
                 // `Claims::for_planner` added a scheduling gate for the unavailable PVC. The user never wrote that
                 // gate, so the response leaves it out.
                 if why.gates.contains(&claims) {
-                    answer.gates.retain(|gate| *gate != claims);
-                    answer.summary.clone_from(&claims);
+                    response.gates.retain(|gate| *gate != claims);
+                    response.summary.clone_from(&claims);
                 }
 
                 let notes = [note, claims].into_iter().filter(|text| !text.is_empty());
-                answer.state = notes.collect::<Vec<_>>().join("; ");
-                Message::Explanation(answer)
+                response.state = notes.collect::<Vec<_>>().join("; ");
+                Message::Explanation(response)
             }
             Work::PlaceCopies(request) => fit(planner, name, &request),
         };
@@ -300,7 +300,7 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
         copy: copy(*number),
         node: node.clone(),
     });
-    let mut answer = FitResponse {
+    let mut response = FitResponse {
         scheduler: name.to_owned(),
         placements: placements.collect(),
         asked: i32::try_from(copies.saturating_mul(infos.len())).unwrap_or(i32::MAX),
@@ -309,12 +309,12 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
     };
 
     if let Some(unplaced) = fit.unplaced {
-        answer.unplaced = pod(unplaced.pod);
-        answer.unplaced_copy = copy(unplaced.copy);
+        response.unplaced = pod(unplaced.pod);
+        response.unplaced_copy = copy(unplaced.copy);
         let nodes = unplaced.why.nodes.iter().enumerate();
         let nodes = nodes.map(|(index, node)| verdict(planner, node, unplaced.remedies.get(index))).collect();
-        answer.why = Some(explanation(name, &unplaced.why, nodes, unplaced.tried));
+        response.why = Some(explanation(name, &unplaced.why, nodes, unplaced.tried));
     }
 
-    Message::Fit(answer)
+    Message::Fit(response)
 }

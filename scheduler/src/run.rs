@@ -379,8 +379,8 @@ impl SchedulingLoop {
     }
 
     /// Records the PVCs of a changed or deleted pod. Other pods may be waiting for a PVC that it acquired or released.
-    fn observe_claims_of(&mut self, pod: &Pod, is_gone: bool) {
-        for waiting in self.claims.record_user(pod, is_gone) {
+    fn observe_claims_of(&mut self, pod: &Pod, is_deleted: bool) {
+        for waiting in self.claims.record_user(pod, is_deleted) {
             self.observe_pod(&waiting);
         }
     }

@@ -84,9 +84,10 @@ fn steps(planner: &mut Planner, now_ms: i64) -> Vec<String> {
         Step::Evict(one) => {
             let mut victims: Vec<&str> = one.victims.iter().map(|victim| &*victim.pod).collect();
             victims.sort_unstable();
-            let mut places: Vec<String> = one.nominees.iter().map(|one| format!("{}@{}", one.pod, one.node)).collect();
-            places.sort_unstable();
-            Some(format!("end {} for {}: {}", victims.join(" "), one.preemptor, places.join(" ")))
+            let mut placements: Vec<String> =
+                one.nominees.iter().map(|one| format!("{}@{}", one.pod, one.node)).collect();
+            placements.sort_unstable();
+            Some(format!("end {} for {}: {}", victims.join(" "), one.preemptor, placements.join(" ")))
         }
         Step::Report(_) => None,
     });

@@ -295,7 +295,7 @@ fn scheduling_is_interleaved_with_query_processing() {
     let mut all = large();
     let mut tasks: Vec<_> = (0..8).map(|_| all.start_diagnosis("uid-big")).collect();
     let mut slices = 0;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while !tasks.is_empty() {
         for task in std::mem::take(&mut tasks) {
             // A pod that arrives during a diagnosis is scheduled before the next time slice.
@@ -308,7 +308,7 @@ fn scheduling_is_interleaved_with_query_processing() {
 
             match all.continue_diagnosis(task) {
                 DiagnosisProgress::More(more) => tasks.push(more),
-                DiagnosisProgress::Done(answer) => answers.push(answer.expect("it is known")),
+                DiagnosisProgress::Done(answer) => responses.push(answer.expect("it is known")),
             }
         }
     }
@@ -317,7 +317,7 @@ fn scheduling_is_interleaved_with_query_processing() {
     // few.
     assert!((8 * 40..8 * 44).contains(&slices), "{slices}");
 
-    for answer in answers {
+    for answer in responses {
         let PodState::Waits(Diagnosis { why, remedies, tried, .. }) = answer else { panic!("{answer:?}") };
         assert_eq!((why.nodes.len(), remedies.len()), (5_000, 5_000));
         // The search for victims examines at most 20,000 pods. These are on 1,000 nodes, or on fewer if new pods have

@@ -387,7 +387,7 @@ impl Cluster {
     /// Checks that no node was overcommitted at any revision, and that no pod was bound twice.
     fn check_history(&self) {
         let state = self.server.state();
-        let mut places: BTreeMap<String, String> = BTreeMap::new();
+        let mut placements: BTreeMap<String, String> = BTreeMap::new();
         let mut used: BTreeMap<String, Resources> = BTreeMap::new();
         let mut sizes: BTreeMap<String, Resources> = BTreeMap::new();
         for (_, event) in &state.log {
@@ -405,7 +405,7 @@ impl Cluster {
                 continue;
             }
 
-            assert_eq!(places.insert(pod.uid().into(), node.into()), None, "{} is bound twice", pod.key());
+            assert_eq!(placements.insert(pod.uid().into(), node.into()), None, "{} is bound twice", pod.key());
             *entry = entry.checked_add(&requests).unwrap();
             assert!(entry.fits(&sizes[node]), "{node} is overcommitted at revision {}", event.revision);
         }

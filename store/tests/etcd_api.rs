@@ -75,9 +75,9 @@ async fn an_expired_lease_deletes_its_keys_in_one_revision() {
     };
 
     assert!(start.elapsed() > Duration::from_millis(1_500), "it ran out early, after {:?}", start.elapsed());
-    let gone: Vec<_> = events.iter().map(|event| (event.r#type, event.kv.as_ref().unwrap())).collect();
-    assert_eq!(gone.iter().map(|(kind, kv)| (*kind, &kv.key[..])).collect::<Vec<_>>(), [(1, &b"a"[..]), (1, b"b")]);
-    assert_eq!(gone[0].1.mod_revision, gone[1].1.mod_revision);
+    let removed: Vec<_> = events.iter().map(|event| (event.r#type, event.kv.as_ref().unwrap())).collect();
+    assert_eq!(removed.iter().map(|(kind, kv)| (*kind, &kv.key[..])).collect::<Vec<_>>(), [(1, &b"a"[..]), (1, b"b")]);
+    assert_eq!(removed[0].1.mod_revision, removed[1].1.mod_revision);
 
     let ttl = ours.client.ttl(&PbLeaseTimeToLiveRequest { id: granted.id, keys: true }).await.unwrap();
     assert_eq!(ttl.ttl, -1);

@@ -161,8 +161,8 @@ impl Fake {
     /// # Errors
     /// Never, because the server's address is valid.
     pub fn client(&self) -> Result<Client, crate::ClientError> {
-        let patience = Duration::from_secs(10);
-        let options = Options { connect_timeout: patience, request_timeout: patience, ..Options::servers(&self.url()) };
+        let timeout = Duration::from_secs(10);
+        let options = Options { connect_timeout: timeout, request_timeout: timeout, ..Options::servers(&self.url()) };
         Client::new(&options)
     }
 

@@ -69,7 +69,10 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("NODE", TextOrNone(".spec.directory.node")),
                 ("PATH", TextOrNone(".spec.directory.path")),
                 ("BUCKET", TextOrNone(".spec.s3.bucket")),
-                ("USED", Cell::Maintenance(|care, _| care.cared_at.map(|_| size(care.used_bytes)))),
+                (
+                    "USED",
+                    Cell::Maintenance(|maintenance, _| maintenance.cared_at.map(|_| size(maintenance.used_bytes))),
+                ),
                 ("LAST CHECK", Cell::Maintenance(last_check)),
                 AGE,
             ],
@@ -312,9 +315,9 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
 /// The time since maintenance last verified backup data, plus any bad result: `3h (damage)`. `None` if there is
 /// neither.
 #[must_use]
-pub fn last_check(care: &CareRecord, now: Time) -> Option<String> {
-    let age = care.verified_at.map(|time| age::since(Some(time), now));
-    let result = match (care.damage.is_empty(), care.problem.is_empty()) {
+pub fn last_check(maintenance: &CareRecord, now: Time) -> Option<String> {
+    let age = maintenance.verified_at.map(|time| age::since(Some(time), now));
+    let result = match (maintenance.damage.is_empty(), maintenance.problem.is_empty()) {
         (false, _) => "damage",
         (true, false) => "failing",
         (true, true) => return age,
@@ -361,8 +364,8 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         SelectorOrAll(path) => labels(path),
         Computed(make) => make(&object),
         Cell::Maintenance(make) => {
-            let care = document.read::<BackupDestination>().unwrap_or_default().care();
-            or_none(&make(&care, now).unwrap_or_default())
+            let maintenance = document.read::<BackupDestination>().unwrap_or_default().care();
+            or_none(&make(&maintenance, now).unwrap_or_default())
         }
     };
     shown(document.kind_of().unwrap_or(Kind::Custom), is_wide).map(cell).collect()

@@ -222,9 +222,9 @@ fn children(value: &Value) -> Vec<&Value> {
 
 /// Converts an index of a path, which counts from the end if it is negative, to an index of the list. `None` for an
 /// index before the first element.
-fn from_end(place: i64, length: usize) -> Option<usize> {
+fn from_end(index: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
-    usize::try_from(if place < 0 { place.saturating_add(length) } else { place }).ok()
+    usize::try_from(if index < 0 { index.saturating_add(length) } else { index }).ok()
 }
 
 fn is_true(one: &Value, left: &Operand, relation: Option<&(Relation, Operand)>) -> bool {

@@ -134,8 +134,8 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
 }
 
 /// Whether the app containers wait until this injected sidecar has started.
-fn delays_app(pod: &Pod, helper: &PodHelper) -> bool {
-    helper.required && !helper.starts_with_app && !pod.condition_true("Initialized")
+fn delays_app(pod: &Pod, sidecar: &PodHelper) -> bool {
+    sidecar.required && !sidecar.starts_with_app && !pod.condition_true("Initialized")
 }
 
 fn app_containers(pod: &Pod, summary: &mut Summary) {

@@ -33,8 +33,9 @@ fn cells_are_those_of_kubectl() {
     });
 
     let time = "1970-01-01T00:00:10Z";
-    let care = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
-    let cared = |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": care.to_string()}}});
+    let maintenance = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
+    let cared =
+        |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": maintenance.to_string()}}});
     let available =
         |status: &str| json!({"status": {"conditions": [{"type": "Available", "status": status, "reason": "Why"}]}});
     let target = json!({"spec": {"scaleTargetRef": {"kind": "Deployment", "name": "shop"}}});

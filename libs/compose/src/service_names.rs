@@ -119,7 +119,7 @@ fn add_alias<'a>(
     owners: &mut BTreeMap<String, &'a str>,
 ) {
     let id = object_name(other.name);
-    let obstacle = if other.name.contains('.') || dns_label(&id).is_err() {
+    let blocker = if other.name.contains('.') || dns_label(&id).is_err() {
         "want at most 63 letters, digits, '-' and '_', without a dot".to_owned()
     } else if let Some(owner) = owners.get(&id) {
         if *owner == leader.name {
@@ -133,7 +133,7 @@ fn add_alias<'a>(
         owners.insert(id, leader.name);
         return;
     };
-    let message = format!("other services cannot call this name: {obstacle}");
+    let message = format!("other services cannot call this name: {blocker}");
     match other.is_only_a_name {
         true => draft.diagnostics.refuse(other.location, &other.key, message),
         false => draft.diagnostics.note(other.location, &other.key, message),

@@ -114,8 +114,8 @@ mod tests {
     #[test]
     fn a_certificate_names_its_user() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_micros(1_790_000_000_123_456);
-        let authority = CertificateAuthority::create(now).expect("an authority");
-        let issued = authority.issue(&subject("system:node:a", "system:nodes", &[]), now).expect("a certificate");
+        let ca = CertificateAuthority::create(now).expect("an authority");
+        let issued = ca.issue(&subject("system:node:a", "system:nodes", &[]), now).expect("a certificate");
         let read = Certificate::from_pem(&issued.certificate).expect("it can be read");
         assert_eq!(read.user, User::node("a"));
         assert_eq!(read.issued, now);
@@ -126,15 +126,15 @@ mod tests {
     #[test]
     fn the_ca_and_not_the_request_determines_the_names() {
         let now = SystemTime::now();
-        let authority = CertificateAuthority::create(now).expect("an authority");
-        let again = CertificateAuthority::from_pem(authority.certificate(), &authority.key()).expect("its files");
+        let ca = CertificateAuthority::create(now).expect("an authority");
+        let again = CertificateAuthority::from_pem(ca.certificate(), &ca.key()).expect("its files");
         let (_, request) = signing_request().expect("a request");
         let signed = again.sign(&request, &subject("eve", "", &["10.0.0.1", "eve"]), now).expect("a certificate");
         let read = Certificate::from_pem(&signed).expect("it can be read");
         assert_eq!(read.user, User::new("eve", []));
 
         for wrong in ["", "x", "-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n"] {
-            let error = authority.sign(wrong, &subject("eve", "", &[]), now).expect_err("refused").to_string();
+            let error = ca.sign(wrong, &subject("eve", "", &[]), now).expect_err("refused").to_string();
             assert!(error.starts_with("the certificate signing request is invalid: "), "{error}");
         }
     }
@@ -152,8 +152,8 @@ mod tests {
     fn a_ca_that_a_wrong_clock_has_dated_is_valid() {
         let now = SystemTime::now();
         for wrong in [SystemTime::UNIX_EPOCH, now - MONTH, now + MONTH, now + 600 * MONTH] {
-            let authority = CertificateAuthority::create(wrong).expect("an authority");
-            assert!(Certificate::from_pem(authority.certificate()).expect("PEM").is_valid_at(now), "{wrong:?}");
+            let ca = CertificateAuthority::create(wrong).expect("an authority");
+            assert!(Certificate::from_pem(ca.certificate()).expect("PEM").is_valid_at(now), "{wrong:?}");
         }
     }
 }

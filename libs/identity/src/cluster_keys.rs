@@ -24,12 +24,12 @@ pub const BACKUP: &str = "backup.keys";
 /// When the system's random number generator fails.
 pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
     let failed = |error: &dyn std::fmt::Display| TlsError::Unusable(format!("make the cluster's keys: {error}"));
-    let authority = CertificateAuthority::create(now).map_err(|error| failed(&error))?;
+    let ca = CertificateAuthority::create(now).map_err(|error| failed(&error))?;
     let mut key = [0; 32];
     SystemRandom::new().fill(&mut key).map_err(|error| failed(&error))?;
     Ok(SharedFiles {
-        authority_certificate: authority.certificate().to_owned(),
-        authority_key: authority.key(),
+        authority_certificate: ca.certificate().to_owned(),
+        authority_key: ca.key(),
         secrets_keys: format!("1 {}\n", base64::encode(&key)),
         token_key: TokenKey::generate().map_err(|error| failed(&error))?,
     })

@@ -27,12 +27,12 @@ pub struct MemberCertificates {
 /// # Errors
 /// When the key or the host is invalid.
 pub fn issue(cluster_key: &str, host: &str) -> Result<MemberCertificates, CaError> {
-    let authority = CertificateAuthority::derived(cluster_key, CA_NAME, SystemTime::UNIX_EPOCH)?;
+    let ca = CertificateAuthority::derived(cluster_key, CA_NAME, SystemTime::UNIX_EPOCH)?;
     let name = host.to_owned();
     let hosts = vec![host.to_owned()];
     let subject = Subject { name, group: String::new(), hosts, lifetime: MILLENNIUM };
-    let own = authority.issue(&subject, SystemTime::UNIX_EPOCH)?;
-    Ok(MemberCertificates { own, authority: authority.certificate().to_owned() })
+    let own = ca.issue(&subject, SystemTime::UNIX_EPOCH)?;
+    Ok(MemberCertificates { own, authority: ca.certificate().to_owned() })
 }
 
 #[cfg(test)]

@@ -58,20 +58,15 @@ impl UserRequest {
     ///
     /// # Errors
     /// When the CA's key cannot sign.
-    pub fn sign(
-        &self,
-        authority: &CertificateAuthority,
-        lifetime: Duration,
-        now: SystemTime,
-    ) -> Result<String, CaError> {
+    pub fn sign(&self, ca: &CertificateAuthority, lifetime: Duration, now: SystemTime) -> Result<String, CaError> {
         let failed = |source| CaError::Make { whom: self.user.clone(), source };
         let lifetime = lifetime.min(YEAR - CLOCK_SKEW);
         let subject = Subject { name: self.user.clone(), group: String::new(), hosts: Vec::new(), lifetime };
         let mut params = authority::params(&subject, now).map_err(failed)?;
         params.not_before = params.not_after - lifetime - CLOCK_SKEW;
 
-        let draft = params.signed_by(&self.key, &authority.issuer).map_err(failed)?;
-        let der = with_subject(draft.der(), &self.subject(), authority.issuer.key()).map_err(failed)?;
+        let draft = params.signed_by(&self.key, &ca.issuer).map_err(failed)?;
+        let der = with_subject(draft.der(), &self.subject(), ca.issuer.key()).map_err(failed)?;
 
         // 48 bytes give the 64 characters of a line (RFC 7468).
         let lines: Vec<String> = der.chunks(48).map(base64::encode).collect();
@@ -167,17 +162,16 @@ mod tests {
     #[test]
     fn a_certificate_is_for_a_client_and_for_a_year_at_most() {
         let now = SystemTime::now();
-        let authority = CertificateAuthority::create(now).unwrap();
+        let ca = CertificateAuthority::create(now).unwrap();
         let request = UserRequest::parse(request(&["ann"], &["dev", "ops"]).as_bytes()).unwrap();
         let hour = Duration::from_secs(3_600);
         for (lifetime, want) in [(hour, hour + CLOCK_SKEW), (YEAR, YEAR), (Duration::MAX, YEAR)] {
-            let pem = request.sign(&authority, lifetime, now).unwrap();
+            let pem = request.sign(&ca, lifetime, now).unwrap();
             let read = Certificate::from_pem(&pem).unwrap();
             assert_eq!(read.user, User::new("ann", ["dev".into(), "ops".into()]));
             assert_eq!(read.not_after.duration_since(read.not_before).unwrap(), want);
 
-            let [own, issuer] =
-                [pem.as_str(), authority.certificate()].map(|pem| parse_x509_pem(pem.as_bytes()).unwrap().1);
+            let [own, issuer] = [pem.as_str(), ca.certificate()].map(|pem| parse_x509_pem(pem.as_bytes()).unwrap().1);
             let own = own.parse_x509().unwrap();
             own.verify_signature(Some(issuer.parse_x509().unwrap().public_key())).unwrap();
             let uses = own.extended_key_usage().unwrap().unwrap().value;

@@ -115,9 +115,9 @@ fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     fs::copy("../../Cargo.lock", package.join("Cargo.lock"))?;
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo.args(["metadata", "--format-version=1", "--offline", "--filter-platform", &env::var("HOST")?]);
-    let answer = run(cargo.arg("--manifest-path").arg(package.join("Cargo.toml")))?;
-    let answer: serde_json::Value = serde_json::from_slice(&answer)?;
-    let proto_crate = answer["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
+    let output = run(cargo.arg("--manifest-path").arg(package.join("Cargo.toml")))?;
+    let output: serde_json::Value = serde_json::from_slice(&output)?;
+    let proto_crate = output["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
     let manifest =
         proto_crate.and_then(|package| package["manifest_path"].as_str()).ok_or("cargo does not know the carrier")?;
     Ok(Path::new(manifest).with_file_name(format!("src/v1_{PROTO_CRATE_MINOR}")))

@@ -24,11 +24,11 @@ pub fn preserve_representation(stored: &Object, new: &mut Object) {
     match (&stored.kind, &mut new.kind) {
         (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(new))) => {
             // JSON lacks these fields.
-            let helpers = new.spec().helpers.clone();
+            let sidecars = new.spec().helpers.clone();
             let additions = new.spec().additions.clone();
             restore_unchanged_spec("api.core.v1.PodSpec", &stored.spec, &mut new.spec);
             if let Some(spec) = &mut new.spec {
-                spec.helpers = helpers;
+                spec.helpers = sidecars;
                 spec.additions = additions;
             }
         }

@@ -200,8 +200,8 @@ mod tests {
                 random.shuffle(&mut list);
                 list.split_off(random.usize(..8))
             });
-            let gone = old.iter().filter(|old| new.iter().all(|new| new["name"] != old["name"]));
-            let deletions = gone.map(|old| json!({"name": old["name"], "$patch": "delete"}));
+            let removed = old.iter().filter(|old| new.iter().all(|new| new["name"] != old["name"]));
+            let deletions = removed.map(|old| json!({"name": old["name"], "$patch": "delete"}));
             let changes: Vec<Json> = new.iter().filter(|new| !old.contains(new)).cloned().chain(deletions).collect();
             let patch = json!({"spec": {"containers": changes, "$setElementOrder/containers": new}});
             let [old, new] = [old, new].map(|list| json!({"spec": {"containers": list}}));

@@ -182,11 +182,11 @@ mod tests {
 
     #[test]
     fn a_normal_path_stays_as_it_is_and_has_no_dot_segments() {
-        let pieces = ["/", "/", ".", "..", "a", "%2e", "%2F", "%5c", "\\", ";", "%", "%25", "2e", "ä", "%41"];
+        let fragments = ["/", "/", ".", "..", "a", "%2e", "%2F", "%5c", "\\", ";", "%", "%25", "2e", "ä", "%41"];
         let mut random = fastrand::Rng::with_seed(1);
         let mut accepted = 0;
         for _ in 0..20_000 {
-            let rest: String = (0..random.usize(..9)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let rest: String = (0..random.usize(..9)).map(|_| fragments[random.usize(..fragments.len())]).collect();
             let path = format!("/{rest}");
             let Ok(normal) = normalise(&path) else { continue };
             accepted += 1;

@@ -228,10 +228,10 @@ mod tests {
 
     #[test]
     fn each_accepted_text_reads_like_the_list_of_its_addresses() {
-        let pieces = ["192.0.2.1", "192.0.2.250", "192.0.3.4", "0.0.0.0", "-", "-", ",", ",", "/30", "/0", " ", "ä"];
+        let fragments = ["192.0.2.1", "192.0.2.250", "192.0.3.4", "0.0.0.0", "-", "-", ",", ",", "/30", "/0", " ", "ä"];
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..5_000 {
-            let text: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let text: String = (0..random.usize(..6)).map(|_| fragments[random.usize(..fragments.len())]).collect();
             let Ok(all) = parse_addresses(&text) else { continue };
             let list: Vec<String> = all.iter().map(ToString::to_string).collect();
             assert_eq!(parse_addresses(&list.join(",")), Ok(all), "{text}");
@@ -254,11 +254,11 @@ mod tests {
 
     #[test]
     fn only_a_valid_grant_keeps_a_service_at_the_gateway_address() {
-        let pieces = ["192.0.2.1=git", "192.0.2.2=git", "192.0.2.1=web", "192.0.2.1", "192.0.2.1=", "=git", "ä"];
+        let fragments = ["192.0.2.1=git", "192.0.2.2=git", "192.0.2.1=web", "192.0.2.1", "192.0.2.1=", "=git", "ä"];
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..500 {
-            let chosen: Vec<usize> = (0..random.usize(..4)).map(|_| random.usize(..pieces.len())).collect();
-            let text = chosen.iter().map(|at| pieces[*at]).collect::<Vec<_>>().join(", ");
+            let chosen: Vec<usize> = (0..random.usize(..4)).map(|_| random.usize(..fragments.len())).collect();
+            let text = chosen.iter().map(|at| fragments[*at]).collect::<Vec<_>>().join(", ");
             let data = [(CLASSES, "192.0.2.1"), (SHARE, text.as_str()), ("192.0.2.1", "dns/a,git/ssh")];
             let pool = Pool::read(&data.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
             assert_eq!(pool.given.len(), usize::from(chosen.contains(&0)), "{text}");

@@ -68,9 +68,9 @@ impl Inventory {
         }
 
         if let Some(provisioner) = provisioner {
-            let place = claim.selected_node().map(|node| format!(" for node {node}")).unwrap_or_default();
+            let node_suffix = claim.selected_node().map(|node| format!(" for node {node}")).unwrap_or_default();
             return Some(VolumeWaitReason::Provisioner(format!(
-                "persistentvolumeclaim {name:?} waits until the provisioner {provisioner} has made its volume{place}. \
+                "persistentvolumeclaim {name:?} waits until the provisioner {provisioner} has made its volume{node_suffix}. \
                  If this lasts, read the claim's events, and check that the provisioner runs"
             )));
         }

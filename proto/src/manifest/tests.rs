@@ -486,11 +486,11 @@ fn no_input_makes_it_panic() {
     for _ in 0..4_000 {
         let mut bytes = good.to_vec();
         for _ in 0..=random.below(6) {
-            let place = random.below(bytes.len());
+            let index = random.below(bytes.len());
             match random.below(3) {
-                0 => drop(bytes.remove(place)),
-                1 => bytes.insert(place, bytes[random.below(bytes.len())]),
-                _ => bytes[place] = random.below(128) as u8,
+                0 => drop(bytes.remove(index)),
+                1 => bytes.insert(index, bytes[random.below(bytes.len())]),
+                _ => bytes[index] = random.below(128) as u8,
             }
         }
         let _ = parse(&String::from_utf8_lossy(&bytes));

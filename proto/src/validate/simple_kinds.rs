@@ -168,11 +168,11 @@ pub(super) fn event(validator: &mut Validator, event: &Event) {
     };
     let has_event_time = event.event_time.is_some();
     let namespace = event.metadata.as_ref().map_or("", |meta| meta.namespace.as_str());
-    let is_in_place = match involved.namespace.as_str() {
+    let is_namespace_valid = match involved.namespace.as_str() {
         "" => namespace == crate::defaults::NAMESPACE || (has_event_time && namespace == "kube-system"),
         other => has_event_time || other == namespace,
     };
-    if !is_in_place {
+    if !is_namespace_valid {
         let wanted = format!("does not match event.namespace: want {namespace}");
         validator.invalid("involvedObject.namespace", &involved.namespace, wanted);
     }

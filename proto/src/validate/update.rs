@@ -253,22 +253,22 @@ fn gates(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
 /// Reports each field that differs between the two specs as a forbidden change.
 fn differences(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     let json = |spec: &PodSpec| serde_json::to_value(spec).unwrap_or(Value::Null);
-    let mut places = Vec::new();
-    collect(&json(old), &json(new), "", &mut places);
-    if places.is_empty() {
+    let mut changed_paths = Vec::new();
+    collect(&json(old), &json(new), "", &mut changed_paths);
+    if changed_paths.is_empty() {
         // The specs differ in a way that JSON does not show.
-        places.push(String::new());
+        changed_paths.push(String::new());
     }
 
-    for place in places {
+    for field_path in changed_paths {
         let changes = "pod updates may not change fields other than images, activeDeadlineSeconds, tolerations \
              (added), schedulingGates (removed), and cpu and memory by `minictl resize`";
-        validator.forbidden(&place, changes);
+        validator.forbidden(&field_path, changes);
     }
 }
 
-fn collect(old: &Value, new: &Value, path: &str, places: &mut Vec<String>) {
-    if old == new || places.len() >= MAX_DIFFERENCES {
+fn collect(old: &Value, new: &Value, path: &str, changed_paths: &mut Vec<String>) {
+    if old == new || changed_paths.len() >= MAX_DIFFERENCES {
         return;
     }
 
@@ -276,16 +276,21 @@ fn collect(old: &Value, new: &Value, path: &str, places: &mut Vec<String>) {
         (Value::Object(old), Value::Object(new)) => {
             let more = new.keys().filter(|key| !old.contains_key(*key));
             for key in old.keys().chain(more) {
-                let place = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-                collect(old.get(key).unwrap_or(&Value::Null), new.get(key).unwrap_or(&Value::Null), &place, places);
+                let field_path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+                collect(
+                    old.get(key).unwrap_or(&Value::Null),
+                    new.get(key).unwrap_or(&Value::Null),
+                    &field_path,
+                    changed_paths,
+                );
             }
         }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
             for (index, (old, new)) in old.iter().zip(new).enumerate() {
-                collect(old, new, &format!("{path}[{index}]"), places);
+                collect(old, new, &format!("{path}[{index}]"), changed_paths);
             }
         }
-        _ => places.push(path.to_owned()),
+        _ => changed_paths.push(path.to_owned()),
     }
 }
 

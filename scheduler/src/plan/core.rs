@@ -662,7 +662,7 @@ impl Core {
         }
 
         let entries = (0..).zip(&self.pods).filter_map(|(pod, entry)| Some((pod, entry.as_ref()?)));
-        let places: Vec<(PodId, NodeId, bool, bool)> =
+        let placements: Vec<(PodId, NodeId, bool, bool)> =
             entries.filter_map(|(pod, entry)| Some((pod, entry.node?, entry.assumed, entry.only_nominated))).collect();
         for mut entry in std::mem::take(&mut self.pods) {
             if let Some(entry) = &mut entry {
@@ -687,7 +687,7 @@ impl Core {
         fresh.partitions_version = self.partitions_version + 1;
         fresh.generation = self.generation + 1;
         fresh.budgets = std::mem::take(&mut self.budgets);
-        for (pod, node, assumed, only_nominated) in places {
+        for (pod, node, assumed, only_nominated) in placements {
             fresh.add_to_node(pod, node, assumed);
             if only_nominated {
                 fresh.mark_nominated(pod);

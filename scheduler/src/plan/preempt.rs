@@ -170,9 +170,9 @@ impl<'a> DryRun<'a> {
 
     fn fits(&self) -> bool {
         let class = self.class;
-        let room = self.free.iter().zip(&class.requests).all(|(free, (_, amount))| free >= amount);
+        let has_capacity = self.free.iter().zip(&class.requests).all(|(free, (_, amount))| free >= amount);
         let clash = class.requirements.ports.iter().any(|port| self.ports.iter().any(|other| other.conflicts(port)));
-        room && !clash && self.passes_checks()
+        has_capacity && !clash && self.passes_checks()
     }
 
     fn passes_checks(&self) -> bool {

@@ -252,9 +252,9 @@ pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> St
         let colour = COLOURS[at % COLOURS.len()];
         let dash = DASHES[at % DASHES.len()];
         let usable = points.iter().filter(|(_, value)| !y.log || *value > 0.0);
-        let places: Vec<(f64, f64)> = usable.map(|(a, b)| (across.place(*a), up.place(*b))).collect();
-        svg.path(&places, Some((colour, dash)), "none");
-        for place in places {
+        let positions: Vec<(f64, f64)> = usable.map(|(a, b)| (across.place(*a), up.place(*b))).collect();
+        svg.path(&positions, Some((colour, dash)), "none");
+        for place in positions {
             svg.mark(place, at, colour);
         }
 
@@ -337,10 +337,10 @@ pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String,
     for (at, (name, values)) in rows.iter().enumerate() {
         let y = top + 8.0 + 26.0 * at as f64;
         svg.text(left - 12.0, y + 4.0, name, END);
-        let places: Vec<f64> = values.iter().map(|value| across.place(*value)).collect();
-        let (low, high) = places.iter().fold((right, left), |(l, h), p| (l.min(*p), h.max(*p)));
+        let positions: Vec<f64> = values.iter().map(|value| across.place(*value)).collect();
+        let (low, high) = positions.iter().fold((right, left), |(l, h), p| (l.min(*p), h.max(*p)));
         svg.line((low, y), (high, y), "#888888", "");
-        for (which, place) in places.into_iter().enumerate() {
+        for (which, place) in positions.into_iter().enumerate() {
             svg.mark((place, y), which, COLOURS[which % COLOURS.len()]);
         }
     }
@@ -431,10 +431,10 @@ pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
                 svg.text(left - 8.0, y + 13.0, name, END);
             }
 
-            let room = wide - 56.0;
-            svg.rect(left, y, room, 18.0, "#f2f2f2");
+            let available_width = wide - 56.0;
+            svg.rect(left, y, available_width, 18.0, "#f2f2f2");
             if value.is_finite() {
-                let length = (value / end).clamp(0.0, 1.0) * room;
+                let length = (value / end).clamp(0.0, 1.0) * available_width;
                 svg.rect(left, y, length, 18.0, COLOURS[0]);
                 svg.text(left + length + 5.0, y + 13.0, &number(*value), START);
             } else {

@@ -283,8 +283,8 @@ impl<M: Machine, W> Core<M, W> {
     /// sends messages is running, so it has not lost its data.
     pub fn replace(&mut self, id: u64, waiter: W, out: &mut impl OutputSink<W>) {
         let heard_at = self.heard_at.get(&id).copied().unwrap_or(0).max(self.followed_at);
-        let is_silent = self.ticks - heard_at >= 2 * self.settings.election_ticks as u64;
-        let refused = match (self.is_leader() && !self.is_removed(), is_silent) {
+        let is_unresponsive = self.ticks - heard_at >= 2 * self.settings.election_ticks as u64;
+        let refused = match (self.is_leader() && !self.is_removed(), is_unresponsive) {
             (false, _) => EtcdError::NotLeader,
             (true, false) => EtcdError::MemberExists,
             (true, true) => {

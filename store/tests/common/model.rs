@@ -180,14 +180,14 @@ impl Model {
     }
 
     pub fn revoke(&mut self, ids: &[i64]) -> Result<(), ()> {
-        let gone: BTreeSet<i64> = ids.iter().copied().filter(|id| self.leases.remove(id).is_some()).collect();
-        if gone.is_empty() {
+        let removed: BTreeSet<i64> = ids.iter().copied().filter(|id| self.leases.remove(id).is_some()).collect();
+        if removed.is_empty() {
             return Err(());
         }
 
         let mut pending = self.begin();
         let keys: Vec<Vec<u8>> =
-            self.now().values().filter(|kv| gone.contains(&kv.lease)).map(|kv| kv.key.clone()).collect();
+            self.now().values().filter(|kv| removed.contains(&kv.lease)).map(|kv| kv.key.clone()).collect();
         for key in keys {
             pending.delete(&PbDeleteRequest { key, ..Default::default() });
         }
@@ -221,14 +221,14 @@ impl Pending {
     }
 
     fn delete(&mut self, request: &PbDeleteRequest) -> i64 {
-        let gone: Vec<Vec<u8>> =
+        let removed: Vec<Vec<u8>> =
             self.keys.keys().filter(|key| is_in(key, &request.key, &request.range_end)).cloned().collect();
-        for key in &gone {
+        for key in &removed {
             self.keys.remove(key);
             let kv = PbKeyValue { key: key.clone(), mod_revision: self.main, ..Default::default() };
             self.changes.push(Change { kv, is_delete: true, previous: None });
         }
-        gone.len() as i64
+        removed.len() as i64
     }
 }
 

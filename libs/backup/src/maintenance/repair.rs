@@ -207,8 +207,8 @@ fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(DamageRecord, UsedBlo
     let mut record = DamageRecord::default();
     let visible: BTreeMap<_, _> = catalog.manifests.iter().map(|stored| (&stored.manifest.name, stored)).collect();
     let claims = visible.values().flat_map(|stored| &stored.manifest.claims);
-    let gone = claims.filter(|claim| catalog.snapshots.top(&claim.snapshot).is_none());
-    record.unwalkable.extend(gone.filter_map(|claim| Id::parse(&claim.snapshot)));
+    let missing = claims.filter(|claim| catalog.snapshots.top(&claim.snapshot).is_none());
+    record.unwalkable.extend(missing.filter_map(|claim| Id::parse(&claim.snapshot)));
 
     for (id, snapshot) in &catalog.snapshots.0 {
         let Some(snapshot) = snapshot else {

@@ -194,8 +194,9 @@ impl Repository {
                 let size = node.size;
                 let known = node.content.take().or_else(|| linked.get(&(offset?, size)).cloned().flatten());
                 if node.kind == Type::File && !writer.reuse(&mut node, known) {
-                    let gone = || format!("the first pass saved \"{}\", but its data is gone", path.escape_ascii());
-                    let offset = offset.ok_or_else(|| Error::new(gone()))?;
+                    let missing_data_message =
+                        || format!("the first pass saved \"{}\", but its data is gone", path.escape_ascii());
+                    let offset = offset.ok_or_else(|| Error::new(missing_data_message()))?;
                     writer.store_file(&mut node, Section::new(&capture.contents, offset, size), &path)?;
                     if node.shared_inode().is_some() && size >= LINKED_BYTES {
                         linked.insert((offset, size), node.content.clone());

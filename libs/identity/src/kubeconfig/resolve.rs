@@ -110,10 +110,10 @@ impl Kubeconfig {
         let wrong = |why: String| content(path, format!("cluster {name:?}: {why}"));
         let file = &cluster.certificate_authority;
         let data = &cluster.certificate_authority_data;
-        let authority = read_pem(path, "certificate-authority", file, data)?;
-        let trust = match authority {
+        let ca = read_pem(path, "certificate-authority", file, data)?;
+        let trust = match ca {
             _ if cluster.insecure_skip_tls_verify => Trust::Everybody,
-            Some(authority) => Trust::Authorities(authority),
+            Some(ca) => Trust::Authorities(ca),
             None => Trust::System,
         };
 

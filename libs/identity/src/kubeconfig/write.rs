@@ -21,13 +21,13 @@ struct KubeconfigBuilder<'a> {
 }
 
 impl Kubeconfig {
-    /// A file for a user with a certificate. `authority` is the PEM text of the cluster's CA. The contexts are called
+    /// A file for a user with a certificate. `ca` is the PEM text of the cluster's CA. The contexts are called
     /// `USER@minipod`, `USER@minipod-2` and so on.
     #[must_use]
-    pub fn new(servers: &[String], authority: &str, user: &str, certificate: &KeyAndCertificate) -> Kubeconfig {
+    pub fn new(servers: &[String], ca: &str, user: &str, certificate: &KeyAndCertificate) -> Kubeconfig {
         KubeconfigBuilder {
             servers,
-            cluster: cluster_with_ca(authority),
+            cluster: cluster_with_ca(ca),
             user,
             login: user_with_certificate(certificate),
             namespace: "",
@@ -38,9 +38,9 @@ impl Kubeconfig {
     /// A file for a user who authenticates with a token. All contexts get `namespace` as their namespace. Its entry
     /// names are unique to this file.
     #[must_use]
-    pub fn with_token(servers: &[String], authority: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
+    pub fn with_token(servers: &[String], ca: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
         let login = UserFields { token, ..UserFields::default() };
-        KubeconfigBuilder { servers, cluster: cluster_with_ca(authority), user, login, namespace }.distinct()
+        KubeconfigBuilder { servers, cluster: cluster_with_ca(ca), user, login, namespace }.distinct()
     }
 
     /// A kubeconfig with only this server and these credentials. Its entry names are unique to this file.
@@ -76,8 +76,8 @@ impl Kubeconfig {
     }
 }
 
-fn cluster_with_ca(authority: &str) -> ClusterFields {
-    ClusterFields { certificate_authority_data: base64::encode(authority.as_bytes()), ..ClusterFields::default() }
+fn cluster_with_ca(ca: &str) -> ClusterFields {
+    ClusterFields { certificate_authority_data: base64::encode(ca.as_bytes()), ..ClusterFields::default() }
 }
 
 fn user_with_certificate(certificate: &KeyAndCertificate) -> UserFields {

@@ -168,8 +168,8 @@ fn roots(pem: &str) -> Result<Arc<RootCertStore>, TlsError> {
 ///
 /// # Errors
 /// When the text has no certificate.
-pub fn fingerprint(authority: &str) -> Result<[u8; 32], TlsError> {
-    let found = certificates("CA certificate", authority)?;
+pub fn fingerprint(ca: &str) -> Result<[u8; 32], TlsError> {
+    let found = certificates("CA certificate", ca)?;
     Ok(found.first().map(|certificate| Sha256::digest(certificate).into()).unwrap_or_default())
 }
 

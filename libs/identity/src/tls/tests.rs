@@ -10,10 +10,10 @@ use x509_parser::asn1_rs::{Any, FromDer};
 use super::*;
 use crate::authority::{CertificateAuthority, MONTH, Subject};
 
-fn issue(authority: &CertificateAuthority, hosts: &[&str]) -> KeyAndCertificate {
+fn issue(ca: &CertificateAuthority, hosts: &[&str]) -> KeyAndCertificate {
     let hosts = hosts.iter().map(ToString::to_string).collect();
     let subject = Subject { name: "anna".into(), group: "shop".into(), hosts, lifetime: MONTH };
-    authority.issue(&subject, SystemTime::now()).expect("a certificate")
+    ca.issue(&subject, SystemTime::now()).expect("a certificate")
 }
 
 /// Does a handshake in memory, and returns the certificates that the server received.
@@ -111,16 +111,16 @@ fn as_version_1(own: &KeyAndCertificate, signer: &CertificateAuthority) -> KeyAn
 #[test]
 fn a_user_may_have_a_certificate_of_version_1() {
     let now = SystemTime::now();
-    let [authority, other] = [(); 2].map(|()| CertificateAuthority::create(now).expect("a CA"));
-    let clients = ClientCertificates::of(authority.certificate()).expect("a CA");
-    let server = server(OwnCertificate::new(&issue(&authority, &["server"])).expect("usable"), clients.clone());
+    let [ca, other] = [(); 2].map(|()| CertificateAuthority::create(now).expect("a CA"));
+    let clients = ClientCertificates::of(ca.certificate()).expect("a CA");
+    let server = server(OwnCertificate::new(&issue(&ca, &["server"])).expect("usable"), clients.clone());
     let server = server.expect("TLS");
     let show = |own: Arc<OwnCertificate>, version: &'static SupportedProtocolVersion| {
         let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[version]).expect("TLS");
-        let config = config.with_root_certificates(roots(authority.certificate()).expect("a CA"));
+        let config = config.with_root_certificates(roots(ca.certificate()).expect("a CA"));
         handshake(Arc::new(config.with_client_cert_resolver(own)), Arc::clone(&server))
     };
-    let anna = as_version_1(&issue(&authority, &[]), &authority);
+    let anna = as_version_1(&issue(&ca, &[]), &ca);
     let chain = certificates("certificate", &anna.certificate).expect("PEM");
     let stranger = issue(&other, &[]);
     for version in [&version::TLS12, &version::TLS13] {
@@ -135,7 +135,7 @@ fn a_user_may_have_a_certificate_of_version_1() {
     let year = Duration::from_secs(365 * 86_400);
     assert_eq!(clients.check(&chain, now + year), Err(ClientCertificateError::Expired));
     assert_eq!(clients.check(&chain, now - year), Err(ClientCertificateError::NotYetValid));
-    let forged = certificates("certificate", &as_version_1(&issue(&authority, &[]), &other).certificate).expect("PEM");
+    let forged = certificates("certificate", &as_version_1(&issue(&ca, &[]), &other).certificate).expect("PEM");
     assert_eq!(clients.check(&forged, now), Err(ClientCertificateError::OtherAuthority));
     let indirect = clients.check(&[forged[0].clone(), chain[0].clone()], now).expect_err("not by the CA");
     assert!(indirect.to_string().contains("-extfile"), "{indirect}");

@@ -55,9 +55,9 @@ impl ServerCertVerifier for ServerVerifier {
                 }
             }
             Accepted::Fingerprint(fingerprint) => {
-                let authority = intermediates.iter().find(|shown| Sha256::digest(shown).as_slice() == *fingerprint);
+                let ca = intermediates.iter().find(|shown| Sha256::digest(shown).as_slice() == *fingerprint);
                 let mut roots = RootCertStore::empty();
-                roots.add(authority.ok_or(CertificateError::UnknownIssuer)?.clone().into_owned())?;
+                roots.add(ca.ok_or(CertificateError::UnknownIssuer)?.clone().into_owned())?;
                 let verifier = verifier_of(Arc::new(roots)).map_err(|error| Error::General(error.to_string()))?;
                 verifier.verify_server_cert(own, intermediates, name, ocsp, now)
             }

@@ -39,13 +39,13 @@ impl<'a> Version1<'a> {
         algorithms: &WebPkiSupportedAlgorithms,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let has_signed = |authority: &CertificateDer<'_>| {
-            let Ok((_, authority)) = X509Certificate::from_der(authority) else { return false };
+        let has_signed = |ca: &CertificateDer<'_>| {
+            let Ok((_, ca)) = X509Certificate::from_der(ca) else { return false };
             // This code cannot enforce a CA's name constraints.
-            matches!(authority.name_constraints(), Ok(None))
-                && authority.subject().as_raw() == self.0.issuer().as_raw()
+            matches!(ca.name_constraints(), Ok(None))
+                && ca.subject().as_raw() == self.0.issuer().as_raw()
                 && is_signed(
-                    &authority.public_key().raw.into(),
+                    &ca.public_key().raw.into(),
                     algorithms.all,
                     self.0.tbs_certificate.as_ref(),
                     &self.0.signature_value.data,

@@ -32,16 +32,16 @@ pub(super) fn api_service(object: &Field) {
     spec.get("groupPriorityMinimum").between(1..=20_000);
     spec.get("versionPriority").between(1..=1_000);
     let skips_check = spec.get("insecureSkipTLSVerify");
-    let authority = spec.get("caBundle");
+    let ca_bundle = spec.get("caBundle");
     let Some(service) = spec.given("service") else {
         skips_check.check(!skips_check.is_true(), "want false, because there is no service");
-        return authority.check(!authority.is_set(), "want none, because there is no service");
+        return ca_bundle.check(!ca_bundle.is_set(), "want none, because there is no service");
     };
 
     service.get("namespace").require("want the namespace of a Service");
     service.get("name").require("want the name of a Service");
     service.get("port").port();
-    skips_check.check(!skips_check.is_true() || !authority.is_set(), "may not be true if caBundle is present");
+    skips_check.check(!skips_check.is_true() || !ca_bundle.is_set(), "may not be true if caBundle is present");
 }
 
 pub(super) fn certificate_request(spec: &Field) {

@@ -4,9 +4,9 @@ use crate::PageRoute;
 use crate::text::*;
 
 /// All concatenations of at most `length` of these fragments.
-fn all_texts(pieces: &[&str], length: usize) -> Vec<String> {
-    let shorter = if length == 0 { Vec::new() } else { all_texts(pieces, length - 1) };
-    let longer = shorter.iter().flat_map(|text| pieces.iter().map(move |piece| format!("{text}{piece}")));
+fn all_texts(fragments: &[&str], length: usize) -> Vec<String> {
+    let shorter = if length == 0 { Vec::new() } else { all_texts(fragments, length - 1) };
+    let longer = shorter.iter().flat_map(|text| fragments.iter().map(move |piece| format!("{text}{piece}")));
     longer.chain([String::new()]).collect()
 }
 

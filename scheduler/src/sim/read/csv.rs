@@ -210,18 +210,21 @@ mod tests {
     fn both_pod_csv_formats_are_parsed() {
         let shared = "name,cpu_milli,memory_mib,num_gpu,gpu_milli,creation_time,deletion_time\n\
                       p-0,6000,12288,2,460,30,90\np-1,100,5,0,0,10,\n";
-        let told = |jobs: Vec<Job>| -> Vec<(u64, u64, [i64; 3], bool)> {
-            let told = jobs
+        let summary = |jobs: Vec<Job>| -> Vec<(u64, u64, [i64; 3], bool)> {
+            let summary = jobs
                 .iter()
                 .map(|job| (job.submit_us / SECOND_US, job.duration_us / SECOND_US, job.unit().0, job.service));
-            told.collect()
+            summary.collect()
         };
 
         let want = vec![(10, 80, [100, 5, 0], true), (30, 60, [6000, 12288, 920], false)];
-        assert_eq!(told(pods(shared).unwrap()), want);
+        assert_eq!(summary(pods(shared).unwrap()), want);
         let whole = "instance,cpu_request,gpu_request,memory_request,creation_time,deletion_time\ni-0,12,1,1.5,,\n";
-        assert_eq!(told(pods(whole).unwrap()), [(0, 1, [12000, 1536, 1000], true)]);
-        assert_eq!(told(pods("cpu_milli,memory_mib,num_gpu,gpu_milli\n1,2,0,0\n").unwrap()), [(0, 1, [1, 2, 0], true)]);
+        assert_eq!(summary(pods(whole).unwrap()), [(0, 1, [12000, 1536, 1000], true)]);
+        assert_eq!(
+            summary(pods("cpu_milli,memory_mib,num_gpu,gpu_milli\n1,2,0,0\n").unwrap()),
+            [(0, 1, [1, 2, 0], true)]
+        );
     }
 
     #[test]

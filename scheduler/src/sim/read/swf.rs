@@ -155,8 +155,8 @@ mod tests {
                     3 110 -1 0 4 -1 -1 8 -1 -1 5 -1 -1 -1 -1 -1 -1 -1\n\
                     4 110 -1 9 99 -1 -1 8 -1 -1 1 -1 -1 -1 -1 -1 -1 -1\n";
         let (workload, left_out) = swf(text).unwrap().workload(Some(8));
-        let told: Vec<(u64, u32)> = workload.jobs.iter().map(|job| (job.submit_us / SECOND_US, job.count)).collect();
-        assert_eq!((told, left_out), (vec![(0, 4), (10, 8)], 2));
+        let summary: Vec<(u64, u32)> = workload.jobs.iter().map(|job| (job.submit_us / SECOND_US, job.count)).collect();
+        assert_eq!((summary, left_out), (vec![(0, 4), (10, 8)], 2));
     }
 
     #[test]

@@ -26,11 +26,11 @@ pub(super) struct S3Response {
 }
 
 pub(super) async fn exchange(request: RequestBuilder, upload_bytes: u64) -> io::Result<S3Response> {
-    let silent = |_| io::Error::new(ErrorKind::TimedOut, "S3 did not answer in time");
+    let timed_out = |_| io::Error::new(ErrorKind::TimedOut, "S3 did not answer in time");
     let limit = IDLE_TIMEOUT + Duration::from_secs(upload_bytes / SLOWEST_UPLOAD_BYTES_PER_SECOND);
-    let mut response = timeout(limit, request.send()).await.map_err(silent)?.map_err(unreachable)?;
+    let mut response = timeout(limit, request.send()).await.map_err(timed_out)?.map_err(unreachable)?;
     let mut body = Vec::new();
-    while let Some(chunk) = timeout(IDLE_TIMEOUT, response.chunk()).await.map_err(silent)?.map_err(unreachable)? {
+    while let Some(chunk) = timeout(IDLE_TIMEOUT, response.chunk()).await.map_err(timed_out)?.map_err(unreachable)? {
         if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
             return Err(io::Error::other(format!("the answer of S3 has more than {MAX_RESPONSE_BYTES} bytes")));
         }

@@ -46,14 +46,14 @@ fn without_tests(source: &str) -> &str {
 
 /// The words, strings and punctuation of the code. A string keeps its quotes.
 fn tokens(mut rest: &str) -> Vec<&str> {
-    let is_of_word = |sign: char| sign.is_ascii_alphanumeric() || sign == '_';
+    let is_of_word = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let mut tokens = Vec::new();
     while let Some(first) = rest.chars().next() {
         let length = match first {
             '/' if rest.starts_with("//") => rest.find('\n'),
             '\'' if rest.starts_with("'\"'") => Some(3),
             '"' => length_of_string(rest),
-            _ if is_of_word(first) => rest.find(|sign: char| !is_of_word(sign)),
+            _ if is_of_word(first) => rest.find(|character: char| !is_of_word(character)),
             _ => Some(first.len_utf8()),
         };
         let (token, after) = rest.split_at(length.unwrap_or(rest.len()));
@@ -68,11 +68,11 @@ fn tokens(mut rest: &str) -> Vec<&str> {
 
 fn length_of_string(code: &str) -> Option<usize> {
     let mut is_escaped = false;
-    for (position, sign) in code.char_indices().skip(1) {
-        if sign == '"' && !is_escaped {
+    for (position, character) in code.char_indices().skip(1) {
+        if character == '"' && !is_escaped {
             return Some(position + 1);
         }
-        is_escaped = sign == '\\' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
     }
     None
 }
