@@ -160,7 +160,7 @@ fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
         ("dataSource", spec.data_source.is_some() || spec.data_source_ref.is_some()),
         ("volumeAttributesClassName", !spec.volume_attributes_class_name.is_empty()),
     ];
-    fields.into_iter().find(|(_, is_foreign)| *is_foreign).map(|(name, _)| name)
+    fields.into_iter().find(|(_, is_unsupported)| *is_unsupported).map(|(name, _)| name)
 }
 
 impl PersistentVolumeClaim {

@@ -428,9 +428,9 @@ mod tests {
     #[test]
     fn a_pod_waits_if_its_pvc_is_not_directory_backed() {
         let mut claims = Claims::default();
-        let mut foreign = PersistentVolumeClaim::clone(&claim("a", None));
-        foreign.spec.get_or_insert_default().storage_class_name = "nfs".to_owned();
-        claims.apply(Delta::Added(Arc::new(foreign)));
+        let mut nfs_claim = PersistentVolumeClaim::clone(&claim("a", None));
+        nfs_claim.spec.get_or_insert_default().storage_class_name = "nfs".to_owned();
+        claims.apply(Delta::Added(Arc::new(nfs_claim)));
         let pod = pod(&["a"]);
         let modified = claims.for_planner(&pod);
         assert!(modified.claim_problem.is_some_and(|why| why.contains("class \"nfs\" does not exist")));

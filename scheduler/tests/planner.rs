@@ -281,15 +281,15 @@ fn preemption_attempts_do_not_cause_extra_reports() {
     let mut planner = planner();
     planner.observe(node("a", "1", "40Gi"));
     planner.observe(pod_event(&with_priority("high", "2", 10)));
-    let mut told_at = Vec::new();
+    let mut reported_at = Vec::new();
     for now_ms in (0..10_000).step_by(1_000) {
         planner.observe(bound(&with_priority(&format!("low-{now_ms}"), "10m", 0), "a"));
         if !describe(planner.plan(now_ms, 100)).is_empty() {
-            told_at.push(now_ms);
+            reported_at.push(now_ms);
         }
     }
 
-    assert_eq!(told_at, [0, 5_000]);
+    assert_eq!(reported_at, [0, 5_000]);
 }
 
 #[test]

@@ -308,7 +308,7 @@ fn scheduling_is_interleaved_with_query_processing() {
 
             match all.continue_diagnosis(task) {
                 DiagnosisProgress::More(more) => tasks.push(more),
-                DiagnosisProgress::Done(answer) => responses.push(answer.expect("it is known")),
+                DiagnosisProgress::Done(response) => responses.push(response.expect("it is known")),
             }
         }
     }
@@ -317,8 +317,8 @@ fn scheduling_is_interleaved_with_query_processing() {
     // few.
     assert!((8 * 40..8 * 44).contains(&slices), "{slices}");
 
-    for answer in responses {
-        let PodState::Waits(Diagnosis { why, remedies, tried, .. }) = answer else { panic!("{answer:?}") };
+    for response in responses {
+        let PodState::Waits(Diagnosis { why, remedies, tried, .. }) = response else { panic!("{response:?}") };
         assert_eq!((why.nodes.len(), remedies.len()), (5_000, 5_000));
         // The search for victims examines at most 20,000 pods. These are on 1,000 nodes, or on fewer if new pods have
         // come.

@@ -34,7 +34,7 @@ fn cells_are_those_of_kubectl() {
 
     let time = "1970-01-01T00:00:10Z";
     let maintenance = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
-    let cared =
+    let maintained =
         |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": maintenance.to_string()}}});
     let available =
         |status: &str| json!({"status": {"conditions": [{"type": "Available", "status": status, "reason": "Why"}]}});
@@ -55,9 +55,9 @@ fn cells_are_those_of_kubectl() {
             "CONTROLLER",
             "statefulset.apps/db",
         ),
-        (Kind::BackupDestination, cared("u"), "USED", "2.0KiB"),
-        (Kind::BackupDestination, cared("u"), "LAST CHECK", "50s (damage)"),
-        (Kind::BackupDestination, cared("other"), "USED", "<none>"),
+        (Kind::BackupDestination, maintained("u"), "USED", "2.0KiB"),
+        (Kind::BackupDestination, maintained("u"), "LAST CHECK", "50s (damage)"),
+        (Kind::BackupDestination, maintained("other"), "USED", "<none>"),
         (Kind::BackupPlan, json!({"spec": {"suspend": true}, "status": {"phase": "Failed"}}), "STATUS", "Suspended"),
         (Kind::BackupPlan, json!({"status": {"phase": "Failed"}}), "STATUS", "Failed"),
         (

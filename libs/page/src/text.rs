@@ -32,13 +32,14 @@ pub(crate) fn cut(text: &str) -> Cow<'_, str> {
 
 /// Removes the colours (`ESC [ … m`) from a line of a log. Other escape sequences stay, and become visible.
 pub(crate) fn without_colours(line: &str) -> String {
-    let mut pieces = line.split("\x1b[");
-    let mut plain = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let after_numbers = piece.trim_start_matches(|next: char| next.is_ascii_digit() || matches!(next, ';' | ':'));
+    let mut fragments = line.split("\x1b[");
+    let mut plain = fragments.next().unwrap_or_default().to_owned();
+    for fragment in fragments {
+        let after_numbers =
+            fragment.trim_start_matches(|next: char| next.is_ascii_digit() || matches!(next, ';' | ':'));
         match after_numbers.strip_prefix('m') {
             Some(rest) => plain.push_str(rest),
-            None => plain.extend(["\x1b[", piece]),
+            None => plain.extend(["\x1b[", fragment]),
         }
     }
 

@@ -106,8 +106,8 @@ fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
     if data.standby_policy().is_some() {
         // Without a node's report, only a standby copy that is still syncing shows that the disk has the requested
         // size.
-        let is_in_doubt = data.standby.is_none() || !data.standby_problem.is_empty() || claim.is_lost();
-        return data.disk_bytes.map_or(is_in_doubt, |bytes| size >= Quantity::from_size(bytes));
+        let is_uncertain = data.standby.is_none() || !data.standby_problem.is_empty() || claim.is_lost();
+        return data.disk_bytes.map_or(is_uncertain, |bytes| size >= Quantity::from_size(bytes));
     }
     let capacity = claim.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE));
     capacity.and_then(|text| text.parse::<Quantity>().ok()).is_some_and(|capacity| size > capacity)

@@ -443,7 +443,7 @@ impl Core {
             return;
         }
 
-        let place = entry.node;
+        let assigned_node = entry.node;
         let assumed = entry.assumed;
         let only_nominated = entry.only_nominated;
         let old = entry.class;
@@ -455,7 +455,7 @@ impl Core {
 
         self.leave_class(old);
         self.join_class(class);
-        if let Some(node) = place {
+        if let Some(node) = assigned_node {
             self.add_to_node(pod, node, assumed);
             if only_nominated {
                 self.mark_nominated(pod);

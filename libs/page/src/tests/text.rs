@@ -6,7 +6,7 @@ use crate::text::*;
 /// All concatenations of at most `length` of these fragments.
 fn all_texts(fragments: &[&str], length: usize) -> Vec<String> {
     let shorter = if length == 0 { Vec::new() } else { all_texts(fragments, length - 1) };
-    let longer = shorter.iter().flat_map(|text| fragments.iter().map(move |piece| format!("{text}{piece}")));
+    let longer = shorter.iter().flat_map(|text| fragments.iter().map(move |fragment| format!("{text}{fragment}")));
     longer.chain([String::new()]).collect()
 }
 

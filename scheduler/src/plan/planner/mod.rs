@@ -230,7 +230,7 @@ impl Planner {
                     self.remove_from_gang(&info);
                 }
                 self.core.apply(Event::PodGone(Arc::clone(&uid)));
-                self.victim_gone(&uid);
+                self.on_victim_removed(&uid);
             }
             other => self.core.apply(other),
         }
@@ -290,7 +290,7 @@ impl Planner {
         let terminal = info.terminal;
         self.core.apply(Event::Pod(info));
         if terminal {
-            self.victim_gone(&uid);
+            self.on_victim_removed(&uid);
         }
 
         self.apply_nomination(&uid);

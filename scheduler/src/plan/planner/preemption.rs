@@ -191,7 +191,7 @@ impl Planner {
 
     /// Handles a terminated pod. If it was a preemptor's last victim, the preemptor becomes ready. It stays nominated
     /// until the planner schedules it.
-    pub(super) fn victim_gone(&mut self, uid: &str) {
+    pub(super) fn on_victim_removed(&mut self, uid: &str) {
         for (preemptor, pending) in &mut self.pending_preemptions {
             if pending.victims.remove(uid)
                 && pending.victims.is_empty()

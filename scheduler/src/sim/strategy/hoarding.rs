@@ -172,8 +172,8 @@ impl Hoarding {
         let mut free = world.free()[node as usize];
         let mut wanted = Vec::new();
         let parts = &world.job(job).parts;
-        for (unit, place, allocated_parts) in world.open_units(job) {
-            if place.is_some_and(|place| place != node) {
+        for (unit, assigned_node, allocated_parts) in world.open_units(job) {
+            if assigned_node.is_some_and(|assigned_node| assigned_node != node) {
                 continue;
             }
 
