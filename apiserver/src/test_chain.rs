@@ -8,7 +8,7 @@ use minipod_api_types::WebhookClientConfig;
 use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, Limits, reflector};
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::{Storage, watch_client_options};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -45,7 +45,7 @@ impl TestChain {
         tokio::spawn(reflector::sync_with_store(Arc::clone(&cache), storage.clone(), shutdown));
         until(|| cache.unhealthy_reason().is_none()).await;
 
-        let access = AccessControl::new(Arc::clone(&cache), PkiSlot::default(), None);
+        let access = AccessControl::new(Arc::clone(&cache), SharedPki::default(), None);
         let registry = Arc::new(Registry::new(storage, cache, &metrics));
         let (recorder, events) = Recorder::new(&metrics);
         let binder = Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics)));

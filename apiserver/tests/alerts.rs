@@ -17,7 +17,7 @@ use minipod_proto::{
     manifest,
     v1::{AlarmTestRequest, ObjectMeta, Secret, UpdateRequest, alarms_client::AlarmsClient},
 };
-use receiver::{AlarmReceiver, ReceiverBehavior, URL_SECRET, transitions_in};
+use receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET, transitions_in};
 use serde_json::{Value as Json, json};
 
 use crate::support::{Cluster, Etcd, Server, config, create, delete, eventually, get};
@@ -27,7 +27,7 @@ fn shorten_thresholds(config: &mut Config) {
     config.settings.values.has_controllers = false;
 }
 
-async fn add_target(server: &Server, name: &str, receiver: &AlarmReceiver, mut spec: Json) {
+async fn add_target(server: &Server, name: &str, receiver: &AlertReceiver, mut spec: Json) {
     let meta = |namespace: &str| ObjectMeta { namespace: namespace.into(), name: name.into(), ..ObjectMeta::default() };
     let data = [("url".to_owned(), receiver.url().into())].into();
     let secret = Secret { metadata: Some(meta("kube-system")), data, ..Secret::default() };
@@ -69,9 +69,9 @@ async fn status_when(server: &Server, name: &str, holds: fn(&AlarmTargetStatus) 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_is_sent_once_despite_failing_receivers_and_a_restart() {
     let mut cluster = Cluster::with(shorten_thresholds).await;
-    let good = AlarmReceiver::start().await;
-    let hanging = AlarmReceiver::start().await;
-    let away = AlarmReceiver::start().await;
+    let good = AlertReceiver::start().await;
+    let hanging = AlertReceiver::start().await;
+    let away = AlertReceiver::start().await;
     hanging.set_behavior(ReceiverBehavior::Hanging);
     away.set_behavior(ReceiverBehavior::Answering("404 No".into(), format!("Cannot POST {}", away.url())));
     cluster.server.until_cache_is_filled().await;
@@ -117,8 +117,8 @@ async fn a_heartbeat_needs_no_write_and_a_store_outage_triggers_an_alert() {
     hasty.pki.dir = dir.path().to_owned();
     let server = Server::start(hasty.clone()).await;
     server.pki.wait().await;
-    let chat = AlarmReceiver::start().await;
-    let alive = AlarmReceiver::start().await;
+    let chat = AlertReceiver::start().await;
+    let alive = AlertReceiver::start().await;
     add_target(&server, "chat", &chat, webhook()).await;
     add_target(&server, "alive", &alive, json!({"format": "Heartbeat", "heartbeatSeconds": 1})).await;
     status_when(&server, "alive", |status| status.delivered_at.is_some()).await;
@@ -146,7 +146,7 @@ async fn a_heartbeat_needs_no_write_and_a_store_outage_triggers_an_alert() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_test_reports_the_answer_of_the_receiver() {
     let cluster = Cluster::start().await;
-    let receiver = AlarmReceiver::start().await;
+    let receiver = AlertReceiver::start().await;
     add_target(&cluster.server, "chat", &receiver, json!({"format": "Slack"})).await;
     let mut api = AlarmsClient::new(cluster.server.channel().await);
     let of = |name: &str| AlarmTestRequest { name: name.into(), ..AlarmTestRequest::default() };

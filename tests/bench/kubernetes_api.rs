@@ -9,7 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use minictl::local::Store;
 use minipod_tests::plane::{ControlPlane, Port};
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use serde_json::{Value as Json, json};
 
 use super::{millis, print_measurement};
@@ -35,7 +35,7 @@ pub async fn run() -> Result<(), String> {
 }
 
 async fn measure(prefix: &str, mut plane: ControlPlane) -> Result<(), String> {
-    let rest = Rest::to(plane.admin())?;
+    let rest = RestClient::to(plane.admin())?;
     let report = |key: &str, value| print_measurement(&format!("{prefix}{key}"), value);
     rest.until_ready().await;
     tokio::time::sleep(SETTLE).await;
@@ -88,7 +88,7 @@ fn pod(number: usize) -> Json {
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}})
 }
 
-pub async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize) -> Json) -> Result<(), String> {
+pub async fn create_all(rest: &RestClient, path: &str, count: usize, object: fn(usize) -> Json) -> Result<(), String> {
     let create = async |number| match rest.send("POST", path, JSON, object(number).to_string()).await? {
         (201, _) => Ok(()),
         other => Err(format!("POST {path}: {other:?}")),
@@ -97,7 +97,7 @@ pub async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize)
 }
 
 /// Follows the bound pods until there are all. A server may end the watch of a slow client, so it may begin anew.
-pub async fn until_bound(rest: &Rest, pods: &str, count: usize) -> Result<(), String> {
+pub async fn until_bound(rest: &RestClient, pods: &str, count: usize) -> Result<(), String> {
     loop {
         let path = format!("{pods}?watch=1&fieldSelector=spec.nodeName!=");
         let mut events = rest.open("GET", &path, JSON, String::new()).await?.into_body();
@@ -112,7 +112,7 @@ pub async fn until_bound(rest: &Rest, pods: &str, count: usize) -> Result<(), St
 }
 
 /// The memory while many clients watch all pods and read nothing, and while pods are created.
-async fn with_watchers(plane: &ControlPlane, rest: &Rest) -> Result<f64, String> {
+async fn with_watchers(plane: &ControlPlane, rest: &RestClient) -> Result<f64, String> {
     let (_, list) = rest.send("GET", &format!("{POD_PATH}?limit=1"), JSON, String::new()).await?;
     let list: Json = serde_json::from_slice(&list).map_err(|error| format!("the list of pods: {error}"))?;
     let path = format!(
@@ -122,7 +122,7 @@ async fn with_watchers(plane: &ControlPlane, rest: &Rest) -> Result<f64, String>
 
     let mut watches = Vec::new();
     for _ in 0..WATCH_CONNECTIONS {
-        let connection = Rest::to(plane.admin())?;
+        let connection = RestClient::to(plane.admin())?;
         for _ in 0..WATCHES_PER_CONNECTION {
             watches.push(connection.open("GET", &path, JSON, String::new()).await?);
         }

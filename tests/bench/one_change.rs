@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use minictl::local::Store;
 use minipod_proto::v1::ExplainRouteRequest;
 use minipod_tests::plane::{ControlPlane, Port};
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use serde_json::{Value as Json, json};
@@ -75,7 +75,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
 
 async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
     let plane = ControlPlane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
-    let rest = Rest::to(plane.admin())?;
+    let rest = RestClient::to(plane.admin())?;
     let meter = CpuMeter::of(plane.apiserver_pid())?;
     let few = usize::from(flags.objects);
     let changes = usize::from(flags.changes);
@@ -148,17 +148,17 @@ impl Case {
     }
 }
 
-async fn create(rest: &Rest, case: Case, numbers: Range<usize>) -> Result<(), String> {
+async fn create(rest: &RestClient, case: Case, numbers: Range<usize>) -> Result<(), String> {
     let objects = stream::iter(numbers.flat_map(|number| case.objects(number)));
     objects.map(|(path, object)| send(rest, "POST", path, JSON, object)).buffer_unordered(AT_ONCE).try_collect().await
 }
 
-async fn change(rest: &Rest, case: Case, step: usize) -> Result<(), String> {
+async fn change(rest: &RestClient, case: Case, step: usize) -> Result<(), String> {
     let (collection, patch) = case.patch(step);
     send(rest, "PATCH", &format!("{collection}/{CHANGED}"), "application/merge-patch+json", patch).await
 }
 
-pub async fn send(rest: &Rest, method: &str, path: &str, media_type: &str, body: Json) -> Result<(), String> {
+pub async fn send(rest: &RestClient, method: &str, path: &str, media_type: &str, body: Json) -> Result<(), String> {
     match rest.send(method, path, media_type, body.to_string()).await? {
         (200 | 201, _) => Ok(()),
         other => Err(format!("{method} {path}: {other:?}")),
@@ -167,7 +167,7 @@ pub async fn send(rest: &Rest, method: &str, path: &str, media_type: &str, body:
 
 /// Fails unless the API server acts on the objects, because a change of an object that it ignores would look cheap.
 async fn check_effect(plane: &ControlPlane, case: Case, count: usize, step: usize) -> Result<(), String> {
-    let rest = Rest::to(plane.admin())?;
+    let rest = RestClient::to(plane.admin())?;
     let (things, found, wanted) = match case {
         Case::Claim => {
             let claims = list(&rest, CLAIMS).await?;
@@ -196,7 +196,7 @@ async fn check_effect(plane: &ControlPlane, case: Case, count: usize, step: usiz
     if found == wanted { Ok(()) } else { Err(format!("there are {found} {things}, want {wanted}")) }
 }
 
-async fn list(rest: &Rest, path: &str) -> Result<Vec<Json>, String> {
+async fn list(rest: &RestClient, path: &str) -> Result<Vec<Json>, String> {
     let (status, body) = rest.send("GET", path, JSON, String::new()).await?;
     let mut list: Json = serde_json::from_slice(&body).map_err(|error| format!("GET {path}: {status}: {error}"))?;
     list["items"].as_array_mut().map(std::mem::take).ok_or_else(|| format!("GET {path}: {list}"))

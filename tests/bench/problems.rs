@@ -11,7 +11,7 @@ use minipod_client::{Client, Query};
 use minipod_proto::v1::{Namespace, ProblemList, Time};
 use minipod_tests::kernel;
 use minipod_tests::plane::{ControlPlane, Port};
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use serde_json::{Value as Json, json};
 
 use super::kubernetes_api::{create_all, node};
@@ -61,7 +61,7 @@ pub async fn run() -> Result<(), String> {
 
 struct MeasuredPlane {
     plane: ControlPlane,
-    rest: Rest,
+    rest: RestClient,
     client: Client,
     meter: CpuMeter,
 }
@@ -69,7 +69,7 @@ struct MeasuredPlane {
 impl MeasuredPlane {
     async fn start() -> Result<MeasuredPlane, String> {
         let plane = ControlPlane::start_with(Store::Embedded, Port::Secure, Path::new("."), &FLAGS)?;
-        let rest = Rest::to(plane.admin())?;
+        let rest = RestClient::to(plane.admin())?;
         let client = plane.admin().client()?;
         rest.until_ready().await;
         Ok(MeasuredPlane { meter: CpuMeter::of(plane.apiserver_pid())?, plane, rest, client })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::kernel;
-use minipod_tests::rest::Rest;
+use minipod_tests::rest::RestClient;
 use minipod_tests::target::Target;
 
 use super::{TICKS_PER_S, dense_node, print_measurement};
@@ -50,7 +50,7 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
     }
 
     let kubeconfig = cluster.local.admin_kubeconfig();
-    let api = Rest::to(&Target::read(&kubeconfig)?)?;
+    let api = RestClient::to(&Target::read(&kubeconfig)?)?;
     let get = async |page: &str| match api
         .send("GET", &format!("/api/v1/nodes/node/proxy/{page}"), "*/*", String::new())
         .await?

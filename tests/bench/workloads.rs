@@ -12,7 +12,7 @@ use minipod_proto::v1::{Document, Object};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::plane::{ControlPlane, Port};
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use minipod_tests::{kernel, wait};
 use nix::sched::{CloneFlags, setns};
 use serde_json::{Value as Json, json};
@@ -69,7 +69,7 @@ async fn deployments() -> Result<(), String> {
     let (mut peer, _) = ControlPlane::start_kubernetes(Path::new("."), &[]).await?;
     peer.start_client("kube-scheduler", &[])?;
     peer.start_client("kube-controller-manager", &[ControlPlane::WITHOUT_NODE_CONTROLLER])?;
-    let mut sides = [(Rest::to(ours.admin())?, Vec::new()), (Rest::to(peer.admin())?, Vec::new())];
+    let mut sides = [(RestClient::to(ours.admin())?, Vec::new()), (RestClient::to(peer.admin())?, Vec::new())];
     for (rest, _) in &sides {
         rest.until_ready().await;
         create_all(rest, "/api/v1/nodes", 100, node).await?;

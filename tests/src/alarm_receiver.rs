@@ -62,7 +62,7 @@ pub struct AlertTransition {
 }
 
 /// A running receiver. Dropping it ends all connections.
-pub struct AlarmReceiver {
+pub struct AlertReceiver {
     address: SocketAddr,
     state: Arc<ReceiverState>,
     task: JoinHandle<()>,
@@ -75,14 +75,14 @@ pub struct ReceiverState {
     requests: watch::Sender<Vec<ReceivedRequest>>,
 }
 
-impl AlarmReceiver {
+impl AlertReceiver {
     /// Starts a receiver on a free port of loopback.
-    pub async fn start() -> AlarmReceiver {
-        AlarmReceiver::on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port"))
+    pub async fn start() -> AlertReceiver {
+        AlertReceiver::on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port"))
     }
 
     /// Starts a receiver on a port that the test has opened, for API servers in other network namespaces.
-    pub fn on(listener: TcpListener) -> AlarmReceiver {
+    pub fn on(listener: TcpListener) -> AlertReceiver {
         let address = listener.local_addr().expect("an address");
         let behavior = watch::Sender::new(ReceiverBehavior::Taking);
         let state = Arc::new(ReceiverState { behavior, requests: watch::Sender::default() });
@@ -93,7 +93,7 @@ impl AlarmReceiver {
                 connections.spawn(Arc::clone(&shared).serve(stream));
             }
         });
-        AlarmReceiver { address, state, task }
+        AlertReceiver { address, state, task }
     }
 
     /// The URL, which ends with [`URL_SECRET`].
@@ -132,7 +132,7 @@ impl AlarmReceiver {
     }
 }
 
-impl Drop for AlarmReceiver {
+impl Drop for AlertReceiver {
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -15,15 +15,15 @@ pub const JSON: &str = "application/json";
 
 /// One HTTP/2 connection. Clones share it.
 #[derive(Clone)]
-pub struct Rest(Channel);
+pub struct RestClient(Channel);
 
-impl Rest {
+impl RestClient {
     /// A connection with the credentials of `target`. It opens with the first request.
     ///
     /// # Errors
     /// When the credentials cannot be used.
-    pub fn to(target: &Target) -> Result<Rest, String> {
-        target.channel(|endpoint| endpoint.tcp_nodelay(true)).map(Rest)
+    pub fn to(target: &Target) -> Result<RestClient, String> {
+        target.channel(|endpoint| endpoint.tcp_nodelay(true)).map(RestClient)
     }
 
     /// Sends a request, and returns the response before its body has been read. `media_type` becomes the header
@@ -47,7 +47,7 @@ impl Rest {
         channel.call(request).await.map_err(|error| format!("{method} {path}: {error:?}"))
     }
 
-    /// As [`Rest::open`], but returns the HTTP status code and the whole body.
+    /// As [`RestClient::open`], but returns the HTTP status code and the whole body.
     ///
     /// # Errors
     /// When the connection fails.

@@ -9,7 +9,7 @@ use minictl::local::{LocalCluster, NodeOptions, Options, Store};
 use minipod_clock::SHIFTS_VARIABLE;
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
-use minipod_tests::alarm_receiver::AlarmReceiver;
+use minipod_tests::alarm_receiver::AlertReceiver;
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
 use minipod_tests::{kernel, wait};
 
@@ -116,7 +116,7 @@ async fn an_alert_includes_container_logs_only_on_request() {
     cluster.until_output_has(&["problems"], "JobFailed").await;
 
     for (name, flags, log) in [("plain", &[][..], None), ("logs", &["--with-logs"], Some("last words"))] {
-        let receiver = AlarmReceiver::start().await;
+        let receiver = AlertReceiver::start().await;
         let add = ["alarms", "add", name, &receiver.url(), "--format=alertmanager", "--group-wait=1s", "--no-test"];
         let added = cluster.minictl(&[&add[..], flags].concat());
         assert!(added.status.success(), "{}", text(&added.stderr));

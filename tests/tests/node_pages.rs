@@ -2,7 +2,7 @@
 //! --features` runs this with cgroups of version 2. `kubectl/kubelet-port.txt` tests authentication and authorization.
 
 use minipod_tests::cluster::{Cluster, pod};
-use minipod_tests::rest::Rest;
+use minipod_tests::rest::RestClient;
 use minipod_tests::target::Target;
 use minipod_tests::wait;
 use serde_json::{Value as Json, json};
@@ -50,7 +50,7 @@ fn sample(page: &str, name: &str, label: &str) -> Result<f64, String> {
 async fn node_endpoints_agree_with_the_kernel() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");
-    let api = Rest::to(&target).expect("a connection");
+    let api = RestClient::to(&target).expect("a connection");
     let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
     assert_eq!(api.send("POST", claims, "application/json", CLAIM.to_owned()).await.expect("an answer").0, 201);
     cluster.create(pod(POD)).await;

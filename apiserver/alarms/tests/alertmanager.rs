@@ -15,7 +15,7 @@ use tokio::{
     process::Command,
 };
 
-use crate::{alarm_receiver::AlarmReceiver, delivery::receiver};
+use crate::{alarm_receiver::AlertReceiver, delivery::receiver};
 
 /// Our requests when two problems begin, when one is resolved, and when the other is resolved.
 fn our_requests() -> Vec<AlertRequest> {
@@ -86,7 +86,7 @@ fn comparable(body: &str) -> Json {
 
 #[tokio::test]
 async fn our_messages_equal_those_of_alertmanager() {
-    let (dir, server) = (tempfile::tempdir().expect("a directory"), AlarmReceiver::start().await);
+    let (dir, server) = (tempfile::tempdir().expect("a directory"), AlertReceiver::start().await);
     let config = json!({
         "route": {"receiver": "ops", "group_by": ["cluster"], "group_wait": "1s", "group_interval": "1s"},
         "receivers": [{"name": "ops", "webhook_configs": [{"url": server.url()}]}],

@@ -16,7 +16,7 @@ use tokio_rustls::{
     rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
 };
 
-use crate::alarm_receiver::{AlarmReceiver, ReceiverBehavior, URL_SECRET};
+use crate::alarm_receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET};
 
 pub fn receiver(values: &[(&str, &str)]) -> Result<Receiver, String> {
     Receiver::read(|key| values.iter().find(|pair| pair.0 == key).map_or("", |pair| pair.1).to_owned())
@@ -34,7 +34,7 @@ fn reason(delivery: &Delivery) -> &str {
 
 #[tokio::test]
 async fn a_request_has_the_method_and_the_credentials_of_its_target() {
-    let server = AlarmReceiver::start().await;
+    let server = AlertReceiver::start().await;
     let with_token = receiver(&[("url", &format!("\u{feff}{}?a=b\r\n", server.url())), ("token", "tk_1\n")]);
     let with_password = receiver(&[("url", &server.url().replace("//", "//me:p%40ss@"))]);
     let taken = Delivery { status: 200, answer: "ok".to_owned(), failure: None };
@@ -50,8 +50,8 @@ async fn a_request_has_the_method_and_the_credentials_of_its_target() {
 
 #[tokio::test]
 async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
-    let server = AlarmReceiver::start().await;
-    let elsewhere = AlarmReceiver::start().await;
+    let server = AlertReceiver::start().await;
+    let elsewhere = AlertReceiver::start().await;
     let url = format!("{}?key=qu%65ry-key", server.url());
     let receiver = receiver(&[("url", &url), ("token", "tk_token")]).expect("valid");
     let answering = |head: &str, body: &str| ReceiverBehavior::Answering(head.to_owned(), body.to_owned());
@@ -96,7 +96,7 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let acceptor =
         TlsAcceptor::from(Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key).expect("TLS")));
-    let server = AlarmReceiver::start().await;
+    let server = AlertReceiver::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     let state = server.state();

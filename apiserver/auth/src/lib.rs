@@ -44,7 +44,7 @@ pub mod tokens;
 use std::{fmt::Display, sync::Arc};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 
 pub use body::is_grpc;
 pub use caller::{Caller, Peer, PeerCredentials};
@@ -64,7 +64,7 @@ impl FlagError {
 /// The state needed to authenticate and authorize requests.
 pub struct AccessControl {
     cache: Arc<Cache>,
-    pki: PkiSlot,
+    pki: SharedPki,
     provider: Option<oidc::Provider>,
     long_calls: recheck::LongCalls,
     refusals: node_certificates::NodeRejections,
@@ -75,7 +75,7 @@ pub struct AccessControl {
 impl AccessControl {
     /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new `Access` admits only administrators.
     #[must_use]
-    pub fn new(cache: Arc<Cache>, pki: PkiSlot, provider: Option<oidc::Provider>) -> Arc<AccessControl> {
+    pub fn new(cache: Arc<Cache>, pki: SharedPki, provider: Option<oidc::Provider>) -> Arc<AccessControl> {
         let roles = roles::Roles::new(Arc::clone(&cache));
         let long_calls = recheck::LongCalls::default();
         Arc::new(AccessControl {

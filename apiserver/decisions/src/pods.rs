@@ -120,13 +120,13 @@ pub fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
 /// with each terminated pod that was created in the last five minutes.
 pub fn waits_after_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     const RECENT_MS: i64 = 5 * 60_000;
-    const LONGEST_PAUSE_MS: i64 = 30_000;
+    const MAX_BACKOFF_MS: i64 = 30_000;
     let now_ms = context.now.unix_ms();
     let ended = pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating());
     let recent: Vec<i64> =
         ended.map(|(pod, _)| created_ms(pod)).filter(|ms| (now_ms - RECENT_MS..=now_ms).contains(ms)).collect();
     let Some(last_ms) = recent.iter().max() else { return false };
-    let due = Time::from_unix_ms(last_ms + (50 << recent.len().min(10)).min(LONGEST_PAUSE_MS));
+    let due = Time::from_unix_ms(last_ms + (50 << recent.len().min(10)).min(MAX_BACKOFF_MS));
     !context.has_come(due, plan)
 }
 

@@ -12,7 +12,7 @@ use minipod_apiserver_auth::{
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::encryption_stage;
-use minipod_apiserver_pki::{Pki, PkiSlot};
+use minipod_apiserver_pki::{Pki, SharedPki};
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
     servers::{second_addresses, secure_addresses, without_encryption},
@@ -67,7 +67,7 @@ pub struct IdentitiesApi {
     /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
     /// The cluster's CA, once this API server has it.
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
     /// The identity of this API server.
     pub own: Identity,
     /// The datastore's members.

@@ -15,7 +15,7 @@ const CACHE_DURATION: Duration = Duration::from_secs(60);
 /// Timeout for the etcd's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of the response. etcd's metrics take some 150 kB.
-const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
+const RESPONSE_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The last known quota of a member, with the time at which it was read.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ async fn fetch_metrics(address: &str, access: &EtcdAccess) -> std::io::Result<St
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
     stream.flush().await?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_LIMIT_BYTES).read_to_end(&mut answer).await?;
+    stream.take(RESPONSE_LIMIT_BYTES).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 

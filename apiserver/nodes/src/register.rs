@@ -244,7 +244,7 @@ impl Registrar {
 
         for _ in 0..ATTEMPTS {
             let reading = self.reading_ranges.lock().await;
-            let read = if self.ranges.is_known() { None } else { Some(self.given().await?) };
+            let read = if self.ranges.is_known() { None } else { Some(self.allocated_ranges().await?) };
             let cache = &self.registry.cache;
             let exists_or_has_pods =
                 |node: &str| cache.has(Kind::Node, node) || cache.ledgers(std::iter::once(node))[0].is_some();
@@ -308,7 +308,7 @@ impl Registrar {
     }
 
     /// Reads all ranges with an owner.
-    async fn given(&self) -> Result<RangeOwners, ApiError> {
+    async fn allocated_ranges(&self) -> Result<RangeOwners, ApiError> {
         let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
         let mut given = RangeOwners::new();
         for item in items {

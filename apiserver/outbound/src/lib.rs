@@ -19,7 +19,7 @@ mod webhooks;
 
 use std::sync::{Arc, Mutex};
 
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
 
@@ -32,7 +32,7 @@ pub use self::{
 pub struct Outbound {
     registry: Arc<Registry>,
     tunnels: Arc<Tunnels>,
-    pki: PkiSlot,
+    pki: SharedPki,
     pool: pool::Pool,
     adapters: adapters::Adapters,
     available: Mutex<aggregated::AvailableServers>,
@@ -40,7 +40,7 @@ pub struct Outbound {
 
 impl Outbound {
     /// Requests reach pods through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot) -> Outbound {
+    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: SharedPki) -> Outbound {
         Outbound {
             registry,
             tunnels,

@@ -45,7 +45,7 @@ pub use serving::hosts;
 pub struct Pki {
     /// The CA, which issues certificates.
     pub authority: CertificateAuthority,
-    /// The shared files as they were when this server started. [`PkiSlot::shared`] also has the keys of later
+    /// The shared files as they were when this server started. [`SharedPki::shared`] also has the keys of later
     /// rotations.
     pub shared: SharedFiles,
     /// The certificate that this server presents to clients.
@@ -132,7 +132,7 @@ pub fn tls_certificates(
 
 /// A shared handle through which the server's components get the [`Pki`] once it exists.
 #[derive(Clone, Default)]
-pub struct PkiSlot {
+pub struct SharedPki {
     pki: watch::Sender<Option<Arc<Pki>>>,
     /// The Secret encryption keys. A server may have them without the CA.
     pub keys: SharedKeyring,
@@ -142,7 +142,7 @@ pub struct PkiSlot {
     pub purged_revision: watch::Sender<i64>,
 }
 
-impl PkiSlot {
+impl SharedPki {
     /// The shared files, with all Secret encryption keys that this server has now. A file that this server lacks is
     /// empty.
     #[must_use]

@@ -55,7 +55,7 @@ use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::KeyManager};
 use minipod_apiserver_nodes::session::SessionContext;
 use minipod_apiserver_outbound::Outbound;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_tunnels::{
     Tunnels,
     relay::Dialer,
@@ -120,7 +120,7 @@ pub struct RunningServer {
     /// The address of the secure port.
     pub secure: Option<SocketAddr>,
     /// The cluster's CA and this server's certificate, once the server has them.
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
     /// The address of /healthz and /metrics.
     pub metrics_address: Option<SocketAddr>,
     /// Completes when the server has stopped.
@@ -147,7 +147,7 @@ struct Components {
     tunnels: Arc<Tunnels>,
     members: Members,
     metrics: Arc<Metrics>,
-    pki: PkiSlot,
+    pki: SharedPki,
     key_manager: Arc<KeyManager>,
     snapshots: Option<Arc<Snapshotter>>,
     image_replicas: ImageReplicas,
@@ -218,7 +218,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     state_metrics::register(&metrics, Arc::clone(&cache));
 
     // The server reaches nodes through its own sessions, and through relays to other API servers.
-    let slot = PkiSlot::default();
+    let slot = SharedPki::default();
     let (identity, tls) = advertise::identity(config, ports.plaintext_address, ports.secure_address)?;
     let sessions = Sessions::new(identity, Arc::clone(&cache), &metrics);
     let dialer = Dialer { tls, pki: slot.clone() };

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr};
 
 use futures_util::future::OptionFuture;
 use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind, PlaintextAccess};
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_component_base::{ip, shutdown::Shutdown};
 use tokio::{net::TcpListener, sync::mpsc};
 
@@ -62,7 +62,7 @@ impl Ports {
 
     /// Accepts connections until the shutdown. The secure port opens as soon as this server has the cluster's CA. Until
     /// then its clients wait.
-    pub fn open(mut self, pki: PkiSlot, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
+    pub fn open(mut self, pki: SharedPki, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
         let (acceptor, connections) = Acceptor::new();
         if let Some((listener, rule)) = self.plaintext.take() {
             let acceptor = acceptor.clone();
@@ -72,7 +72,7 @@ impl Ports {
         connections
     }
 
-    async fn open_secure(self, pki: PkiSlot, acceptor: Acceptor) {
+    async fn open_secure(self, pki: SharedPki, acceptor: Acceptor) {
         let Some(listener) = &self.secure else { return };
         let pki = self.prepare_during(pki.wait()).await;
         let listener_kind = match ListenerKind::secure(pki.own.clone(), pki.clients.clone()) {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::{
@@ -22,7 +22,7 @@ const CA_DATA_KEY: &str = "ca.crt";
 /// Creates the objects that a namespace lacks, and corrects a ConfigMap with other data.
 pub(crate) struct AccountController {
     pub chain: Arc<WriteChain>,
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
 }
 
 impl Controller for AccountController {

@@ -11,7 +11,7 @@ use minipod_apiserver_outbound::{
     Outbound,
     aggregated::{AggregatedServer, EXTRA_HEADERS, GROUP_HEADER, USER_HEADER},
 };
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -43,7 +43,7 @@ const AUTH_CONFIG_MAP: &str = "extension-apiserver-authentication";
 pub(crate) struct ApiServiceController {
     pub chain: Arc<WriteChain>,
     pub outbound: Arc<Outbound>,
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
     pub metrics: Arc<Registry>,
 }
 

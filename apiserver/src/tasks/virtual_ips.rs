@@ -9,7 +9,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_pki::{Pki, PkiSlot};
+use minipod_apiserver_pki::{Pki, SharedPki};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::lock;
@@ -31,7 +31,7 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 /// Has one task, for the whole pool.
 pub(crate) struct VirtualIpController {
     pub chain: Arc<WriteChain>,
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
     /// This server's secure port.
     pub api_port: u16,
     pub lists: watch::Sender<Option<MovingAddresses>>,

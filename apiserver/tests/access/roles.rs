@@ -4,7 +4,7 @@ use std::{convert::Infallible, sync::Arc, time::SystemTime};
 
 use minipod_apiserver_auth::{AccessControl, Peer, PeerCredentials, middleware::AuthLayer};
 use minipod_apiserver_cache::{Cache, Limits};
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::{
     Certificate, User,
@@ -238,7 +238,7 @@ async fn constrained_impersonation_needs_permissions_for_the_identity_and_the_re
 
 #[tokio::test]
 async fn a_server_that_has_not_read_its_store_decides_nothing() {
-    let access = AccessControl::new(Cache::new(Limits::default(), &Default::default()), PkiSlot::default(), None);
+    let access = AccessControl::new(Cache::new(Limits::default(), &Default::default()), SharedPki::default(), None);
     let service = tower::service_fn(|_| async { Ok::<_, Infallible>(Status::ok("").into_http::<Body>()) });
     let guard = AuthLayer::new(access, None, None, Default::default()).layer(service);
     let code = async |user, call: &str| {

@@ -15,7 +15,7 @@ use std::{
 use minipod_apiserver::serve::{self, Config, RunningServer, StoreBackend};
 use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_cache::Limits;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::{RawEvent, Storage};
 use minipod_apiserver_write::settings::{ConfiguredSettings, Setting};
 use minipod_component_base::shutdown::{Shutdown, Trigger};
@@ -144,7 +144,7 @@ pub struct Server {
     pub metrics: SocketAddr,
     /// The address of the secure port, if the configuration has one.
     pub secure: Option<SocketAddr>,
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
     trigger: Option<Trigger>,
     running: Option<RunningServer>,
 }

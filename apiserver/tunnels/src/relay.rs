@@ -10,7 +10,7 @@ use std::{pin::Pin, time::Duration};
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::SessionRecord;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_component_base::grpc_service;
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
@@ -46,7 +46,7 @@ pub struct Dialer {
     /// The certificates of the datastore's members, for connections to their peer addresses.
     pub tls: Option<PeerTls>,
     /// This server's certificate, for the TLS ports of other API servers.
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
 }
 
 /// Why a relay failed.
@@ -139,12 +139,12 @@ fn set_up(endpoint: Endpoint) -> Endpoint {
 #[derive(Clone)]
 pub struct RelayApi {
     tunnels: Arc<Tunnels>,
-    pki: PkiSlot,
+    pki: SharedPki,
 }
 
 impl RelayApi {
     /// Creates the service.
-    pub fn new(tunnels: Arc<Tunnels>, pki: PkiSlot) -> RelayApi {
+    pub fn new(tunnels: Arc<Tunnels>, pki: SharedPki) -> RelayApi {
         RelayApi { tunnels, pki }
     }
 }

@@ -91,7 +91,7 @@ pub struct PlannedService {
     /// The uploads that its pods wait for, unless the PVC is already populated.
     pub uploads: Vec<PlannedUpload>,
     /// Its access points from outside the cluster.
-    pub entrances: Vec<AccessPoint>,
+    pub access_points: Vec<AccessPoint>,
 }
 
 /// A service that another one waits for.

@@ -20,7 +20,7 @@ pub(crate) struct PodContext<'a> {
     pub images: &'a PinnedImages,
     pub volumes: SharedVolumes<'a>,
     pub contents: BTreeMap<String, ContentObject>,
-    pub entrances: ProjectAccessPoints<'a>,
+    pub access_points: ProjectAccessPoints<'a>,
     /// The project has more than one pod.
     pub has_peers: bool,
 }
@@ -33,7 +33,7 @@ pub(crate) fn of_group<'a>(
     let mut pod = PodDraft::default();
     let leader = group.leader();
     let names = group.names();
-    let mut open_rules = Vec::from_iter(pod_context.entrances.publish(draft, leader));
+    let mut open_rules = Vec::from_iter(pod_context.access_points.publish(draft, leader));
     for member in &group.members {
         let service = member.service;
         let diagnostics = &mut draft.diagnostics;
@@ -49,7 +49,7 @@ pub(crate) fn of_group<'a>(
         MountTranslator { draft, shared: &pod_context.volumes, member, container: &mut container, pod: &mut pod }
             .mount_all();
         files::mount_contents(draft, member, &pod_context.contents, (&mut container, &mut pod));
-        open_rules.extend(pod_context.entrances.route(draft, member, leader));
+        open_rules.extend(pod_context.access_points.route(draft, member, leader));
 
         if let Some(probe) = container.readiness_probe.as_deref().filter(|_| is_awaited_in_pod(member, group)) {
             // The other containers start only when the startup probe of a sidecar has passed.

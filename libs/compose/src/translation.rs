@@ -64,7 +64,7 @@ pub fn translate(
         images,
         volumes: SharedVolumes::of(&mut draft),
         contents: files::content_objects(&mut draft),
-        entrances: ProjectAccessPoints { has_gateway, ..ProjectAccessPoints::default() },
+        access_points: ProjectAccessPoints { has_gateway, ..ProjectAccessPoints::default() },
         has_peers: groups.len() + project.inactive_services.len() > 1,
     };
     let mut pods: Vec<PodDraft> =
@@ -141,7 +141,7 @@ fn add_workload<'a>(
             build: member.service.build.clone(),
             waits_for: waits_for.clone(),
             uploads: pod.uploads.clone(),
-            entrances: pod_context.entrances.of_services.remove(member.name).unwrap_or_default(),
+            access_points: pod_context.access_points.of_services.remove(member.name).unwrap_or_default(),
         })
         .collect();
     let is_loaded =

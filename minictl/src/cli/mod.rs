@@ -93,7 +93,7 @@ enum Command {
     Problems(problems::ProblemsArgs),
     /// Send alerts about problems to a webhook, Slack or ntfy, or ping a heartbeat URL.
     #[command(subcommand, visible_alias = "alerts")]
-    Alarms(alarms::AlarmsCommand),
+    Alarms(alarms::AlertsCommand),
     /// Diagnose a pod, workload, Service, Sidecar or URL, or locate the data of a volume.
     Why(why::WhyArgs),
     /// Serve a read-only web dashboard of the cluster, its workloads and its problems.

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use minipod_tests::wait;
 use serde_json::{Value as Json, json};
 
@@ -23,7 +23,7 @@ const KUBELET_PERIOD: Duration = Duration::from_secs(1);
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// Prints the results of the side that `rest` leads to. Fails unless all `daemons` have run until the end.
-pub async fn run(rest: &Rest, load: &Load, daemons: &[&str]) -> Result<(), String> {
+pub async fn run(rest: &RestClient, load: &Load, daemons: &[&str]) -> Result<(), String> {
     let rest_time = Duration::from_secs(load.rest_s);
     let pods = u32::from(load.pods);
     warm_up(rest).await?;
@@ -75,7 +75,7 @@ impl CpuMeter {
 }
 
 /// Starts and removes one pod. The node then has its bridge, its cgroups and the unpacked image.
-async fn warm_up(rest: &Rest) -> Result<(), String> {
+async fn warm_up(rest: &RestClient) -> Result<(), String> {
     rest.until_ready().await;
     until_status(rest, "/api/v1/namespaces/default/serviceaccounts/default", 200).await;
     start_pod(rest, "warm-up").await?;
@@ -85,7 +85,7 @@ async fn warm_up(rest: &Rest) -> Result<(), String> {
     Ok(())
 }
 
-async fn until_status(rest: &Rest, path: &str, wanted: u16) {
+async fn until_status(rest: &RestClient, path: &str, wanted: u16) {
     let has_status = async || match rest.send("GET", path, JSON, String::new()).await? {
         (status, _) if status == wanted => Ok(()),
         other => Err(format!("{other:?}")),
@@ -94,7 +94,7 @@ async fn until_status(rest: &Rest, path: &str, wanted: u16) {
 }
 
 /// Creates a pod, and returns the time from the request until a watcher sees the pod Ready.
-async fn start_pod(rest: &Rest, name: &str) -> Result<Duration, String> {
+async fn start_pod(rest: &RestClient, name: &str) -> Result<Duration, String> {
     let watch = format!("{PODS}?watch=1&fieldSelector=metadata.name={name}");
     let mut events = rest.open("GET", &watch, JSON, String::new()).await?.into_body();
     let body = pod(name).to_string();

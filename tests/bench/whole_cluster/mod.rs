@@ -13,7 +13,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
-use minipod_tests::rest::Rest;
+use minipod_tests::rest::RestClient;
 use minipod_tests::target::Target;
 
 use crate::{one_node, percentile, print_measurement};
@@ -82,13 +82,13 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
         Side::Minipod => {
             let cluster = one_node().await;
             let kubeconfig = cluster.local.admin_kubeconfig();
-            let rest = Rest::to(&Target::read(&kubeconfig)?)?;
+            let rest = RestClient::to(&Target::read(&kubeconfig)?)?;
             with_logs_on_failure(&kubeconfig, measure::run(&rest, load, MINIPOD_DAEMONS)).await
         }
         Side::Kubernetes => {
             let mut plane = kubernetes::start_control_plane().await?;
             let kubeconfig = plane.admin_kubeconfig();
-            let rest = Rest::to(plane.admin())?;
+            let rest = RestClient::to(plane.admin())?;
             with_logs_on_failure(&kubeconfig, kubernetes::start_node(&mut plane)).await?;
             with_logs_on_failure(&kubeconfig, measure::run(&rest, load, kubernetes::DAEMONS)).await
         }

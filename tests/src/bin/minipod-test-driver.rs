@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 const SOCKET: &str = "/var/lib/kubelet/plugins_registry/test.sock";
 
-type Answer<T = Empty> = tonic::Result<Response<T>>;
+type RpcResult<T = Empty> = tonic::Result<Response<T>>;
 
 #[derive(Clone)]
 struct Driver {
@@ -80,7 +80,7 @@ async fn pass(point: &str, handle: &str) -> tonic::Result<()> {
 }
 
 impl Driver {
-    async fn call(&self, name: &str, handle: &str, details: String, work: impl Fn() -> io::Result<()>) -> Answer {
+    async fn call(&self, name: &str, handle: &str, details: String, work: impl Fn() -> io::Result<()>) -> RpcResult {
         pass(&format!("before-{name}"), handle).await?;
         append("calls", &format!("{} {name} {handle} {details}", self.node))?;
         work()?;
@@ -95,19 +95,19 @@ impl Driver {
 
 #[tonic::async_trait]
 impl Node for Driver {
-    async fn node_get_info(&self, _: Request<Empty>) -> Answer<NodeInfo> {
+    async fn node_get_info(&self, _: Request<Empty>) -> RpcResult<NodeInfo> {
         pass("before-info", &self.node).await?;
         let topology = Some(Topology { labels: [(format!("{}/rack", self.name), self.node.clone())].into() });
         Ok(Response::new(NodeInfo { node_id: format!("id-of-{}", self.node), max_volumes: 30, topology }))
     }
 
-    async fn node_get_capabilities(&self, _: Request<Empty>) -> Answer<NodeCapabilities> {
+    async fn node_get_capabilities(&self, _: Request<Empty>) -> RpcResult<NodeCapabilities> {
         pass("before-capabilities", &self.node).await?;
         let entry = |capability: Capability| Entry { rpc: Some(Rpc { capability: capability.into() }) };
         Ok(Response::new(NodeCapabilities { entries: [Capability::Stage, Capability::Expand].map(entry).into() }))
     }
 
-    async fn node_stage_volume(&self, request: Request<StageRequest>) -> Answer {
+    async fn node_stage_volume(&self, request: Request<StageRequest>) -> RpcResult {
         let StageRequest { handle, staging_path, .. } = request.get_ref();
         let work = || {
             let attached = fs::read_to_string(state(&format!("attached-{handle}"))).unwrap_or_default();
@@ -118,7 +118,7 @@ impl Node for Driver {
         self.call("stage", handle, format!("{:?}", request.get_ref()), work).await
     }
 
-    async fn node_publish_volume(&self, request: Request<PublishRequest>) -> Answer {
+    async fn node_publish_volume(&self, request: Request<PublishRequest>) -> RpcResult {
         let PublishRequest { handle, staging_path, target_path, attributes, .. } = request.get_ref();
         let work = || {
             if let Some(device) = attributes.get("device") {
@@ -138,19 +138,19 @@ impl Node for Driver {
         self.call("publish", handle, format!("{:?}", request.get_ref()), work).await
     }
 
-    async fn node_expand_volume(&self, request: Request<ExpandRequest>) -> Answer {
+    async fn node_expand_volume(&self, request: Request<ExpandRequest>) -> RpcResult {
         let ExpandRequest { handle, target_path, .. } = request.get_ref();
         let work = || self.require(is_mounted(target_path)?, handle, "expanded without being published");
         self.call("expand", handle, format!("{:?}", request.get_ref()), work).await
     }
 
-    async fn node_unpublish_volume(&self, request: Request<UndoRequest>) -> Answer {
+    async fn node_unpublish_volume(&self, request: Request<UndoRequest>) -> RpcResult {
         let UndoRequest { handle, path } = request.get_ref();
         let lies = state(&format!("lie-{handle}")).exists();
         self.call("unpublish", handle, String::new(), || if lies { Ok(()) } else { unbind(path) }).await
     }
 
-    async fn node_unstage_volume(&self, request: Request<UndoRequest>) -> Answer {
+    async fn node_unstage_volume(&self, request: Request<UndoRequest>) -> RpcResult {
         let UndoRequest { handle, path } = request.get_ref();
         let work = || {
             let is_published = mount_points()?.iter().any(|point| point.ends_with(&format!("~csi/{handle}/mount")));
@@ -165,7 +165,7 @@ impl Node for Driver {
 
 #[tonic::async_trait]
 impl Registration for Driver {
-    async fn get_info(&self, _: Request<registration::Empty>) -> Answer<Plugin> {
+    async fn get_info(&self, _: Request<registration::Empty>) -> RpcResult<Plugin> {
         pass("before-register", &self.node).await?;
         let versions = vec!["1.0.0".to_owned()];
         Ok(Response::new(Plugin {
@@ -176,7 +176,7 @@ impl Registration for Driver {
         }))
     }
 
-    async fn notify_registration_status(&self, request: Request<Outcome>) -> Answer<registration::Empty> {
+    async fn notify_registration_status(&self, request: Request<Outcome>) -> RpcResult<registration::Empty> {
         append("calls", &format!("{} registered {:?}", self.node, request.get_ref()))?;
         Ok(Response::new(registration::Empty {}))
     }

@@ -9,7 +9,7 @@ use minipod_client::Kubeconfig;
 use minipod_identity::{tls::Trust, user::MASTERS};
 
 use super::ControlPlane;
-use crate::{port::free_port, rest::Rest, target::Target};
+use crate::{port::free_port, rest::RestClient, target::Target};
 
 /// Admission plugins that need controllers or node agents, which this control plane lacks.
 const WITHOUT_PLUGINS: &str = "ServiceAccount,TaintNodesByCondition,DefaultTolerationSeconds";
@@ -69,7 +69,7 @@ impl ControlPlane {
         arguments.extend(fixed.split(' ').chain(flags.iter().copied()).map(str::to_owned));
         plane.spawn("apiserver", &ControlPlane::kubernetes_binary("kube-apiserver")?, &arguments)?;
         plane.admin = Target::read(&plane.admin_kubeconfig())?;
-        Rest::to(&plane.admin)?.until_ready().await;
+        RestClient::to(&plane.admin)?.until_ready().await;
         Ok((plane, etcd))
     }
 

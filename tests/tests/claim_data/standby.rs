@@ -8,7 +8,7 @@ use minipod_proto::claim_data::Role;
 use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::databases::{Databases, Engine, Options, now_ms};
 use minipod_tests::faults::StalledDisk;
-use minipod_tests::rest::Rest;
+use minipod_tests::rest::RestClient;
 use minipod_tests::target::Target;
 use minipod_tests::{standby_disks, wait};
 
@@ -62,7 +62,7 @@ async fn a_standby_pvc_has_a_size_limit_and_reports_its_state() {
     }
     admin.until_says("volume list", &[&node, other_node(&node), "24", "128Mi"]).await;
     let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");
-    let api = Rest::to(&target).expect("a connection");
+    let api = RestClient::to(&target).expect("a connection");
     let page = format!("/api/v1/nodes/{node}/proxy/metrics");
     wait::until("the claim's size in the node's metrics", || async {
         let (_, body) = api.send("GET", &page, "*/*", String::new()).await.expect("an answer");

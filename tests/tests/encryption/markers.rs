@@ -20,7 +20,7 @@ const OF_PODS: [&str; 5] = ["pod", "machine", "service", "machine-service", "dns
 /// The Services of the test: their names, which are also their hosts at the gateway, and their node ports. The first
 /// leads to a pod of `Rented`, and the second to a pod with the host's network on `Cloud`.
 pub const SERVICES: [(&str, u16); 2] = [(MARKER, 30_080), ("machine", 30_081)];
-const VISITORS_PAUSE: Duration = Duration::from_millis(100);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The script of a talker. Each stream begins again after two seconds, so there are new connections and open ones.
 const TALK: &str = r#"
@@ -76,7 +76,7 @@ impl Talkers {
             router.enter();
             while is_wanted.strong_count() > 0 {
                 visit(&mut heard);
-                std::thread::sleep(VISITORS_PAUSE);
+                std::thread::sleep(REQUEST_INTERVAL);
             }
         });
         Talkers { _visitor: running }

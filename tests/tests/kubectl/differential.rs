@@ -14,7 +14,7 @@ use minictl::local::Store;
 use minipod_proto::api_level::MINOR;
 use minipod_proto::manifest::parse_value;
 use minipod_tests::plane::{ControlPlane, Port};
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use serde_json::{Value as Json, json};
 
 use super::repository;
@@ -43,7 +43,7 @@ const CHANGED_SINCE_1_33: &[&str] = &[
 ];
 
 /// A server, and the values for the variables in the requests to it.
-struct Server(Rest, HashMap<&'static str, String>);
+struct Server(RestClient, HashMap<&'static str, String>);
 
 impl Server {
     /// The code and the body of the answer, without the parts that are not compared.
@@ -138,7 +138,7 @@ async fn minipod_answers_as_kubernetes_does() {
         ControlPlane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--controllers=none"]).expect("minipod");
     let (kubernetes, _) = ControlPlane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
     let mut servers =
-        [&minipod, &kubernetes].map(|plane| Server(Rest::to(plane.admin()).expect("a login"), HashMap::new()));
+        [&minipod, &kubernetes].map(|plane| Server(RestClient::to(plane.admin()).expect("a login"), HashMap::new()));
     servers[0].0.until_ready().await;
 
     let text = std::fs::read_to_string(repository().join("tests/tests/kubectl/requests.txt")).expect("the requests");
@@ -202,7 +202,7 @@ async fn schema_metadata_matches_kubernetes() {
     let real = String::from_utf8_lossy(&output.stdout);
     let ours = std::fs::read_to_string(folder.join("facts.txt")).expect("the facts");
     let [real, ours] = [&*real, &ours].map(|text| text.lines().collect::<BTreeSet<_>>());
-    let server = Rest::to(kubernetes.admin()).expect("a login");
+    let server = RestClient::to(kubernetes.admin()).expect("a login");
     let (_, version) = server.send("GET", "/version", JSON, String::new()).await.expect("its version");
     let version: Json = serde_json::from_slice(&version).expect("a version");
     let is_older = version["minor"].as_str().and_then(|minor| minor.parse::<u32>().ok()).expect("a number") < MINOR;

@@ -13,7 +13,7 @@ use minipod_proto::Kind;
 use minipod_proto::manifest::parse_value;
 use minipod_proto::v1::Time;
 use minipod_tests::plane::{ControlPlane, Port};
-use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::rest::{JSON, RestClient};
 use serde_json::{Value as Json, json};
 
 const STEPS: &str = include_str!("scenarios.txt");
@@ -34,7 +34,7 @@ const VARYING: &str =
 
 /// The namespace of one scenario at one server.
 struct ScenarioNamespace<'a> {
-    rest: &'a Rest,
+    rest: &'a RestClient,
     name: &'a str,
     kinds: Vec<Kind>,
 }
@@ -241,7 +241,7 @@ fn describe(kind: Kind, object: &Json) -> String {
 
 /// Plays all scenarios. Returns each with its steps and their states.
 async fn play(plane: &ControlPlane, at_once: usize, expected: &[&str], rest_time: Duration) -> Vec<String> {
-    let rest = Rest::to(plane.admin()).expect("a login");
+    let rest = RestClient::to(plane.admin()).expect("a login");
     rest.until_ready().await;
     for (name, zone, taints) in
         [("n1", "a", "[]"), ("n2", "a", "[]"), ("n3", "b", "[]"), ("n4", "b", "[{key: k, effect: NoSchedule}]")]

@@ -16,7 +16,7 @@ pub const BUSYBOX: &str = "minipod.local/busybox";
 const SERVER: &str = "trap 'sleep 2; exit' TERM; echo $GREETING `cat /secret/word` >/tmp/index.html; \
     if [ $GREETING = wrong ]; then echo cannot read the greeting; exit 1; fi; httpd -f -p 8080 -h /tmp & wait";
 /// The answer of the first version.
-pub const ANSWER: &str = "hello first";
+pub const RESPONSE: &str = "hello first";
 
 pub struct App {
     pub name: &'static str,

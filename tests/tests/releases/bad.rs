@@ -6,7 +6,7 @@ use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, text};
 use serde_json::json;
 
-use super::app::{ANSWER, App, BUSYBOX, names};
+use super::app::{App, BUSYBOX, RESPONSE, names};
 use super::visitor::Visitor;
 
 /// The names of the apps, each with a part of the cause of its failure. The first three fail within seconds.
@@ -24,15 +24,15 @@ pub const KINDS: [(&str, &str); 10] = [
 ];
 
 /// An app that runs its first version under requests.
-pub struct BadRelease {
+pub struct BadRollout {
     pub app: App,
     cause: &'static str,
     first_pods: Vec<Pod>,
     visitor: Visitor,
 }
 
-impl BadRelease {
-    pub async fn prepare(cluster: &Cluster, kinds: &[(&'static str, &'static str)]) -> Vec<BadRelease> {
+impl BadRollout {
+    pub async fn prepare(cluster: &Cluster, kinds: &[(&'static str, &'static str)]) -> Vec<BadRollout> {
         let mut apps = Vec::new();
         for (name, cause) in kinds {
             apps.push((App::create(cluster, name, BUSYBOX).await, *cause));
@@ -42,8 +42,8 @@ impl BadRelease {
         for (app, cause) in apps {
             app.until_phase(ReleasePhase::Released).await;
             let first_pods = app.until_three_pods().await;
-            let visitor = Visitor::start(super::address_of(cluster, &app), ANSWER);
-            all.push(BadRelease { app, cause, first_pods, visitor });
+            let visitor = Visitor::start(super::address_of(cluster, &app), RESPONSE);
+            all.push(BadRollout { app, cause, first_pods, visitor });
         }
 
         all
@@ -88,7 +88,7 @@ impl BadRelease {
 
     /// Checks that the rollout has failed for its cause, and that the first pods have served all the time.
     pub async fn assert_goes_back(self, cluster: &Cluster) -> App {
-        let BadRelease { app, cause, first_pods, visitor } = self;
+        let BadRollout { app, cause, first_pods, visitor } = self;
         let status = cluster.minictl(&["rollout", "status", &app.argument(), "--timeout=170s"]);
         let said = text(&status.stderr);
         assert!(!status.status.success() && said.contains("is not rolled out: "), "{}: {said}", app.name);
@@ -99,7 +99,7 @@ impl BadRelease {
 
         // A pod without a readiness probe gets connections as soon as it runs.
         if app.name != "no-probe" {
-            visitor.assert_only_got(ANSWER, app.name);
+            visitor.assert_only_got(RESPONSE, app.name);
         }
         app
     }

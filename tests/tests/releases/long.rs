@@ -8,7 +8,7 @@ use minipod_tests::wait;
 use serde_json::json;
 
 use super::app::{App, BUSYBOX};
-use super::bad::{BadRelease, KINDS};
+use super::bad::{BadRollout, KINDS};
 use super::visitor::fetch;
 
 const NODES: [(&str, &str); 2] = [("a", "2Gi"), ("b", "2Gi")];
@@ -16,7 +16,7 @@ const NODES: [(&str, &str); 2] = [("a", "2Gi"), ("b", "2Gi")];
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_kinds_of_bad_rollout_are_rolled_back() {
     let cluster = Cluster::start(&NODES).await;
-    let releases = BadRelease::prepare(&cluster, &KINDS).await;
+    let releases = BadRollout::prepare(&cluster, &KINDS).await;
     for release in &releases {
         release.begin().await;
     }
@@ -31,7 +31,7 @@ async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step(
     let mut cluster = Cluster::start(&NODES).await;
     let good = App::create(&cluster, "good", BUSYBOX).await;
     // One rollout at a time, so that no step of it passes while the server is killed for another one.
-    for release in BadRelease::prepare(&cluster, &KINDS).await {
+    for release in BadRollout::prepare(&cluster, &KINDS).await {
         release.begin().await;
         kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == ReleasePhase::RolledBack).await;
         release.assert_goes_back(&cluster).await;

@@ -15,8 +15,8 @@ use minipod_tests::cluster::{Cluster, image, text};
 use minipod_tests::wait;
 use serde_json::json;
 
-use self::app::{ANSWER, App, names};
-use self::bad::{BadRelease, KINDS};
+use self::app::{App, RESPONSE, names};
+use self::bad::{BadRollout, KINDS};
 use self::visitor::fetch;
 use crate::manual::shell::Shell;
 
@@ -41,7 +41,7 @@ async fn bad_rollouts_roll_back_and_old_pods_keep_their_configuration() {
     output_of(&cluster, &["image", "load", &image("busybox").to_string_lossy(), "--name=minipod.local/app:1"]);
     let loaded = App::create(&cluster, "loaded", "minipod.local/app:1").await;
 
-    let releases = BadRelease::prepare(&cluster, &KINDS[..3]).await;
+    let releases = BadRollout::prepare(&cluster, &KINDS[..3]).await;
     let mut apps = Vec::new();
     for release in &releases {
         release.begin().await;
@@ -99,7 +99,10 @@ async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
     .await;
     cluster.delete(pods[1].name()).await;
     for pod in app.until_three_pods().await {
-        assert_eq!(cluster.exec(pod.name(), "web", &["cat", "/tmp/index.html"]).await.expect("a file").trim(), ANSWER);
+        assert_eq!(
+            cluster.exec(pod.name(), "web", &["cat", "/tmp/index.html"]).await.expect("a file").trim(),
+            RESPONSE
+        );
     }
 
     app.patch(Kind::ConfigMap, &json!({"data": {"GREETING": "welcome"}})).await;

@@ -20,7 +20,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 /// monitor, which answers even if the kernel does not.
 const STATE_REQUESTS: [&str; 4] = ["\x01b8", "\x01bl", "\x01bw", "\x01cinfo registers -a\n"];
 /// The time for the answer to each of [`STATE_REQUESTS`].
-const ANSWER_TIME: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between the line [`CUT`] and the kill, for the first, second and third cut. The times are chosen to hit the
 /// tested node agent while it downloads, unpacks or flushes a container image.
 const CUT_AFTER_MS: [u64; 3] = [400, 1_500, 4_000];
@@ -187,7 +187,7 @@ fn print_state(input: &mut ChildStdin, lines: &mpsc::Receiver<String>) {
             return;
         }
 
-        let end = Instant::now() + ANSWER_TIME;
+        let end = Instant::now() + RESPONSE_TIMEOUT;
         while let Some(time_left) = end.checked_duration_since(Instant::now())
             && let Ok(line) = lines.recv_timeout(time_left)
         {

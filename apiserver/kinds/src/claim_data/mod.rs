@@ -17,16 +17,16 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::{ObjectDraft, WriteContext, storage::name};
 
-/// The problems that `find` finds in a new or changed spec.
+/// The problems that `validate_spec` finds in a new or changed spec.
 pub(crate) fn spec_problems<Spec: DeserializeOwned + Default>(
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
-    find: impl FnOnce(&Spec) -> Vec<Problem>,
+    validate_spec: impl FnOnce(&Spec) -> Vec<Problem>,
 ) -> Vec<Problem> {
     if old.is_some_and(|old| old.content()["spec"] == new.content()["spec"]) {
         return Vec::new();
     }
-    let found = read(new).map(|spec| find(&spec));
+    let found = read(new).map(|spec| validate_spec(&spec));
     found.unwrap_or_else(|error| vec![Problem::new("spec", format!("{error}: want no negative number"))])
 }
 
@@ -34,13 +34,13 @@ pub(crate) fn spec_problems<Spec: DeserializeOwned + Default>(
 fn fixed_spec_problems<Spec: DeserializeOwned + Default>(
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
-    find: fn(&Spec) -> Vec<Problem>,
+    validate_spec: fn(&Spec) -> Vec<Problem>,
 ) -> Vec<Problem> {
     match old {
         Some(old) if old.content()["spec"] != new.content()["spec"] => {
             vec![Problem::immutable("spec", &new.content()["spec"])]
         }
-        _ => spec_problems(old, new, find),
+        _ => spec_problems(old, new, validate_spec),
     }
 }
 

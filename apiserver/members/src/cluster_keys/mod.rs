@@ -18,7 +18,7 @@ mod rotation;
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_pki::{FilesError, PkiDirectory, PkiError, PkiSettings, PkiSlot, keyring::Keyring};
+use minipod_apiserver_pki::{FilesError, PkiDirectory, PkiError, PkiSettings, SharedPki, keyring::Keyring};
 use minipod_apiserver_storage::{Encryption, Storage, StoreError, error::ApiError};
 use minipod_apiserver_tunnels::{relay::Dialer, sessions::Identity};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
@@ -44,7 +44,7 @@ pub struct KeyManager {
     /// This server's id and the addresses at which other API servers reach it.
     pub identity: Identity,
     /// The keys that this server has in memory.
-    pub slot: PkiSlot,
+    pub slot: SharedPki,
     /// The paths of the key files.
     pub settings: PkiSettings,
     /// `--node-grace`. A running API server writes a heartbeat into the datastore at least three times in this period.

@@ -12,7 +12,7 @@ use std::{
 
 use minipod_api_types::inactive::is_enforced;
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::lock;
@@ -23,13 +23,13 @@ use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, T
 /// Skips inactive legacy objects, which an earlier version stored without acting on them.
 pub(crate) struct CredentialController {
     chain: Arc<WriteChain>,
-    pki: PkiSlot,
+    pki: SharedPki,
     /// Pairs of a ServiceAccount's key and the key of one of its token Secrets.
     token_secrets: Mutex<BTreeSet<(String, String)>>,
 }
 
 impl CredentialController {
-    pub fn new(chain: Arc<WriteChain>, pki: PkiSlot) -> CredentialController {
+    pub fn new(chain: Arc<WriteChain>, pki: SharedPki) -> CredentialController {
         CredentialController { chain, pki, token_secrets: Mutex::default() }
     }
 }

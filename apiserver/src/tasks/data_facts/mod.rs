@@ -13,7 +13,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_problems::data::{DataFacts, OngoingFailure};
 use minipod_apiserver_tunnels::{servers::others_running, sessions::Sessions};
 use minipod_apiserver_write::registry::Registry;
@@ -35,7 +35,7 @@ pub(crate) struct DataFactsTask {
     pub sessions: Arc<Sessions>,
     pub members: Members,
     pub own_failures: Arc<LocalFailures>,
-    pub pki: PkiSlot,
+    pub pki: SharedPki,
     pub gateway: GatewayTables,
     /// This server's peer certificate file, if the datastore has a static member list.
     pub member_certificate: Option<PathBuf>,

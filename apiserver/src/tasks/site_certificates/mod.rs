@@ -25,7 +25,7 @@ use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_certificates::{CertificateStep, retire};
 use minipod_apiserver_claim_data::runner::LeaderElection;
 use minipod_apiserver_nodes::gateway::GatewayTables;
-use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::Kind;
@@ -52,7 +52,7 @@ const LONG_RETRY_DELAY: Duration = Duration::from_secs(30);
 const WRITES_AT_ONCE: usize = 32;
 
 /// Manages the certificates. It watches nothing and writes nothing in a cluster that has never had a route.
-pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables, lead: Arc<impl LeaderElection>) {
+pub async fn run(chain: Arc<WriteChain>, pki: SharedPki, mut tables: GatewayTables, lead: Arc<impl LeaderElection>) {
     let cluster_key = pki.wait().await.authority.key();
     let cache = Arc::clone(&chain.registry.cache);
     let mut required = RequiredCertificates::next(&mut tables, None).await;

@@ -144,7 +144,7 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
         );
         service.waits_for.iter().for_each(|awaited| _ = writeln!(out, "  {awaited:?}"));
         service.uploads.iter().for_each(|upload| _ = writeln!(out, "  {upload:?}"));
-        service.entrances.iter().for_each(|access_point| _ = writeln!(out, "  {access_point:?}"));
+        service.access_points.iter().for_each(|access_point| _ = writeln!(out, "  {access_point:?}"));
     }
 
     plan.inactive_services.iter().for_each(|name| _ = writeln!(out, "inactive: {name}"));

@@ -24,7 +24,7 @@ const MAX_FILE_BYTES: u64 = 512 << 10;
 const CLUSTER_NAME_CHARS: usize = 63;
 
 #[derive(Debug, Args)]
-pub struct AddAlarmArgs {
+pub struct AddTargetArgs {
     /// Name of the alert target, such as phone.
     name: String,
     /// Receiver URL, or - to read it from stdin. Treat it like a password.
@@ -134,7 +134,7 @@ fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliEr
     })
 }
 
-impl AddAlarmArgs {
+impl AddTargetArgs {
     /// The data of the Secret.
     fn secret(&self) -> Result<BTreeMap<String, String>, CliError> {
         let url = match self.url.as_deref() {
@@ -196,7 +196,7 @@ async fn write(connection: &Connection, object: Object, exists: bool, is_dry_run
 }
 
 /// Adds or replaces the target. Changes nothing unless it is valid and the receiver has accepted the test alert.
-pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Result<(), CliError> {
+pub(super) async fn run(connection: &Connection, options: &AddTargetArgs) -> Result<(), CliError> {
     let name = &options.name;
     check_name(name)?;
     if connection.has_namespace_flag {

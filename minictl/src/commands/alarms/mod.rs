@@ -23,9 +23,9 @@ const HOW_TO_ADD: &str = "minictl alarms add NAME URL";
 const TESTED_AT: &str = "minipod.dev/tested-at";
 
 #[derive(Debug, Subcommand)]
-pub enum AlarmsCommand {
+pub enum AlertsCommand {
     /// Add or replace an alert target, after verifying that its URL accepts a test alert.
-    Add(add::AddAlarmArgs),
+    Add(add::AddTargetArgs),
     /// List alert targets with their last delivery and failures.
     #[command(visible_alias = "ls")]
     List,
@@ -43,12 +43,12 @@ pub enum AlarmsCommand {
 }
 
 /// Runs a subcommand of `alarms`.
-pub async fn run(connection: &Connection, command: &AlarmsCommand) -> Result<(), CliError> {
+pub async fn run(connection: &Connection, command: &AlertsCommand) -> Result<(), CliError> {
     match command {
-        AlarmsCommand::Add(options) => add::run(connection, options).await,
-        AlarmsCommand::List => list(&targets(connection).await?),
-        AlarmsCommand::Test { target } => test_stored(connection, find(&targets(connection).await?, target)?).await,
-        AlarmsCommand::Remove { target } => remove(connection, target).await,
+        AlertsCommand::Add(options) => add::run(connection, options).await,
+        AlertsCommand::List => list(&targets(connection).await?),
+        AlertsCommand::Test { target } => test_stored(connection, find(&targets(connection).await?, target)?).await,
+        AlertsCommand::Remove { target } => remove(connection, target).await,
     }
 }
 

@@ -68,7 +68,7 @@ pub async fn print_all(
     let mut first_failed = None;
     for service in choice.services(plan) {
         let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
-        for access_point in &service.entrances {
+        for access_point in &service.access_points {
             let way = match access_point {
                 AccessPoint::Host { host, path } => sites::url(host, path, site_ports),
                 AccessPoint::Loopback { port, target } => {

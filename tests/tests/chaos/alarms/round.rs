@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use minipod_proto::Kind;
 use minipod_proto::alarms::{AlarmTarget, AlarmTargetStatus};
-use minipod_tests::alarm_receiver::{AlarmReceiver, transitions_in};
+use minipod_tests::alarm_receiver::{AlertReceiver, transitions_in};
 use minipod_tests::wait;
 use tokio::net::TcpListener;
 
-use super::table::{self, WantedAlarm};
+use super::table::{self, ExpectedAlert};
 use crate::run::Run;
 
 /// Each round has a new target, because a target delays resolving an alert that has fired again.
 pub struct Round {
     name: &'static str,
-    receiver: AlarmReceiver,
-    wanted: Vec<WantedAlarm>,
+    receiver: AlertReceiver,
+    wanted: Vec<ExpectedAlert>,
 }
 
 /// The state of one alert as the receiver has seen it: not fired, firing or resolved.
@@ -30,7 +30,7 @@ impl Round {
     /// Waits until the cluster is healthy, and adds the target.
     pub async fn begin(run: &Run, name: &'static str) -> Round {
         wait::until("a cluster without problems", || has_no_problem(run)).await;
-        let receiver = AlarmReceiver::on(TcpListener::bind((run.slot().gateway(), 0)).await.expect("a free port"));
+        let receiver = AlertReceiver::on(TcpListener::bind((run.slot().gateway(), 0)).await.expect("a free port"));
         let url = receiver.url();
         run.minictl(&["alarms", "add", name, &url, "--format=alertmanager", "--group-wait=1s", "--no-test"]).await;
         run.journal.note(format_args!("the round {name} begins"));

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 /// An alert that a round expects.
 #[derive(Debug)]
-pub struct WantedAlarm {
+pub struct ExpectedAlert {
     pub kind: String,
     pub object: String,
     /// Pieces of the cause, with `…` between them.
     pub cause: String,
 }
 
-impl WantedAlarm {
+impl ExpectedAlert {
     pub fn has_cause(&self, cause: &str) -> bool {
         self.cause
             .split(" OR ")
@@ -24,10 +24,10 @@ fn rows() -> impl Iterator<Item = Vec<&'static str>> {
     lines.map(|line| line.split(" | ").collect())
 }
 
-pub fn alarms_of(round: &str) -> Vec<WantedAlarm> {
+pub fn alarms_of(round: &str) -> Vec<ExpectedAlert> {
     let alarms = Vec::from_iter(rows().filter_map(|row| match row[..] {
         [_, name, kind, object, cause] if name == round => {
-            Some(WantedAlarm { kind: kind.to_owned(), object: object.to_owned(), cause: cause.to_owned() })
+            Some(ExpectedAlert { kind: kind.to_owned(), object: object.to_owned(), cause: cause.to_owned() })
         }
         _ => None,
     }));

@@ -14,7 +14,7 @@ use crate::disruptions::Disruption;
 use crate::run::Run;
 
 /// Without a pause the clients would take the processor from the agents.
-const PAUSE: Duration = Duration::from_millis(20);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn apply(run: &Run, manifest: &str) {
     let file = run.slot().data().join("site.yaml");
@@ -37,7 +37,7 @@ pub async fn disrupt_under_load(run: &mut Run) {
     for node in &nodes {
         block_in_place(|| until_answer(*node, HOST, "/", "200"));
     }
-    let load = Load::start(&nodes, PAUSE);
+    let load = Load::start(&nodes, REQUEST_INTERVAL);
 
     apply(run, &web::WEB.replace("value: \"1\"", "value: \"2\"")).await;
     apply(run, &web::ingress("second", "second.localhost")).await;

@@ -1,6 +1,6 @@
 //! A webhook and a heartbeat on loopback, and an alert that is firing throughout the upgrade.
 
-use minipod_tests::alarm_receiver::AlarmReceiver;
+use minipod_tests::alarm_receiver::AlertReceiver;
 use tokio::runtime::Runtime;
 
 use crate::old_user::OldUser;
@@ -13,16 +13,16 @@ const RESOLVED: bool = true;
 
 pub struct Alerts<'a> {
     user: &'a OldUser,
-    webhook: AlarmReceiver,
-    heartbeat: AlarmReceiver,
+    webhook: AlertReceiver,
+    heartbeat: AlertReceiver,
     runtime: Runtime,
 }
 
 impl Alerts<'_> {
     pub fn start(user: &OldUser) -> Alerts<'_> {
         let runtime = Runtime::new().expect("a runtime");
-        let webhook = runtime.block_on(AlarmReceiver::start());
-        let heartbeat = runtime.block_on(AlarmReceiver::start());
+        let webhook = runtime.block_on(AlertReceiver::start());
+        let heartbeat = runtime.block_on(AlertReceiver::start());
         user.old(&format!("alarms add webhook {} --format=alertmanager --group-wait=1s", webhook.url()));
         user.old(&format!("alarms add heartbeat {} --format=heartbeat --every=1s", heartbeat.url()));
 

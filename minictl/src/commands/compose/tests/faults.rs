@@ -48,7 +48,7 @@ fn only_a_port_that_answers_has_an_address() {
         (&none, none.clone(), Err("no node and no load balancer answers at its ports".to_owned())),
     ] {
         let status = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
-        assert_eq!(checked_address(&plan.services[0].entrances[0], &patched(&service, &status), "n"), expected);
+        assert_eq!(checked_address(&plan.services[0].access_points[0], &patched(&service, &status), "n"), expected);
     }
 
     let stored = [patched(&service, &json!({"status": {"loadBalancer": {"ingress": listed}}}))];
