@@ -53,7 +53,7 @@ impl Default for Adapters {
 
 /// The fields that the lists of all these APIs share, and the message of a `Status`.
 #[derive(Deserialize)]
-struct CachedResponse {
+struct MetricsResponse {
     items: Option<Vec<Item>>,
     message: Option<String>,
 }
@@ -115,7 +115,7 @@ impl Outbound {
         let response = self.forward(server, &user, request.map_err(|error| error.to_string())?).await;
         let response = response.map_err(|error| error.to_string())?;
         let status = response.status();
-        let response = serde_json::from_slice::<CachedResponse>(
+        let response = serde_json::from_slice::<MetricsResponse>(
             &dial::read_body(response).await.map_err(|error| error.to_string())?,
         );
         if !status.is_success() {

@@ -35,7 +35,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
                 (widgets::why(&view.why, &target))
                 (optional("urls", "Addresses", &addresses_command, &view.addresses, addresses))
                 (section("pods", "Pods", &format!("minictl get pods -o wide -n {namespace}"), pods))
-                (optional("gone", "Deleted pods", &format!("minictl logs {target} --list"), &view.gone_pods, |pods| {
+                (optional("gone", "Deleted pods", &format!("minictl logs {target} --list"), &view.deleted_pods, |pods| {
                     deleted_pod_table(pods, &app.namespace)
                 }))
             }

@@ -10,6 +10,6 @@ pub const STRATEGY: CheckedStrategy = CheckedStrategy {
         returns_deleted_object: true,
         ..KindProperties::DEFAULT
     },
-    find: drivers::driver,
+    validator: drivers::driver,
     immutable: &["spec.attachRequired", "spec.volumeLifecycleModes"],
 };

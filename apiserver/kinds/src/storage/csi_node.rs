@@ -5,6 +5,6 @@ use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
     properties: KindProperties { put_needs_version: true, returns_deleted_object: true, ..KindProperties::DEFAULT },
-    find: drivers::node,
+    validator: drivers::node,
     immutable: &[],
 };

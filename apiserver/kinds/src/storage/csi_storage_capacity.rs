@@ -5,6 +5,6 @@ use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
     properties: KindProperties { put_needs_version: true, ..KindProperties::DEFAULT },
-    find: drivers::capacity,
+    validator: drivers::capacity,
     immutable: &["nodeTopology", "storageClassName"],
 };

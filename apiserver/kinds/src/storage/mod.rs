@@ -22,12 +22,12 @@ use minipod_proto::{names::Check, problem::Problem, v1::ObjectMeta, validate::ra
 use crate::{KindProperties, ObjectDraft, strategy::Strategy};
 
 /// Finds the problems of one JSON-encoded object.
-type Finder = fn(&ObjectDraft) -> Vec<Problem>;
+type Validator = fn(&ObjectDraft) -> Vec<Problem>;
 
 /// The strategy of a kind whose only code is its validation by [`problems`].
 pub struct CheckedStrategy {
     properties: KindProperties,
-    find: Finder,
+    validator: Validator,
     immutable: &'static [&'static str],
 }
 
@@ -39,17 +39,17 @@ impl Strategy for CheckedStrategy {
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        problems(old, new, self.find, self.immutable)
+        problems(old, new, self.validator, self.immutable)
     }
 }
 
 /// The problems of `new` that `old` does not have, and the changes at the `immutable` paths.
-fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, find: Finder, immutable: &[&str]) -> Vec<Problem> {
-    let mut found = find(new);
+fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, validator: Validator, immutable: &[&str]) -> Vec<Problem> {
+    let mut found = validator(new);
     let Some(old) = old.map(ObjectDraft::with_schema_defaults) else { return found };
     let before = old.to_json();
     let after = new.to_json();
-    ratchet(&mut found, &find(&old), &before, &after);
+    ratchet(&mut found, &validator(&old), &before, &after);
     let changed = immutable.iter().filter(|path| at(&before, path) != at(&after, path));
     found.extend(changed.map(|path| Problem::immutable(*path, at(&after, path))));
     found

@@ -4,4 +4,4 @@ use super::{CheckedStrategy, devices};
 use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy =
-    CheckedStrategy { properties: KindProperties::DEFAULT, find: devices::claim, immutable: &["spec"] };
+    CheckedStrategy { properties: KindProperties::DEFAULT, validator: devices::claim, immutable: &["spec"] };

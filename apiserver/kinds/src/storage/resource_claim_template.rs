@@ -4,4 +4,4 @@ use super::{CheckedStrategy, devices};
 use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy =
-    CheckedStrategy { properties: KindProperties::DEFAULT, find: devices::template, immutable: &["spec"] };
+    CheckedStrategy { properties: KindProperties::DEFAULT, validator: devices::template, immutable: &["spec"] };

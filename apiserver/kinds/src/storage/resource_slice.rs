@@ -5,6 +5,6 @@ use crate::{Generation, KindProperties};
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
     properties: KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT },
-    find: devices::slice,
+    validator: devices::slice,
     immutable: &["spec.driver", "spec.nodeName", "spec.pool.name"],
 };

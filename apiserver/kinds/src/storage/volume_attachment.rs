@@ -11,6 +11,6 @@ pub const STRATEGY: CheckedStrategy = CheckedStrategy {
         returns_deleted_object: true,
         ..KindProperties::DEFAULT
     },
-    find: drivers::attachment,
+    validator: drivers::attachment,
     immutable: &["spec"],
 };

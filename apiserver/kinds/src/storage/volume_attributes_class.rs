@@ -5,6 +5,6 @@ use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
     properties: KindProperties::DEFAULT,
-    find: drivers::attributes_class,
+    validator: drivers::attributes_class,
     immutable: &["driverName", "parameters"],
 };

@@ -26,7 +26,7 @@ pub struct AppView {
     /// The app's pods.
     pub pods: ViewPart<Vec<PodTile>>,
     /// The deleted pods whose logs a node still has, the newest first.
-    pub gone_pods: ViewPart<Vec<DeletedPod>>,
+    pub deleted_pods: ViewPart<Vec<DeletedPod>>,
 }
 
 /// An address at which an app is reachable.

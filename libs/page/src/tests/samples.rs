@@ -220,7 +220,7 @@ impl Samples {
                 self.tile(app, "7d9c5b6f4-m2v9c", "node-a", 160, (Good, "Running")),
                 self.tile(app, "7d9c5b6f4-b7t4z", "node-b", 160, (Failing, "OOMKilled")),
             ]),
-            gone_pods: Shown(vec![deleted]),
+            deleted_pods: Shown(vec![deleted]),
         }
     }
 

@@ -48,7 +48,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
     };
     let connection = context.sources.connection.in_namespace(&name.namespace);
     let interval_ms = RefreshPolicy::SLOW.interval_ms + INTERVAL_PER_POD_MS * items_of(&pods).len() as u64;
-    let (why, addresses, claims, gone_pods) = tokio::join!(
+    let (why, addresses, claims, deleted_pods) = tokio::join!(
         context.why(
             subject,
             RefreshPolicy { interval_ms, ..RefreshPolicy::SLOW },
@@ -79,7 +79,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], context.now)),
         claims,
         pods: map_part(&pods, |pods| pods.iter().map(|pod| pod.to_tile(Some(name.clone()), context.now)).collect()),
-        gone_pods,
+        deleted_pods,
     })
 }
 
