@@ -37,8 +37,8 @@ impl TestChain {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(Config::single_member(dir.path().join("store"))).await.expect("a new store");
         let client = store.client(None).await.expect("a client");
-        let follower = store.client(Some(watch_client_options())).await.expect("a client");
-        let storage = Storage::from_clients(&client, &follower, 128);
+        let watch_client = store.client(Some(watch_client_options())).await.expect("a client");
+        let storage = Storage::from_clients(&client, &watch_client, 128);
         let metrics = Arc::new(Metrics::default());
         let cache = Cache::new(Limits::default(), &metrics);
         let (trigger, shutdown) = Shutdown::manual();

@@ -598,8 +598,8 @@ async fn priorities_are_resolved_and_nodes_can_be_deleted() {
     objects.delete(delete("Node", "", "n1")).await.expect("deleted");
     // A server that answers a list request has seen all earlier changes, so it knows that the node is gone.
     objects.list(list("Node")).await.expect("listed");
-    let gone = objects.delete(delete("Pod", "default", "urgent")).await.expect("deleted").into_inner();
-    assert!(gone.gone, "no agent is left that could report its end");
+    let deleted = objects.delete(delete("Pod", "default", "urgent")).await.expect("deleted").into_inner();
+    assert!(deleted.gone, "no agent is left that could report its end");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -616,8 +616,8 @@ async fn pods_that_terminate_concurrently_on_one_node_release_all_resources() {
     let mut bind = async |pods: &[Pod]| {
         let items = pods.iter().map(|pod| item(pod, "n")).collect();
         let request = BindBatchRequest { items, ..BindBatchRequest::default() };
-        let answer = scheduling.bind_batch(request).await.expect("answered").into_inner();
-        answer.results.into_iter().map(|result| result.code()).collect::<Vec<Code>>()
+        let response = scheduling.bind_batch(request).await.expect("answered").into_inner();
+        response.results.into_iter().map(|result| result.code()).collect::<Vec<Code>>()
     };
     assert_eq!(bind(&pods).await, vec![Code::Bound; 64]);
 
@@ -627,7 +627,7 @@ async fn pods_that_terminate_concurrently_on_one_node_release_all_resources() {
         async move {
             let mut request = delete("Pod", "default", name);
             request.grace_period_seconds = Some(0);
-            server.objects().await.delete(request).await.map(|answer| answer.into_inner().gone)
+            server.objects().await.delete(request).await.map(|response| response.into_inner().gone)
         }
     });
     let mut ends: FuturesUnordered<_> = ends.collect();
@@ -774,8 +774,13 @@ async fn an_upgrade_deletes_no_pod_whose_owner_is_missing() {
 
 /// What a server assigns to a registering node: its pod CIDR, the cluster CIDR, and the API's address.
 async fn ranges_for(server: &Server, name: &str) -> String {
-    let answer = support::register(server, support::node(name, "1", "1Gi", "10")).await;
-    format!("{} {} {}", answer.pod_cidr, answer.cluster_cidr, answer.api_servers.expect("servers").service_address)
+    let response = support::register(server, support::node(name, "1", "1Gi", "10")).await;
+    format!(
+        "{} {} {}",
+        response.pod_cidr,
+        response.cluster_cidr,
+        response.api_servers.expect("servers").service_address
+    )
 }
 
 #[tokio::test]
@@ -835,8 +840,8 @@ async fn all_servers_work_with_the_settings_in_the_store() {
     stray.spec_mut().pod_cidr = "10.42.4.0/24".into();
     upgraded.objects().await.create(create(stray)).await.expect("a node");
     for (name, expected) in [("stray", Some("10.99.0.0/20")), ("d", None)] {
-        let answer = register(&upgraded, node(name, "1", "1Gi", "10")).await;
-        let annotations = answer.node.and_then(|node| node.metadata).expect("a node").annotations;
+        let response = register(&upgraded, node(name, "1", "1Gi", "10")).await;
+        let annotations = response.node.and_then(|node| node.metadata).expect("a node").annotations;
         assert_eq!(annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE).map(String::as_str), expected);
     }
 }

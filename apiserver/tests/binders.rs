@@ -41,7 +41,7 @@ async fn bind_all(server: &Server, pods: Vec<Item>, seed: u64) -> BTreeMap<Code,
 
         let request = BindBatchRequest { items: items.clone(), mode: 0, scheduler: format!("binder-{seed}") };
         let results = match scheduling.bind_batch(request).await {
-            Ok(answer) => answer.into_inner().results,
+            Ok(response) => response.into_inner().results,
             Err(status) => {
                 // A call may fail only while the store is unavailable. The client then tries the same items again,
                 // because some may have been bound.

@@ -7,15 +7,15 @@ use minipod_apiserver_claim_data::{decide::agenda::Action, named_locks::NamedLoc
 
 #[test]
 fn a_namespace_can_use_up_only_its_own_share() {
-    let places = JobSlots::default();
-    let all_it_gets = |namespace: &str| Vec::from_iter(from_fn(|| places.try_take(Action::Backup, namespace)).take(99));
+    let slots = JobSlots::default();
+    let all_it_gets = |namespace: &str| Vec::from_iter(from_fn(|| slots.try_take(Action::Backup, namespace)).take(99));
     let mut held = Vec::from_iter((0..19).map(|team| all_it_gets(&team.to_string())));
     assert_eq!(Vec::from_iter(held.iter().map(Vec::len)), [&[8, 8][..], &[1; 16], &[0]].concat());
     assert_eq!(all_it_gets("").len(), 1, "the cluster's own backup");
-    assert!(places.try_take(Action::Change, "0").is_some());
+    assert!(slots.try_take(Action::Change, "0").is_some());
 
     let [mut next_of_same, mut cancelled, mut late] =
-        ["2", "gone", "late"].map(|team| places.take(Action::Backup, team).boxed());
+        ["2", "gone", "late"].map(|team| slots.take(Action::Backup, team).boxed());
     assert!([&mut next_of_same, &mut cancelled, &mut late].iter_mut().all(|job| job.now_or_never().is_none()));
     held[0].pop();
     drop(cancelled);

@@ -52,8 +52,8 @@ pub fn item(pod: &Pod, node: &str) -> Item {
 
 pub async fn bind(server: &Server, items: Vec<Item>, mode: Mode) -> Vec<(Code, String)> {
     let request = BindBatchRequest { items, mode: mode as i32, scheduler: "test".into() };
-    let answer = server.scheduling().await.bind_batch(request).await.expect("an answer").into_inner();
-    answer.results.into_iter().map(|result| (result.code(), result.message)).collect()
+    let response = server.scheduling().await.bind_batch(request).await.expect("an answer").into_inner();
+    response.results.into_iter().map(|result| (result.code(), result.message)).collect()
 }
 
 pub async fn read(server: &Server, name: &str) -> Result<PersistentVolumeClaim, Grpc> {

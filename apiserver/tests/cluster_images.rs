@@ -103,7 +103,7 @@ async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedN
     send.send(TunnelFrame { frame: Some(Frame::Open(open.stream_id)) }).await.expect("room");
     let Ok(inbound) = client.tunnel(ReceiverStream::new(frames)).await else { return };
     let mut inbound = inbound.into_inner();
-    let (answer, code) = match open.request {
+    let (response, code) = match open.request {
         Some(Request::ImageWork(json)) => work(ImageWork::decode(&json).expect("an order"), &mut inbound, &node).await,
         Some(Request::ImageSave(_)) => match lock(&node).named {
             Some(digit) => (Some(Frame::Data(content(digit))), Code::Ok),
@@ -115,7 +115,7 @@ async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedN
         }
         _ => (Some(Frame::Images(ImageListResponse::default())), Code::Ok),
     };
-    for frame in answer.into_iter().chain([Frame::End(TunnelEnd { code: code as i32, message: "fake".into() })]) {
+    for frame in response.into_iter().chain([Frame::End(TunnelEnd { code: code as i32, message: "fake".into() })]) {
         let _ = send.send(TunnelFrame { frame: Some(frame) }).await;
     }
 
@@ -186,15 +186,15 @@ async fn try_load(
     send.send(ClusterImageLoadRequest { message: Some(Message::Start(start)) }).await.expect("room");
 
     let mut client = ClusterImagesClient::new(server.channel().await);
-    let mut answers = client.load(ReceiverStream::new(requests)).await?.into_inner();
-    let Some(News::Wanted(wanted)) = answers.message().await?.and_then(|news| news.news) else { panic!("no list") };
+    let mut responses = client.load(ReceiverStream::new(requests)).await?.into_inner();
+    let Some(News::Wanted(wanted)) = responses.message().await?.and_then(|news| news.news) else { panic!("no list") };
     let wanted: String = wanted.digests.iter().map(|digest| digit_of(digest)).collect();
     for digit in wanted.chars().take(limit) {
         send.send(ClusterImageLoadRequest { message: Some(Message::Data(content(digit))) }).await.expect("open");
     }
 
     drop(send);
-    let Some(News::Summary(summary)) = answers.message().await?.and_then(|news| news.news) else { panic!("no end") };
+    let Some(News::Summary(summary)) = responses.message().await?.and_then(|news| news.news) else { panic!("no end") };
     Ok((wanted, summary))
 }
 

@@ -17,8 +17,8 @@ const KEYS: usize = 12;
 async fn open(dir: &Path) -> (Store, Storage) {
     let store = Store::open(Config::single_member(dir.to_owned())).await.expect("a new store");
     let client = store.client(None).await.expect("a client");
-    let follower = store.client(Some(storage::watch_client_options())).await.expect("a client");
-    let storage = Storage::from_clients(&client, &follower, 128);
+    let watch_client = store.client(Some(storage::watch_client_options())).await.expect("a client");
+    let storage = Storage::from_clients(&client, &watch_client, 128);
     (store, storage)
 }
 

@@ -50,8 +50,8 @@ async fn set_from(server: &Server, present: EncryptionStage, stage: EncryptionSt
 }
 
 async fn stage(server: &Server) -> EncryptionStage {
-    let answer = EncryptionClient::new(server.channel().await).get_stage(GetEncryptionStageRequest {}).await;
-    answer.expect("the stage").into_inner().stage()
+    let response = EncryptionClient::new(server.channel().await).get_stage(GetEncryptionStageRequest {}).await;
+    response.expect("the stage").into_inner().stage()
 }
 
 async fn try_register(server: &Server, node: Node) -> Result<(), Status> {

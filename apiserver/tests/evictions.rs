@@ -104,15 +104,16 @@ async fn evictions_at_once_never_overdraw_a_budget() {
         let server = if at % 2 == 0 { server } else { &second };
         async move { server.objects().await.evict(evict(&format!("p{at}"))).await }
     });
-    let answers = futures_util::future::join_all(all).await;
-    let refused: Vec<_> = answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
-    assert_eq!(refused.len(), LEAST as usize, "{answers:?}");
+    let responses = futures_util::future::join_all(all).await;
+    let refused: Vec<_> = responses.iter().filter_map(|response| response.as_ref().err()).collect();
+    assert_eq!(refused.len(), LEAST as usize, "{responses:?}");
     for status in refused {
         assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
         let want = "the disruption budget web needs 7 healthy pods and has 7 currently";
         assert!(status.message().contains(want), "{}", status.message());
     }
-    let evicted: Vec<Object> = answers.into_iter().flatten().filter_map(|answer| answer.into_inner().object).collect();
+    let evicted: Vec<Object> =
+        responses.into_iter().flatten().filter_map(|response| response.into_inner().object).collect();
     for object in &evicted {
         let pod = object.as_pod().expect("a pod");
         assert!(pod.is_terminating(), "it gets its grace: {pod:?}");
@@ -240,8 +241,8 @@ async fn preemption_deletes_gracefully_and_records_the_reason() {
     };
 
     let mut scheduling = server.scheduling().await;
-    let answer = scheduling.preempt(request.clone()).await.expect("done").into_inner();
-    assert!(answer.failures.is_empty(), "{answer:?}");
+    let response = scheduling.preempt(request.clone()).await.expect("done").into_inner();
+    assert!(response.failures.is_empty(), "{response:?}");
 
     let now = server.objects().await.get(get("Pod", "default", "low")).await.expect("it has its grace").into_inner();
     let pod = now.as_pod().expect("a pod");
@@ -262,8 +263,8 @@ async fn preemption_deletes_gracefully_and_records_the_reason() {
     let other = running(server, "other").await;
     let victims = vec![Victim { namespace: "default".into(), pod: "other".into(), uid: other.uid().into() }];
     let late = PreemptRequest { victims: victims.clone(), nominees: vec![nominee("m", "")], ..request.clone() };
-    let answer = scheduling.preempt(late).await.expect("answered").into_inner();
-    assert!(answer.failures[0].message.contains("it is n"), "{answer:?}");
+    let response = scheduling.preempt(late).await.expect("answered").into_inner();
+    assert!(response.failures[0].message.contains("it is n"), "{response:?}");
 
     let now = server.objects().await.get(get("Pod", "default", "other")).await.expect("it runs on").into_inner();
     assert!(now.meta().deletion_timestamp.is_none());

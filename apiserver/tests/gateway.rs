@@ -103,8 +103,8 @@ impl Agent {
 /// Creates an object. Returns the warnings of the response.
 pub async fn add(server: &Server, object: Json) -> String {
     let object = manifest::parse(&object.to_string()).expect("a manifest").remove(0);
-    let answer = server.objects().await.create(create(object)).await.expect("the object is created");
-    format!("{:?}", answer.metadata().get_all(minipod_identity::WARNING).iter().collect::<Vec<_>>())
+    let response = server.objects().await.create(create(object)).await.expect("the object is created");
+    format!("{:?}", response.metadata().get_all(minipod_identity::WARNING).iter().collect::<Vec<_>>())
 }
 
 pub async fn patch(server: &Server, kind: &str, key: &str, change: Json) {

@@ -118,7 +118,7 @@ impl SecureCluster {
 }
 
 async fn list_pods(channel: Channel) -> Result<usize, Status> {
-    ObjectsClient::new(channel).list(list("Pod")).await.map(|answer| answer.into_inner().items.len())
+    ObjectsClient::new(channel).list(list("Pod")).await.map(|response| response.into_inner().items.len())
 }
 
 #[tokio::test]
@@ -182,9 +182,9 @@ async fn non_grpc_requests_need_authentication_too() {
         let mut stream = connector.connect(name, stream).await.expect("TLS");
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.expect("sent");
-        let mut answer = String::new();
-        let _ = stream.read_to_string(&mut answer).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {code}")) && answer.contains(body), "{path}: {answer}");
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {code}")) && response.contains(body), "{path}: {response}");
     }
 }
 
@@ -199,17 +199,17 @@ async fn a_user_without_roles_learns_which_role_would_help() {
     assert_eq!(refused.code(), Code::PermissionDenied);
     assert!(refused.message().contains("\"eve\" cannot list pods") && refused.message().contains("view"), "{refused}");
 
-    let question = CanIRequest { verb: "delete".into(), resource: "pods".into(), ..CanIRequest::default() };
-    let answer = IdentitiesClient::new(eve()).can_i(question.clone()).await.expect("an answer").into_inner();
-    assert!(!answer.allowed && answer.reason.contains("cannot delete pods"), "{answer:?}");
+    let query = CanIRequest { verb: "delete".into(), resource: "pods".into(), ..CanIRequest::default() };
+    let response = IdentitiesClient::new(eve()).can_i(query.clone()).await.expect("an answer").into_inner();
+    assert!(!response.allowed && response.reason.contains("cannot delete pods"), "{response:?}");
 
     // Querying another user's permissions is itself a permission, which eve lacks.
-    let about = CanIRequest { user: "admin".into(), groups: vec![MASTERS.into()], ..question };
+    let about = CanIRequest { user: "admin".into(), groups: vec![MASTERS.into()], ..query };
     let refused = IdentitiesClient::new(eve()).can_i(about.clone()).await.expect_err("not for eve");
     assert_eq!(refused.code(), Code::PermissionDenied);
 
-    let answer = IdentitiesClient::new(secure.user("admin", MASTERS)).can_i(about).await.expect("an answer");
-    assert!(answer.into_inner().allowed);
+    let response = IdentitiesClient::new(secure.user("admin", MASTERS)).can_i(about).await.expect("an answer");
+    assert!(response.into_inner().allowed);
 }
 
 #[tokio::test]

@@ -43,11 +43,11 @@ async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
     let request = LeaseRequest { sent_ms: 100, pods: pods.iter().map(|pod| pod.uid().to_owned()).collect() };
     let messages = [hello, Message::LeaseRequest(request)].map(|message| AgentMessage { message: Some(message) });
     let messages = tokio_stream::iter(messages).chain(tokio_stream::pending());
-    let mut answers = server.nodes().await.session(messages).await.expect("a session").into_inner();
+    let mut responses = server.nodes().await.session(messages).await.expect("a session").into_inner();
 
     loop {
-        let answer = answers.message().await.expect("the session goes on").expect("a message");
-        if let Some(server_message::Message::LeaseGrant(grant)) = answer.message {
+        let response = responses.message().await.expect("the session goes on").expect("a message");
+        if let Some(server_message::Message::LeaseGrant(grant)) = response.message {
             return grant;
         }
     }

@@ -84,9 +84,9 @@ fn bad_flags_are_refused_by_name() {
 fn http_get(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the metrics port is served");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").expect("asked");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("answered");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("answered");
+    response
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,16 +122,16 @@ async fn it_starts_before_its_store_and_without_a_collector_and_ends_on_term() {
 
     etcd.run();
     eventually("healthy", || async {
-        let answer = http_get(metrics_port, "/healthz");
-        if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer) }
+        let response = http_get(metrics_port, "/healthz");
+        if response.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(response) }
     })
     .await;
     let health = HealthClient::new(channel.clone());
     eventually("the gRPC health service says so too", || {
         let mut health = health.clone();
         async move {
-            let answer = health.check(HealthCheckRequest::default()).await.map_err(|status| status.to_string())?;
-            if answer.get_ref().status == 1 { Ok(()) } else { Err(format!("{answer:?}")) }
+            let response = health.check(HealthCheckRequest::default()).await.map_err(|status| status.to_string())?;
+            if response.get_ref().status == 1 { Ok(()) } else { Err(format!("{response:?}")) }
         }
     })
     .await;
@@ -140,9 +140,9 @@ async fn it_starts_before_its_store_and_without_a_collector_and_ends_on_term() {
         host: String::new(),
         message_request: Some(MessageRequest::ListServices(String::new())),
     };
-    let answers = ServerReflectionClient::new(channel).server_reflection_info(tokio_stream::iter([request])).await;
-    let answer = answers.expect("reflected").into_inner().message().await.expect("answered").expect("an answer");
-    let Some(MessageResponse::ListServicesResponse(list)) = answer.message_response else { panic!("{answer:?}") };
+    let responses = ServerReflectionClient::new(channel).server_reflection_info(tokio_stream::iter([request])).await;
+    let response = responses.expect("reflected").into_inner().message().await.expect("answered").expect("an answer");
+    let Some(MessageResponse::ListServicesResponse(list)) = response.message_response else { panic!("{response:?}") };
     let names: Vec<String> = list.service.into_iter().map(|service| service.name).collect();
     for service in ["Objects", "Scheduling", "Nodes", "PodAccess", "Images", "Stores"] {
         assert!(names.contains(&format!("minipod.v1.{service}")), "{names:?}");

@@ -131,8 +131,9 @@ impl Servers {
         eventually(&format!("its health is {expected:?}"), || {
             let mut client = client.clone();
             async move {
-                let answer = client.check(HealthCheckRequest::default()).await.map_err(|status| status.to_string())?;
-                let status = answer.into_inner().status();
+                let response =
+                    client.check(HealthCheckRequest::default()).await.map_err(|status| status.to_string())?;
+                let status = response.into_inner().status();
                 if status == expected { Ok(()) } else { Err(format!("{status:?}")) }
             }
         })
@@ -145,8 +146,8 @@ impl Servers {
         eventually("all acknowledged pods are listed", || {
             let mut client = client.clone();
             async move {
-                let answer = client.list(list("Pod")).await.map_err(|status| status.to_string())?.into_inner();
-                let names: BTreeSet<String> = answer.items.iter().filter_map(name_of).collect();
+                let response = client.list(list("Pod")).await.map_err(|status| status.to_string())?.into_inner();
+                let names: BTreeSet<String> = response.items.iter().filter_map(name_of).collect();
                 if names == *pods { Ok(()) } else { Err(format!("{names:?}")) }
             }
         })
@@ -173,8 +174,8 @@ fn name_of(object: &Object) -> Option<String> {
 async fn follow(clients: Vec<ObjectsClient<Channel>>, mut revision: i64, added: mpsc::UnboundedSender<String>) {
     for mut client in clients.into_iter().cycle() {
         // An error means that this server is down or not yet up to date. Try the next one from the same revision.
-        if let Ok(answer) = client.watch(watch("Pod", revision)).await {
-            let mut stream = answer.into_inner();
+        if let Ok(response) = client.watch(watch("Pod", revision)).await {
+            let mut stream = response.into_inner();
             while let Ok(Some(event)) = stream.message().await {
                 revision = revision.max(event.revision);
                 let name = event.object.as_ref().and_then(name_of);
@@ -214,7 +215,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
     servers.lists(1, &pods).await;
     let from = servers.objects(1).list(list("Pod")).await.expect("listed").into_inner().revision;
     let (sender, mut added_names) = mpsc::unbounded_channel();
-    let follower = tokio::spawn(follow((0..3).map(|index| servers.objects(index)).collect(), from, sender));
+    let watcher = tokio::spawn(follow((0..3).map(|index| servers.objects(index)).collect(), from, sender));
 
     // Kill each server once, so that the store's leader is killed too. The other servers must accept writes in the
     // meantime, and the restarted server must have these writes.
@@ -252,7 +253,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
             _ => panic!("the watch has a gap: {:?} were never told", pods.difference(&seen).collect::<Vec<_>>()),
         }
     }
-    follower.abort();
+    watcher.abort();
 
     // A server without quorum must report that it does not serve, even when nothing is written.
     servers.until_health_is(0, ServingStatus::Serving).await;

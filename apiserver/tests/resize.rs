@@ -24,8 +24,8 @@ async fn bind(server: &Server, pod: &Pod, node: &str) -> (Code, String) {
         node: node.into(),
     };
     let request = BindBatchRequest { items: vec![item], ..BindBatchRequest::default() };
-    let mut answer = server.scheduling().await.bind_batch(request).await.expect("an answer").into_inner();
-    let result = answer.results.remove(0);
+    let mut response = server.scheduling().await.bind_batch(request).await.expect("an answer").into_inner();
+    let result = response.results.remove(0);
     (result.code(), result.message)
 }
 
@@ -268,8 +268,8 @@ async fn invalid_resizes_are_refused() {
     }
 
     let dry = ResizeRequest { dry_run: true, ..cpu_resize("a", "2") };
-    let answer = Pod::try_from(objects.resize(dry).await.expect("fine").into_inner()).expect("a pod");
-    assert_eq!(resize_state(&answer).1, "2");
+    let response = Pod::try_from(objects.resize(dry).await.expect("fine").into_inner()).expect("a pod");
+    assert_eq!(resize_state(&response).1, "2");
 
     let object = objects.get(get("Pod", "default", "a")).await.expect("there").into_inner();
     assert_eq!(object.meta().resource_version, made.meta().resource_version, "nothing was stored");

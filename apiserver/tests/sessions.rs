@@ -555,14 +555,14 @@ async fn an_unreachable_node_is_marked_and_recovers() {
     eventually("the node is not ready, nor its pod", || async {
         let node = stored_node(server, "n1").await;
         let pod = stored_pod(server, "p").await.expect("there");
-        let silent = !node.is_ready() && !pod.condition_true("Ready");
-        if silent { Ok(()) } else { Err(format!("{:?} {:?}", node.status().conditions, pod.status().conditions)) }
+        let unresponsive = !node.is_ready() && !pod.condition_true("Ready");
+        if unresponsive { Ok(()) } else { Err(format!("{:?} {:?}", node.status().conditions, pod.status().conditions)) }
     })
     .await;
     let pod = stored_pod(server, "p").await.expect("there");
     assert_eq!((pod.node_name(), pod.status().phase.as_str()), (Some("n1"), "Running"), "nothing is moved");
     let ready_since = |node: &Node| node.condition("Ready").and_then(|ready| ready.last_transition_time);
-    let silent_since = ready_since(&stored_node(server, "n1").await);
+    let unreachable_since = ready_since(&stored_node(server, "n1").await);
     until_event(server, "n1", "NodeSilent").await;
     let next = create_pod(server, support::pod("q", "100m", "64Mi")).await;
     let meta = next.metadata.clone().unwrap_or_default();
@@ -594,7 +594,10 @@ async fn an_unreachable_node_is_marked_and_recovers() {
     })
     .await;
     let since = ready_since(&stored_node(server, "n1").await);
-    assert!(since.map(|at| at.seconds) >= silent_since.map(|at| at.seconds), "{since:?}, silent {silent_since:?}");
+    assert!(
+        since.map(|at| at.seconds) >= unreachable_since.map(|at| at.seconds),
+        "{since:?}, silent {unreachable_since:?}"
+    );
 
     server.objects().await.delete(delete("Node", "", "n1")).await.expect("deleted");
     until_event(server, "n1", "NodeDeleted").await;

@@ -86,9 +86,9 @@ impl TargetProblems {
     }
 
     /// A complete list with this one alert, or with none.
-    pub(crate) fn of(alarm: Option<Alarm>) -> TargetProblems {
-        let lasting = alarm.iter().map(|alarm| alarm.id.clone()).collect();
-        TargetProblems { wanted: Vec::from_iter(alarm), lasting, is_certain: true, ..TargetProblems::default() }
+    pub(crate) fn of(alert: Option<Alarm>) -> TargetProblems {
+        let lasting = alert.iter().map(|alert| alert.id.clone()).collect();
+        TargetProblems { wanted: Vec::from_iter(alert), lasting, is_certain: true, ..TargetProblems::default() }
     }
 
     fn add(&mut self, target: &AlarmTarget, id: String, problem: &Problem) {
@@ -100,8 +100,8 @@ impl TargetProblems {
         }
 
         let kind = problem.object_kind.to_lowercase();
-        let alarms = if is_below_threshold { &mut self.below_threshold } else { &mut self.wanted };
-        alarms.push(Alarm {
+        let alerts = if is_below_threshold { &mut self.below_threshold } else { &mut self.wanted };
+        alerts.push(Alarm {
             id,
             kind: problem.kind.clone(),
             severity: problem.severity.clone(),

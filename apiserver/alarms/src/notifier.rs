@@ -154,8 +154,8 @@ impl Notifier {
 
     /// Resumes the [datastore outage alert](Notifier::outage) that an earlier process of this server left.
     #[must_use]
-    pub fn with_outage(self, alarms: Vec<Alarm>) -> Notifier {
-        Notifier { outage: AlertTracker::new(alarms), ..self }
+    pub fn with_outage(self, alerts: Vec<Alarm>) -> Notifier {
+        Notifier { outage: AlertTracker::new(alerts), ..self }
     }
 
     /// This server's datastore outage alert, until its resolution is delivered. Persist it outside the datastore.
@@ -280,8 +280,8 @@ impl Notifier {
 
         let has_begun = !self.outage.alarms.is_empty();
         let lasts = |since: &Moment| has_begun || now.running.saturating_sub(since.running) >= unit * OUTAGE_UNITS;
-        let alarm = self.lacks_store_since.filter(lasts).map(|since| {
-            let listed = inputs.findings.wanted.iter().find(|alarm| alarm.kind == STORE_DOWN);
+        let alert = self.lacks_store_since.filter(lasts).map(|since| {
+            let listed = inputs.findings.wanted.iter().find(|alert| alert.kind == STORE_DOWN);
             let (cause, command) = match listed {
                 Some(listed) => (listed.cause.as_str(), listed.command.as_str()),
                 None => {
@@ -299,7 +299,7 @@ impl Notifier {
                 ..Alarm::default()
             }
         });
-        self.outage.observe(&TargetProblems::of(alarm), now, unit);
+        self.outage.observe(&TargetProblems::of(alert), now, unit);
         self.outage.due(unit).filter(|_| inputs.secret.is_ok()).map(|due| due.max(self.retry.not_before))
     }
 
@@ -315,10 +315,10 @@ impl Notifier {
             self.tracker.observe(inputs.findings, now, unit);
             // The list may still contain the datastore outage, which this server has already reported.
             let has_reported_outage = !self.outage.alarms.is_empty();
-            let is_repeated = |alarm: &Alarm| has_reported_outage && alarm.kind == STORE_DOWN && !alarm.announced;
+            let is_repeated = |alert: &Alarm| has_reported_outage && alert.kind == STORE_DOWN && !alert.announced;
             let is_covered =
-                |alarm: &Alarm| namespaces.is_empty() || alarm.id.is_empty() || namespaces.contains(&alarm.namespace);
-            self.tracker.retain(|alarm| is_covered(alarm) && !is_repeated(alarm));
+                |alert: &Alarm| namespaces.is_empty() || alert.id.is_empty() || namespaces.contains(&alert.namespace);
+            self.tracker.retain(|alert| is_covered(alert) && !is_repeated(alert));
             self.tracker.due(unit)
         };
         match inputs.secret {
@@ -365,9 +365,9 @@ impl Notifier {
         let unit = self.unit();
         let heartbeat = self.heartbeat();
         self.retry = failure.map_or_else(Retry::default, |failure| {
-            let pause = unit * 2_u32.saturating_pow(self.retry.failures).min(RETRY_UNITS);
-            let pause = pause.min(heartbeat.unwrap_or(pause)).max(failure.retry_after.min(MAX_RETRY_AFTER));
-            Retry { failures: self.retry.failures.saturating_add(1), not_before: now.running + pause }
+            let delay = unit * 2_u32.saturating_pow(self.retry.failures).min(RETRY_UNITS);
+            let delay = delay.min(heartbeat.unwrap_or(delay)).max(failure.retry_after.min(MAX_RETRY_AFTER));
+            Retry { failures: self.retry.failures.saturating_add(1), not_before: now.running + delay }
         });
 
         match (std::mem::take(&mut self.stage), failure) {

@@ -163,9 +163,9 @@ impl Receiver {
         let url = &self.url;
         let whole =
             [url.host_str().unwrap_or_default(), url.username(), url.password().unwrap_or_default(), &self.token];
-        let pieces = url.path().split('/').chain(url.query().unwrap_or_default().split(['&', '=']));
+        let fragments = url.path().split('/').chain(url.query().unwrap_or_default().split(['&', '=']));
         let both_forms = |part: &str| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()];
-        let mut parts: Vec<String> = whole.into_iter().chain(pieces).flat_map(both_forms).collect();
+        let mut parts: Vec<String> = whole.into_iter().chain(fragments).flat_map(both_forms).collect();
         parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES);
 
         // A short part may be within a longer one, whose rest would then stay.

@@ -62,16 +62,16 @@ impl AlertTracker {
         self.begin(findings, now);
         self.end(findings, now, unit, false);
         self.note_newest(findings);
-        let kinds = self.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| &alarm.kind);
+        let kinds = self.alarms.iter().filter(|alert| alert.is_news()).map(|alert| &alert.kind);
         self.changes =
             kinds.map(|kind| (kind.clone(), self.changes.get(kind).copied().unwrap_or(now.running))).collect();
     }
 
     fn note_newest(&mut self, findings: &TargetProblems) {
-        let named: HashSet<&String> = self.alarms.iter().map(|alarm| &alarm.id).collect();
+        let named: HashSet<&String> = self.alarms.iter().map(|alert| &alert.id).collect();
         self.newest.retain(|id, _| named.contains(id));
-        let listed = findings.wanted.iter().chain(&findings.below_threshold).filter(|alarm| named.contains(&alarm.id));
-        self.newest.extend(listed.map(|alarm| (alarm.id.clone(), alarm.clone())));
+        let listed = findings.wanted.iter().chain(&findings.below_threshold).filter(|alert| named.contains(&alert.id));
+        self.newest.extend(listed.map(|alert| (alert.id.clone(), alert.clone())));
     }
 
     /// Updates the alerts for a message that may have been delayed by the back-off or by its receiver.
@@ -83,14 +83,14 @@ impl AlertTracker {
 
     /// Gives each alert its latest description from the problem list.
     pub fn take_newest(&mut self) {
-        for alarm in &mut self.alarms {
-            if !alarm.further.is_empty() {
-                alarm.cause = overflow_cause(alarm.further.len());
-            } else if let Some(newest) = self.newest.get(&alarm.id) {
-                (alarm.cause, alarm.command) = (newest.cause.clone(), newest.command.clone());
+        for alert in &mut self.alarms {
+            if !alert.further.is_empty() {
+                alert.cause = overflow_cause(alert.further.len());
+            } else if let Some(newest) = self.newest.get(&alert.id) {
+                (alert.cause, alert.command) = (newest.cause.clone(), newest.command.clone());
                 // A webhook identifies an alert by its labels, and the severity is one of them.
-                if !alarm.announced {
-                    alarm.severity.clone_from(&newest.severity);
+                if !alert.announced {
+                    alert.severity.clone_from(&newest.severity);
                 }
             }
         }
@@ -99,39 +99,39 @@ impl AlertTracker {
     /// Silently drops the alerts that `keeps` rejects.
     pub fn retain(&mut self, keeps: impl Fn(&Alarm) -> bool) {
         self.alarms.retain(keeps);
-        self.changes.retain(|kind, _| self.alarms.iter().any(|alarm| alarm.kind == *kind && alarm.is_news()));
+        self.changes.retain(|kind, _| self.alarms.iter().any(|alert| alert.kind == *kind && alert.is_news()));
     }
 
     fn begin(&mut self, findings: &TargetProblems, now: Moment) {
-        let open = self.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
-        let mut known: HashSet<&String> = open.flat_map(|alarm| alarm.further.iter().chain([&alarm.id])).collect();
-        let new: Vec<&Alarm> = findings.wanted.iter().filter(|alarm| known.insert(&alarm.id)).collect();
-        for alarm in new {
-            if let Some(ended) = self.alarms.iter_mut().find(|known| known.id == alarm.id) {
+        let open = self.alarms.iter().filter(|alert| alert.ended_at.is_none());
+        let mut known: HashSet<&String> = open.flat_map(|alert| alert.further.iter().chain([&alert.id])).collect();
+        let new: Vec<&Alarm> = findings.wanted.iter().filter(|alert| known.insert(&alert.id)).collect();
+        for alert in new {
+            if let Some(ended) = self.alarms.iter_mut().find(|known| known.id == alert.id) {
                 // The resolution may have been delivered without being recorded, so announce the alert again.
                 (ended.ended_at, ended.announced, ended.flapping) = (None, false, true);
                 continue;
             }
 
-            let named = self.alarms.iter().filter(|known| known.kind == alarm.kind && !known.id.is_empty()).count();
+            let named = self.alarms.iter().filter(|known| known.kind == alert.kind && !known.id.is_empty()).count();
             if named < MAX_INDIVIDUAL_ALERTS {
-                let since = alarm.since.or(Some(now.wall));
-                let flapping = self.ended.contains_key(&alarm.id);
-                self.alarms.push(Alarm { since, flapping, ..alarm.clone() });
+                let since = alert.since.or(Some(now.wall));
+                let flapping = self.ended.contains_key(&alert.id);
+                self.alarms.push(Alarm { since, flapping, ..alert.clone() });
             } else {
-                self.add_overflow(alarm, now);
+                self.add_overflow(alert, now);
             }
         }
     }
 
-    fn add_overflow(&mut self, alarm: &Alarm, now: Moment) {
-        let found = self.alarms.iter().position(|known| known.kind == alarm.kind && known.id.is_empty());
+    fn add_overflow(&mut self, alert: &Alarm, now: Moment) {
+        let found = self.alarms.iter().position(|known| known.kind == alert.kind && known.id.is_empty());
         let index = found.unwrap_or_else(|| {
             self.alarms.push(Alarm {
-                kind: alarm.kind.clone(),
-                severity: alarm.severity.clone(),
+                kind: alert.kind.clone(),
+                severity: alert.severity.clone(),
                 object: "further objects".to_owned(),
-                since: alarm.since.or(Some(now.wall)),
+                since: alert.since.or(Some(now.wall)),
                 command: crate::format::LIST_COMMAND.to_owned(),
                 ..Alarm::default()
             });
@@ -139,7 +139,7 @@ impl AlertTracker {
         });
         let rest = &mut self.alarms[index];
         if rest.further.len() < MAX_OVERFLOW_IDS {
-            rest.further.push(alarm.id.clone());
+            rest.further.push(alert.id.clone());
             (rest.announced, rest.ended_at) = (false, None);
             rest.cause = overflow_cause(rest.further.len());
         }
@@ -153,10 +153,10 @@ impl AlertTracker {
             return;
         }
 
-        for alarm in self.alarms.iter_mut().filter(|alarm| alarm.ended_at.is_none()) {
-            let hold = match alarm.flapping {
+        for alert in self.alarms.iter_mut().filter(|alert| alert.ended_at.is_none()) {
+            let hold = match alert.flapping {
                 true => unit * FLAP_UNITS,
-                false if is_late && !alarm.announced => Duration::ZERO,
+                false if is_late && !alert.announced => Duration::ZERO,
                 false => unit * RESOLVE_UNITS,
             };
             let mut end_of = |id: &String| {
@@ -166,12 +166,12 @@ impl AlertTracker {
                 has_ended.then_some(since.wall)
             };
 
-            if alarm.id.is_empty() {
-                alarm.further.retain(|id| end_of(id).is_none());
-                alarm.ended_at = alarm.further.is_empty().then_some(now.wall);
+            if alert.id.is_empty() {
+                alert.further.retain(|id| end_of(id).is_none());
+                alert.ended_at = alert.further.is_empty().then_some(now.wall);
             } else {
-                alarm.ended_at = end_of(&alarm.id);
-                self.ended.extend(alarm.ended_at.map(|_| (alarm.id.clone(), now.running)));
+                alert.ended_at = end_of(&alert.id);
+                self.ended.extend(alert.ended_at.map(|_| (alert.id.clone(), now.running)));
             }
         }
     }
@@ -195,8 +195,8 @@ impl AlertTracker {
     /// Records that the receiver accepted a message with all alerts.
     pub fn mark_notified(&mut self, now: Duration) {
         self.notified.extend(std::mem::take(&mut self.changes).into_keys().map(|kind| (kind, now)));
-        self.alarms.retain(|alarm| alarm.ended_at.is_none());
-        self.alarms.iter_mut().for_each(|alarm| alarm.announced = true);
+        self.alarms.retain(|alert| alert.ended_at.is_none());
+        self.alarms.iter_mut().for_each(|alert| alert.announced = true);
     }
 }
 

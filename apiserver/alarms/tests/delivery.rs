@@ -58,7 +58,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
     let echo = format!("<pre>\nCannot POST {url}\u{1b}[2J query-key tk_token{}", "x".repeat(100_000));
     let later = "503 No\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nRetry-After: Sun, 06 Nov 1994 08:50:37 GMT";
 
-    for (mood, wanted, pause) in [
+    for (mood, wanted, delay) in [
         (answering("204 No Content", ""), "", 0),
         (ReceiverBehavior::Endless, "", 0),
         (answering("404 No", &echo), "the receiver answers with 404 Not Found", 0),
@@ -76,7 +76,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
         server.set_behavior(mood);
         let delivery = send(&receiver, AlarmFormat::Slack).await;
         assert_eq!(reason(&delivery), wanted);
-        assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.retry_after.as_secs()), pause, "{wanted}");
+        assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.retry_after.as_secs()), delay, "{wanted}");
         let shown = format!("{} {}", delivery.answer, reason(&delivery));
         let secrets = [URL_SECRET, "127.0.0.1", "ry-key", "tk_token", "\n", "\u{1b}"];
         assert!(shown.len() < 500 && !secrets.iter().any(|secret| shown.contains(secret)), "{shown}");
@@ -125,13 +125,13 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
 async fn a_wrong_scheme_gets_the_right_one_as_advice() {
     let plain_refusal = &b"HTTP/1.1 400 Bad Request\r\n\r\n"[..];
     let tls_alert = &[21, 3, 3, 0, 2, 2, 50][..];
-    for (scheme, answer, wanted) in [("https", plain_refusal, "with http://"), ("http", tls_alert, "with https://")] {
+    for (scheme, response, wanted) in [("https", plain_refusal, "with http://"), ("http", tls_alert, "with https://")] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("{scheme}://{}/", listener.local_addr().expect("an address"));
         let serve = async {
             let (mut stream, _) = listener.accept().await.expect("a connection");
             stream.read_u8().await.expect("a request");
-            stream.write_all(answer).await.expect("written");
+            stream.write_all(response).await.expect("written");
             stream
         };
 

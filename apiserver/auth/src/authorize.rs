@@ -25,8 +25,8 @@ impl AccessControl {
                 continue;
             }
             let Permission { verb, group, resource, subresource, namespace, name, .. } = permission;
-            let question = Question { user, verb, group, resource, subresource, namespace, name };
-            if let Decision::Denied { reason } = self.authorize(&question) {
+            let query = Question { user, verb, group, resource, subresource, namespace, name };
+            if let Decision::Denied { reason } = self.authorize(&query) {
                 return Err(Status::permission_denied(reason));
             }
         }
@@ -35,16 +35,16 @@ impl AccessControl {
     }
 
     /// Decides whether a user may do something.
-    pub fn authorize(&self, question: &Question) -> Decision {
-        if question.user.node_name().is_some_and(|node| self.reads_its_own(node, question)) {
+    pub fn authorize(&self, query: &Question) -> Decision {
+        if query.user.node_name().is_some_and(|node| self.reads_its_own(node, query)) {
             return Decision::Allowed;
         }
-        self.roles.policy().authorize(question)
+        self.roles.policy().authorize(query)
     }
 
     /// Whether a node reads its Node object, one of its pods, or an object that one of its pods refers to.
-    fn reads_its_own(&self, node: &str, question: &Question) -> bool {
-        let Question { verb, group, resource, subresource, namespace, name, .. } = *question;
+    fn reads_its_own(&self, node: &str, query: &Question) -> bool {
+        let Question { verb, group, resource, subresource, namespace, name, .. } = *query;
         if !matches!(verb, "get" | "list" | "watch") || !group.is_empty() || !subresource.is_empty() {
             return false;
         }

@@ -114,8 +114,8 @@ impl Review {
         }
 
         minipod_apiserver_http::accept::check(request.headers(), &[])?;
-        let given = body::object(request, kind).await?;
-        let spec = Option::<Spec>::deserialize(&given["spec"]);
+        let submitted = body::object(request, kind).await?;
+        let spec = Option::<Spec>::deserialize(&submitted["spec"]);
         let spec = spec.map_err(|error| HttpError::bad_request(format!("spec: {error}")))?.unwrap_or_default();
         access.roles.known().await?;
 
@@ -146,7 +146,7 @@ impl Review {
 
         let version = format!("{group}/v1");
         let mut review = json!({"kind": kind, "apiVersion": version, "metadata": {}, "status": status});
-        if let Some(spec) = given.get("spec") {
+        if let Some(spec) = submitted.get("spec") {
             review["spec"] = spec.clone();
         }
         Ok(response::json(201, &review))
@@ -170,7 +170,7 @@ async fn token_status(access: &AccessControl, spec: Spec) -> Result<Json, Status
     if spec.token.is_empty() {
         return Err(Status::invalid_argument("spec.token: missing: want the token to check"));
     }
-    let audiences = spec.audiences.filter(|given| !given.is_empty()).unwrap_or_else(|| vec![API.to_owned()]);
+    let audiences = spec.audiences.filter(|submitted| !submitted.is_empty()).unwrap_or_else(|| vec![API.to_owned()]);
     Ok(match access.user_of_token(&spec.token, audiences).await {
         Ok((user, audiences)) => json!({"authenticated": true, "user": user_info(&user), "audiences": audiences}),
         Err(error) => json!({"authenticated": false, "user": {}, "error": error}),

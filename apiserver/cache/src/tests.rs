@@ -535,9 +535,9 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 11).expect("a watch");
     cache.apply(vec![RawEvent { value: Some(running_pod_bytes()), ..gone(12, "a") }], 12);
     let delivered = watch.next().await.expect("an event").remove(0).entry.expect("a pod");
-    let kept = cache.get(Kind::Pod, "d/a").expect("the pod");
-    assert!(delivered.object.is_decoded() && !kept.object.is_decoded());
-    assert_eq!(*kept.object, *delivered.object);
+    let cached = cache.get(Kind::Pod, "d/a").expect("the pod");
+    assert!(delivered.object.is_decoded() && !cached.object.is_decoded());
+    assert_eq!(*cached.object, *delivered.object);
 }
 
 #[test]
@@ -549,9 +549,9 @@ fn a_pending_write_with_a_summary_is_not_decoded() {
     cache.register_write(event.key.clone(), &value, DecodedValue::Summary(ObjectSummary::of(&whole.object))).written();
     cache.apply(vec![event], 11);
 
-    let kept = cache.pods_of("n").remove(0);
-    assert!(!kept.object.is_decoded());
-    assert_eq!(*kept.object, *whole.object);
+    let cached = cache.pods_of("n").remove(0);
+    assert!(!cached.object.is_decoded());
+    assert_eq!(*cached.object, *whole.object);
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ struct Conversion {
 }
 
 impl Conversion {
-    fn of(&mut self, value: &Value, place: Position, depth: usize) -> Result<Json, String> {
+    fn of(&mut self, value: &Value, position: Position, depth: usize) -> Result<Json, String> {
         self.bytes += match value {
             Value::String(text) => 2 + text.len(),
             Value::Bytes(bytes) => 2 + bytes.len(),
@@ -77,14 +77,14 @@ impl Conversion {
             return Err(format!("its result is too large: want at most {MAX_BYTES} bytes and {MAX_DEPTH} levels"));
         }
         if let Some(items) = as_list(value) {
-            return items.iter().map(|item| self.of(item, place, depth + 1)).collect();
+            return items.iter().map(|item| self.of(item, position, depth + 1)).collect();
         }
         if let Some(wrapped) = as_optional(value) {
-            return wrapped.value().map_or(Ok(Json::Null), |inner| self.of(inner, place, depth + 1));
+            return wrapped.value().map_or(Ok(Json::Null), |inner| self.of(inner, position, depth + 1));
         }
 
         if let Some(ExtensionValue::Message { name: found, fields }) = as_extra(value) {
-            if let Position::Field { parent, name } = place
+            if let Position::Field { parent, name } = position
                 && *found != format!("{parent}.{name}")
             {
                 return Err(format!("type mismatch: unexpected type name {found:?}, expected \"{parent}.{name}\""));
@@ -98,8 +98,11 @@ impl Conversion {
                 for (key, value) in entries.map.iter() {
                     let Key::String(name) = key else { return Err(wrong_type(&key.into(), "a string as the key")) };
                     self.bytes += name.len();
-                    let inner =
-                        if let Position::Fields(parent) = place { Position::Field { parent, name } } else { place };
+                    let inner = if let Position::Fields(parent) = position {
+                        Position::Field { parent, name }
+                    } else {
+                        position
+                    };
                     members.insert(name.to_string(), self.of(value, inner, depth + 1)?);
                 }
 

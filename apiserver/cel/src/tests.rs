@@ -80,11 +80,11 @@ fn the_cost_of_loops_grows_with_the_limits_of_the_schema() {
 
 #[test]
 fn a_url_keeps_its_parts_when_it_is_written_again() {
-    let pieces = ["a", "://", "/", ":", "8", "@", "[", "]", "%", "%2F", "?", "#", "&", "=", " ", "ä"];
+    let fragments = ["a", "://", "/", ":", "8", "@", "[", "]", "%", "%2F", "?", "#", "&", "=", " ", "ä"];
     let mut random = fastrand::Rng::with_seed(7);
     let mut valid = 0;
     for _ in 0..5_000 {
-        let tail: String = (0..random.usize(..7)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+        let tail: String = (0..random.usize(..7)).map(|_| fragments[random.usize(..fragments.len())]).collect();
         let Some(url) = Url::parse(&format!("s://{tail}")) else { continue };
         let Some(Value::String(path)) = url.call("getEscapedPath") else { panic!("{tail}") };
         let again = Url::parse(&format!("s://host{path}")).and_then(|url| url.call("getEscapedPath"));
@@ -167,9 +167,9 @@ fn a_message_cannot_grow_without_limit() {
 
 #[test]
 fn a_variable_is_evaluated_once_and_only_if_used() {
-    let asked = RefCell::new(Vec::new());
+    let requested = RefCell::new(Vec::new());
     let authorize = |request: &AccessRequest| {
-        asked.borrow_mut().push(request.clone());
+        requested.borrow_mut().push(request.clone());
         Decision { allowed: request.verb == "get", reason: "a role".into() }
     };
     let sources = [("may", "authorizer.requestResource.check('get')"), ("bad", "1 / 0"), ("own", "variables.own")];
@@ -181,7 +181,7 @@ fn a_variable_is_evaluated_once_and_only_if_used() {
         Run::new().with_variables(named.clone()).with_authorizer(pods.clone(), &authorize).json(&expression, &[])
     };
     assert_eq!(evaluate("[variables.may.allowed(), variables.may.reason()]"), Ok(json!([true, "a role"])));
-    assert_eq!(asked.take(), [AccessRequest { verb: "get".into(), ..pods.clone() }]);
+    assert_eq!(requested.take(), [AccessRequest { verb: "get".into(), ..pods.clone() }]);
     assert!(evaluate("variables.bad").is_err_and(|why| why.contains("\"bad\" fails")));
     assert!(evaluate("variables.own").is_err_and(|why| why.contains("no such key: own")));
 
@@ -198,7 +198,7 @@ fn a_variable_is_evaluated_once_and_only_if_used() {
         name: "o".into(),
         verb: "delete".into(),
     };
-    assert_eq!(asked.take(), [wanted]);
+    assert_eq!(requested.take(), [wanted]);
 }
 
 #[test]

@@ -96,8 +96,8 @@ fn split_port(host: &str) -> (&str, &str) {
 
 fn is_host(host: &str) -> bool {
     let (name, _) = split_port(host);
-    let is_port_right = if host.starts_with('[') { name.ends_with(']') } else { name != host || !host.contains(':') };
-    is_port_right && host.split(|it: char| !it.is_ascii()).all(|part| has_only(part, "-._~!$&'()*+,;=:[]<>\"%"))
+    let is_port_valid = if host.starts_with('[') { name.ends_with(']') } else { name != host || !host.contains(':') };
+    is_port_valid && host.split(|it: char| !it.is_ascii()).all(|part| has_only(part, "-._~!$&'()*+,;=:[]<>\"%"))
 }
 
 fn unescape(text: &str) -> Option<Vec<u8>> {

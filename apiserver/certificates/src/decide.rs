@@ -261,8 +261,8 @@ impl<'a> CertificatePlanner<'a> {
 
     fn problem(&self, record: &CertificateRecord) -> Option<String> {
         let acme = self.settings.acme_for(&record.host)?;
-        if let Some(obstacle) = self.obstacle(acme, &record.host) {
-            return Some(obstacle);
+        if let Some(blocker) = self.obstacle(acme, &record.host) {
+            return Some(blocker);
         }
 
         let attempt = record.notes.attempt.as_ref().filter(|attempt| attempt.directory == acme.directory)?;

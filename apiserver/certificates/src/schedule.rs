@@ -51,11 +51,11 @@ fn quarter_of_remaining_lifetime(validity: Validity, now: i64) -> i64 {
 /// The time of the next attempt to get a certificate by ACME.
 pub(crate) fn time_of_order(record: &CertificateRecord, acme: &AcmeSettings) -> i64 {
     let last = record.notes.attempt.as_ref().filter(|last| last.directory == acme.directory);
-    let after = |last: &Attempt, pause: i64| {
+    let after = |last: &Attempt, delay: i64| {
         let is_ended = record.is_requested || last.settings != acme.fingerprint();
-        match last.retry_after.max(if is_ended { 0 } else { pause }) {
+        match last.retry_after.max(if is_ended { 0 } else { delay }) {
             0 => i64::MIN,
-            pause => last.since.saturating_add(pause),
+            delay => last.since.saturating_add(delay),
         }
     };
 
@@ -84,8 +84,8 @@ pub(crate) fn time_of_ari_poll(record: &CertificateRecord, acme: &AcmeSettings, 
     match record.notes.advice {
         _ if !is_open => i64::MAX,
         Some(RenewalAdvice { pause: None, .. }) => i64::MAX,
-        Some(RenewalAdvice { since, pause: Some(pause), .. }) if since <= now + CLOCK_SKEW => {
-            since.saturating_add(pause)
+        Some(RenewalAdvice { since, pause: Some(delay), .. }) if since <= now + CLOCK_SKEW => {
+            since.saturating_add(delay)
         }
         _ => i64::MIN,
     }
@@ -106,6 +106,6 @@ pub(crate) fn advice(
         }
         Err(failure) => (record.notes.advice.and_then(|advice| advice.renew_at), failure.retry_after),
     };
-    let pause = if retry_after == 0 { ARI_POLL_INTERVAL } else { retry_after.clamp(60, DAY) };
-    RenewalAdvice { renew_at, since: now, pause: Some(pause) }
+    let delay = if retry_after == 0 { ARI_POLL_INTERVAL } else { retry_after.clamp(60, DAY) };
+    RenewalAdvice { renew_at, since: now, pause: Some(delay) }
 }

@@ -426,11 +426,11 @@ pub(crate) mod tests {
 
     #[test]
     fn no_text_makes_a_bad_domain_or_a_long_message() {
-        let pieces = ["a", "Z", "0", ".", "-", ",", " ", "*", "\n", "\0", "ü", "@", ":", "https://", "internal"];
+        let fragments = ["a", "Z", "0", ".", "-", ",", " ", "*", "\n", "\0", "ü", "@", ":", "https://", "internal"];
         let mut random = fastrand::Rng::with_seed(38);
         let mut accepted = 0;
         for _ in 0..5_000 {
-            let text: String = (0..random.usize(..8)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let text: String = (0..random.usize(..8)).map(|_| fragments[random.usize(..fragments.len())]).collect();
             let settings =
                 Settings::read(&|key| Some(if key == "acme-challenge" { "dns-01" } else { &text }), &|_| Some(&text));
             accepted += settings.private_domains.len() - PRIVATE_DOMAINS.len();

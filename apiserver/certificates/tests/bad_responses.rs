@@ -12,7 +12,7 @@ use crate::{
 /// Returns a host whose CA gives this response for one path. `URL` in a response stands for the CA's server.
 async fn host_with(odd_path: &'static str, status: &str, body: String) -> Host {
     let odd = (status.to_owned(), body);
-    let answer = move |path: &str, _: &str| {
+    let response = move |path: &str, _: &str| {
         let usual = |body: serde_json::Value| ("200 OK".to_owned(), body.to_string());
         match path {
             _ if path == odd_path => odd.clone(),
@@ -24,7 +24,7 @@ async fn host_with(odd_path: &'static str, status: &str, body: String) -> Host {
             _ => usual(json!({})),
         }
     };
-    Host::with_ca(answer).await
+    Host::with_ca(response).await
 }
 
 #[tokio::test]

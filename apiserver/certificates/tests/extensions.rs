@@ -18,19 +18,19 @@ fn decoded(text: &Json) -> Vec<u8> {
 
 /// A certificate from the year 1975 to 4096.
 fn sign(request: Vec<u8>) -> String {
-    let mut authority = CertificateParams::default();
-    authority.key_identifier_method = KeyIdMethod::PreSpecified(vec![1, 2, 3]);
+    let mut ca = CertificateParams::default();
+    ca.key_identifier_method = KeyIdMethod::PreSpecified(vec![1, 2, 3]);
     let mut request = CertificateSigningRequestParams::from_der(&request.into()).expect("a request");
     request.params.serial_number = Some(vec![4, 5, 6].into());
     request.params.use_authority_key_identifier_extension = true;
-    request.signed_by(&Issuer::new(authority, KeyPair::generate().expect("a key"))).expect("signed").pem()
+    request.signed_by(&Issuer::new(ca, KeyPair::generate().expect("a key"))).expect("signed").pem()
 }
 
 /// A host whose CA advises this window, and the orders that the CA gets. The CA refuses to replace a certificate.
 async fn start(window: [&'static str; 2]) -> (Host, Receiver<Json>) {
     let (sender, orders) = channel();
     let mut certificate = String::new();
-    let answer = move |path: &str, request: &str| {
+    let response = move |path: &str, request: &str| {
         let signed: Json = serde_json::from_str(request.lines().last().expect("a line")).unwrap_or_default();
         let payload: Json = serde_json::from_slice(&decoded(&signed["payload"])).unwrap_or_default();
         let body = match path {
@@ -57,12 +57,12 @@ async fn start(window: [&'static str; 2]) -> (Host, Receiver<Json>) {
         };
         ("200 OK\r\nretry-after: 7200".to_owned(), body.to_string())
     };
-    (Host::with_ca(answer).await, orders)
+    (Host::with_ca(response).await, orders)
 }
 
 #[tokio::test]
 async fn the_renewal_info_decides_between_an_order_and_the_next_poll() {
-    for (window, pause) in [
+    for (window, delay) in [
         (["1974-01-01T00:00:00Z", "1974-01-02T00:00:00.5+01:00"], 3_600),
         (["3000-01-01T00:00:00Z", "3000-01-02T00:00:00Z"], 7_200),
         (["1974-01-02T00:00:00Z", "1974-01-01T00:00:00Z"], 21_600),
@@ -71,7 +71,7 @@ async fn the_renewal_info_decides_between_an_order_and_the_next_poll() {
         let (mut host, _orders) = start(window).await;
         assert_eq!(host.attempt().await, Ok(()));
         host.ask().await;
-        assert_eq!(host.pause(), pause, "{window:?}");
+        assert_eq!(host.pause(), delay, "{window:?}");
     }
 }
 

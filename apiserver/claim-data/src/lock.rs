@@ -105,10 +105,10 @@ impl Holder {
         loop {
             let sent = Instant::now();
             let put = KeyWrite::Put(self.key.clone(), self.token.clone());
-            let mut pause = POLL_INTERVAL;
+            let mut delay = POLL_INTERVAL;
             match store.txn(vec![Guard::new(self.key.clone(), revision)], vec![put]).await {
                 Ok(CommitOutcome::Done { revision: written }) => {
-                    (revision, pause) = (written, RENEW_EVERY);
+                    (revision, delay) = (written, RENEW_EVERY);
                     self.lease.set(is_wanted.then_some(sent + LEASE_DURATION));
                     if let Some(acquired) = acquired.take() {
                         let _ = acquired.send(());
@@ -124,7 +124,7 @@ impl Holder {
                 Err(_) => {}
             }
 
-            if is_wanted && tokio::time::timeout(pause, &mut unwanted).await.is_ok() {
+            if is_wanted && tokio::time::timeout(delay, &mut unwanted).await.is_ok() {
                 is_wanted = false;
                 self.lease.set(None);
             }

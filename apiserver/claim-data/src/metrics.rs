@@ -10,10 +10,10 @@ use minipod_proto::{
 };
 
 /// Adds the metrics to a fresh registry.
-pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
+pub fn add(registry: &Registry, view: &dyn ClusterView, now: Time) {
     for plan in PLAN_KINDS.into_iter().flat_map(|kind| view.list(kind, "")).filter_map(|it| BackupPlan::read(&it)) {
         let labels = [("namespace", plan.metadata.namespace.as_str()), ("plan", &plan.metadata.name)];
-        let set = |name, help, value: i64| page.gauge(name, &labels, help).set(value);
+        let set = |name, help, value: i64| registry.gauge(name, &labels, help).set(value);
         set(
             "minipod_backup_last_success_timestamp_seconds",
             "When the plan's last complete backup began; 0 if it has none.",
@@ -27,7 +27,7 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
         view.list(Kind::BackupDestination, "").iter().filter_map(|object| BackupDestination::read(object))
     {
         let labels = [("destination", destination.metadata.name.as_str())];
-        let set = |name, help, value: i64| page.gauge(name, &labels, help).set(value);
+        let set = |name, help, value: i64| registry.gauge(name, &labels, help).set(value);
         let record = destination.care();
         set("minipod_backup_damaged_repositories", "Repositories with a damaged backup.", record.damage.len() as i64);
         set("minipod_backup_care_failed", "1 if the last daily care has failed.", (!record.problem.is_empty()).into());
@@ -39,7 +39,7 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
         let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
         if !data.backup_problem.is_empty() {
             let help = "1 if the claim's last backup has failed or is damaged.";
-            page.gauge("minipod_backup_claim_problem", &labels, help).set(1);
+            registry.gauge("minipod_backup_claim_problem", &labels, help).set(1);
         }
 
         if data.standby_policy().is_some() && claim.node().is_some() {
@@ -47,7 +47,7 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
                 data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));
             let help = "The age of the claim's standby copy; without a copy, the age of the claim.";
             let age_ms = if data.standby_idle { 0 } else { now.unix_ms() - since_ms.unwrap_or(0) };
-            page.gauge("minipod_standby_age_seconds", &labels, help).set(age_ms / 1_000);
+            registry.gauge("minipod_standby_age_seconds", &labels, help).set(age_ms / 1_000);
         }
     }
 }

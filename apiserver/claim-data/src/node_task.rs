@@ -68,9 +68,9 @@ impl NodeTask {
 
     /// Runs a task that needs no commands. Returns its report, if any.
     pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<Option<Report>> {
-        let answer = async { NodeTask::start(tunnels, node, work).await?.next().await };
+        let response = async { NodeTask::start(tunnels, node, work).await?.next().await };
         let late = |_| JobError::Wait(format!("node {node} has not answered in {} s", SHORT_WORK_TIMEOUT.as_secs()));
-        tokio::time::timeout(SHORT_WORK_TIMEOUT, answer).await.map_err(late)?
+        tokio::time::timeout(SHORT_WORK_TIMEOUT, response).await.map_err(late)?
     }
 
     /// See [`Work::Inspect`].

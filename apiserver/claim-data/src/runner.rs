@@ -52,14 +52,14 @@ struct Jobs {
 
 /// Runs the jobs of all PVCs and plans.
 pub async fn run(cluster: Arc<Cluster>, election: Arc<impl LeaderElection>) {
-    let follower = cluster.cache().follow(|kind, _| KINDS.contains(&kind));
+    let change_listener = cluster.cache().follow(|kind, _| KINDS.contains(&kind));
     let mut jobs = Jobs::default();
     let mut sleep = None;
     loop {
         // All arms are cancel safe. The changes come first, so that no job starts again from an older agenda.
         tokio::select! {
             biased;
-            _ = follower.next() => {
+            _ = change_listener.next() => {
                 jobs.agenda_read_at = None;
                 tokio::time::sleep((jobs.agenda_cost * 10).clamp(DEBOUNCE, TICK)).await;
             }

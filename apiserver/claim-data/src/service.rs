@@ -112,8 +112,8 @@ impl ClaimDataApi {
             }
         }
 
-        let answers = stream::iter(by_node).map(|(node, copies)| self.measure_on(node, copies));
-        Ok(Response::new(MeasuredClaims { claims: answers.buffer_unordered(CONCURRENT_NODES).concat().await }))
+        let responses = stream::iter(by_node).map(|(node, copies)| self.measure_on(node, copies));
+        Ok(Response::new(MeasuredClaims { claims: responses.buffer_unordered(CONCURRENT_NODES).concat().await }))
     }
 
     async fn list_backups(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {

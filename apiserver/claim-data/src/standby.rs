@@ -85,10 +85,10 @@ fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
 async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let group = group_of(cluster, claim)?;
     let Some(guard) = cluster.locks.try_take(uids(&group.claims)) else { return Ok(BUSY_RETRY_DELAY) };
-    let mut pause = Duration::ZERO;
+    let mut delay = Duration::ZERO;
     for claim in &group.claims {
         if size::reconcile(cluster, claim).await.is_err() {
-            pause = BUSY_RETRY_DELAY;
+            delay = BUSY_RETRY_DELAY;
         }
     }
 
@@ -98,7 +98,7 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
     let present = cluster.claim(claim.namespace(), claim.name())?;
     let data = present.data();
     if present.copy_id() != claim.copy_id() || data.standby != claim.data().standby || data.hold.is_some() {
-        return Ok(pause);
+        return Ok(delay);
     }
 
     let group = group_of(cluster, claim)?;
@@ -122,7 +122,7 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
         size::warn_if_full(cluster, claim, previous_ms, sent_bytes.load(Ordering::Relaxed)).await;
     }
 
-    renewed.map(|()| pause)
+    renewed.map(|()| delay)
 }
 
 async fn report_failure(cluster: &Cluster, claim: &Claim, group: &ClaimGroup, error: &JobError) -> JobResult<()> {

@@ -127,13 +127,13 @@ fn allocate<'a>(
     mut requests: Vec<&'a Balancer>,
     is_usable: impl Fn(Ipv4Addr) -> bool,
 ) -> BTreeMap<Ipv4Addr, Vec<&'a Balancer>> {
-    let mut given: BTreeMap<Ipv4Addr, Vec<&Balancer>> = BTreeMap::new();
+    let mut allocated: BTreeMap<Ipv4Addr, Vec<&Balancer>> = BTreeMap::new();
     for round in [AllocationPass::Recorded, AllocationPass::Shown, AllocationPass::Named, AllocationPass::Any] {
         requests.retain(|&requested| {
             let Exposure { key, named_address: named, .. } = &requested.exposure;
-            let has_room = given.keys().filter(|address| !pool.is_of_gateway(**address)).count() < MAX_ADDRESSES;
+            let has_room = allocated.keys().filter(|address| !pool.is_of_gateway(**address)).count() < MAX_ADDRESSES;
             let fits = |&address: &Ipv4Addr| {
-                let is_open = match given.get(&address) {
+                let is_open = match allocated.get(&address) {
                     Some(users) => {
                         users.len() < MAX_SHARERS && users.iter().all(|it| requested.may_share(it, address, pool))
                     }
@@ -150,17 +150,17 @@ fn allocate<'a>(
                 AllocationPass::Any => {
                     let is_mate = |other: &&Balancer| requested.group().is_some() && other.group() == requested.group();
                     let of_group =
-                        given.iter().filter(|(_, users)| users.iter().any(is_mate)).map(|(address, _)| address);
-                    of_group.chain(pool.addresses.iter().filter(|it| !given.contains_key(*it))).copied().find(fits)
+                        allocated.iter().filter(|(_, users)| users.iter().any(is_mate)).map(|(address, _)| address);
+                    of_group.chain(pool.addresses.iter().filter(|it| !allocated.contains_key(*it))).copied().find(fits)
                 }
             };
             let Some(address) = address else { return true };
-            given.entry(address).or_default().push(requested);
+            allocated.entry(address).or_default().push(requested);
             false
         });
     }
 
-    given
+    allocated
 }
 
 #[cfg(test)]
@@ -289,13 +289,13 @@ mod tests {
     fn only_a_new_pool_is_closed_to_the_gateway() {
         let data = [("pool", "192.0.2.1-192.0.2.3"), (SINCE, "40")];
         for (data, want) in [(&data[..1], 1), (&data[..], 0)] {
-            let (stored, given) = round(&config_map(data), "old a", 55);
+            let (stored, allocated) = round(&config_map(data), "old a", 55);
             let mut objects = Objects::default();
             objects.0.insert(
                 (Kind::ConfigMap, exposure::pool_key()),
                 SharedObject::from(minipod_proto::v1::Object::from(stored)),
             );
-            assert_eq!((given.as_str(), closed_to_gateway(&objects).len()), ("1:n/a", want));
+            assert_eq!((allocated.as_str(), closed_to_gateway(&objects).len()), ("1:n/a", want));
         }
     }
 }

@@ -147,8 +147,13 @@ fn start(cron: &StoredCronJob, due: Time, active: &[&StoredJob], context: &PlanC
     }
 
     let name = job_name(cron, due);
-    let given: ObjectMeta = serde_json::from_value(template["metadata"].clone()).unwrap_or_default();
-    let mut meta = ObjectMeta { name, labels: given.labels, annotations: given.annotations, ..cron.child_metadata() };
+    let template_meta: ObjectMeta = serde_json::from_value(template["metadata"].clone()).unwrap_or_default();
+    let mut meta = ObjectMeta {
+        name,
+        labels: template_meta.labels,
+        annotations: template_meta.annotations,
+        ..cron.child_metadata()
+    };
     meta.annotations.insert(SCHEDULED.to_owned(), due.to_string());
     plan.events.push(("SuccessfulCreate", format!("Created job {0} - created job {0} for {due}", meta.name)));
     plan.writes.push(PlannedWrite::Create(document(Kind::Job, meta, json!({"spec": template["spec"]}))));

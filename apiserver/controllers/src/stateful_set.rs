@@ -326,8 +326,8 @@ impl<'a> Set<'a> {
             Err(problems) => return plan.warning = Some(("FailedCreate", format!("claim {name}: {problems}"))),
         };
         let Some(meta) = claim.meta_mut() else { return };
-        let given = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child_metadata() });
-        (meta.labels, meta.annotations) = (given.labels, given.annotations);
+        let template_meta = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child_metadata() });
+        (meta.labels, meta.annotations) = (template_meta.labels, template_meta.annotations);
         meta.labels.extend(self.owner.spec().selector().match_labels.clone());
         meta.owner_references.retain(|_| self.retention().when_deleted == ClaimRetention::Delete);
         minipod_proto::claim_class::adjust_for_set(self.owner.meta(), &mut claim);

@@ -211,7 +211,7 @@ impl Exposure {
     #[must_use]
     pub fn with_pool(mut self, pool: &Pool) -> Exposure {
         let is_moving =
-            |place: &mut ExposedAt| matches!(*place, ExposedAt::Address(IpAddr::V4(ip)) if pool.contains(ip));
+            |exposed_at: &mut ExposedAt| matches!(*exposed_at, ExposedAt::Address(IpAddr::V4(ip)) if pool.contains(ip));
         let moving = self.places.extract_if(.., is_moving);
         self.denied =
             moving.map(|ip| format!("the external IP {ip}: it is one of the cluster's moving addresses")).collect();
@@ -219,7 +219,7 @@ impl Exposure {
             return self;
         }
 
-        self.places.retain(|place| *place != ExposedAt::Nodes);
+        self.places.retain(|exposed_at| *exposed_at != ExposedAt::Nodes);
         self.virtual_ip = pool.address_of(&self.key).filter(|ip| self.may_have(*ip, pool));
         let named = &self.named_address;
         let why = match named.parse() {
@@ -244,7 +244,7 @@ impl Exposure {
 
     /// The external IPs in `places`.
     pub fn external_ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.places.iter().filter_map(|place| match place {
+        self.places.iter().filter_map(|exposed_at| match exposed_at {
             ExposedAt::Address(ip) => Some(*ip),
             ExposedAt::Nodes => None,
         })
@@ -258,14 +258,14 @@ impl Exposure {
 
     /// Whether the Service requests this port at these addresses.
     #[must_use]
-    pub fn wants(&self, place: ExposedAt, port: &Port) -> bool {
-        self.ports.contains(port) && self.places.contains(&place)
+    pub fn wants(&self, exposed_at: ExposedAt, port: &Port) -> bool {
+        self.ports.contains(port) && self.places.contains(&exposed_at)
     }
 
     /// Whether this Service has asked for a port before `other`. Nodes use the same order.
-    pub fn precedes(&self, other: &Exposure, place: ExposedAt, port: &Port) -> bool {
-        let since_ms = |it: &Exposure| it.since_ms(&place).max(it.since_ms(port));
-        self.wants(place, port) && (since_ms(self), &self.key) < (since_ms(other), &other.key)
+    pub fn precedes(&self, other: &Exposure, exposed_at: ExposedAt, port: &Port) -> bool {
+        let since_ms = |it: &Exposure| it.since_ms(&exposed_at).max(it.since_ms(port));
+        self.wants(exposed_at, port) && (since_ms(self), &self.key) < (since_ms(other), &other.key)
     }
 
     /// The value of [`ADDED_AT`] when this state replaces `old`; `None`: no annotation.
@@ -275,7 +275,7 @@ impl Exposure {
             return None;
         }
 
-        let places = self.places.iter().map(|place| (place.to_string(), old.places.contains(place)));
+        let places = self.places.iter().map(|exposed_at| (exposed_at.to_string(), old.places.contains(exposed_at)));
         let ports = self.ports.iter().map(|port| (port.to_string(), old.ports.contains(port)));
         let entry = |(name, is_old): (String, bool)| {
             let added_ms = if is_old { *old.added_ms.get(&name)? } else { now_ms };

@@ -32,9 +32,10 @@ pub fn from_template(owner: &StoredDocument, template: &Json, plan: &mut Control
             return None;
         }
     };
-    let given = std::mem::replace(pod.meta_mut(), owner.child_metadata());
+    let template_meta = std::mem::replace(pod.meta_mut(), owner.child_metadata());
     let meta = pod.meta_mut();
-    (meta.labels, meta.annotations, meta.finalizers) = (given.labels, given.annotations, given.finalizers);
+    (meta.labels, meta.annotations, meta.finalizers) =
+        (template_meta.labels, template_meta.annotations, template_meta.finalizers);
 
     // Only a workload's own sleep tells a node to freeze a pod.
     meta.annotations.remove(minipod_proto::sleep::OF_POD);

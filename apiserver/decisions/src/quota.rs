@@ -323,8 +323,9 @@ pub fn refusal_of_successor(
 /// amount. If the quota counts an earlier state of the pod, only new versions of injected sidecars are checked.
 fn missing_resources(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaSpec) -> Option<String> {
     let is_new = |name: &str| {
-        let helper = pod.spec().helper(name);
-        counted.is_none_or(|old| helper.is_some_and(|helper| old.spec().helper_run_as(&helper.run_name).is_none()))
+        let injected = pod.spec().helper(name);
+        counted
+            .is_none_or(|old| injected.is_some_and(|injected| old.spec().helper_run_as(&injected.run_name).is_none()))
     };
 
     // Kubernetes' message has the names in this order.

@@ -121,29 +121,29 @@ impl Schedulers {
     }
 
     /// Asks one scheduler. Returns `None` if its stream is gone or full, or if it does not respond in time.
-    async fn ask_one(&self, stream: u64, question: Question) -> Option<Message> {
+    async fn ask_one(&self, stream: u64, query: Question) -> Option<Message> {
         let id = self.id();
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         {
             let mut streams = lock(&self.streams);
             let scheduler = streams.get_mut(&stream)?;
-            let question = SchedulerQuestion { id, question: Some(question) };
-            scheduler.questions.try_send(Ok(question)).ok()?;
+            let query = SchedulerQuestion { id, question: Some(query) };
+            scheduler.questions.try_send(Ok(query)).ok()?;
             scheduler.waiting.insert(id, sender);
         }
 
-        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await;
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
         if let Some(scheduler) = lock(&self.streams).get_mut(&stream) {
             scheduler.waiting.remove(&id);
         }
-        answer.ok()?.ok()
+        response.ok()?.ok()
     }
 
-    async fn ask(&self, name: &str, question: Question) -> Result<Message, Status> {
+    async fn ask(&self, name: &str, query: Question) -> Result<Message, Status> {
         let streams = self.named(name);
         let known = streams.len();
         for stream in streams {
-            match self.ask_one(stream, question.clone()).await {
+            match self.ask_one(stream, query.clone()).await {
                 Some(Message::Failure(Failure { code, message })) => {
                     return Err(Status::new(Code::from_i32(code), message));
                 }
@@ -216,8 +216,8 @@ impl ExplainingApi {
             }));
         }
 
-        let question = Question::Explain(Explain { uid: pod.uid().to_owned(), key: name });
-        match self.schedulers.ask(&scheduler, question).await? {
+        let query = Question::Explain(Explain { uid: pod.uid().to_owned(), key: name });
+        match self.schedulers.ask(&scheduler, query).await? {
             Message::Explanation(explanation) => Ok(Response::new(explanation)),
             _ => Err(unexpected_response()),
         }

@@ -247,7 +247,7 @@ impl IdentitiesApi {
             self.chain.access.check(&caller.user, &[Review::SubjectAccess.permission()])?;
             Arc::new(User::new(request.user, request.groups))
         };
-        let question = Question {
+        let query = Question {
             user: &user,
             verb: &request.verb,
             group: &request.group,
@@ -256,7 +256,7 @@ impl IdentitiesApi {
             namespace: &request.namespace,
             name: &request.name,
         };
-        Ok(Response::new(match self.chain.access.authorize(&question) {
+        Ok(Response::new(match self.chain.access.authorize(&query) {
             Decision::Allowed => CanIResponse { allowed: true, reason: String::new() },
             Decision::Denied { reason } => CanIResponse { allowed: false, reason },
         }))

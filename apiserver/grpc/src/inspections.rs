@@ -98,7 +98,7 @@ impl InspectionsApi {
             _ => status,
         };
 
-        let answer = async {
+        let response = async {
             let tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
             let inspection_in = |frame| if let Frame::Inspection(found) = frame { Some(found) } else { None };
             let found = tunnel.last_response(inspection_in).await?;
@@ -106,7 +106,7 @@ impl InspectionsApi {
         };
         let late =
             |_| Status::failed_precondition(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()));
-        tokio::time::timeout(NODE_TIMEOUT, answer).await.map_err(late)?.map(Response::new).map_err(unreachable)
+        tokio::time::timeout(NODE_TIMEOUT, response).await.map_err(late)?.map(Response::new).map_err(unreachable)
     }
 }
 

@@ -38,14 +38,14 @@ impl TimelinesApi {
     async fn ask<T: Default>(
         &self,
         node: &str,
-        question: open_stream::Request,
+        query: open_stream::Request,
         uid: &str,
         records: &str,
         extract: fn(Frame) -> Option<T>,
     ) -> Result<T, String> {
-        let ask = async { self.tunnels.open(node, question, uid).await?.last_response(extract).await };
+        let ask = async { self.tunnels.open(node, query, uid).await?.last_response(extract).await };
         match tokio::time::timeout(NODE_TIMEOUT, ask).await {
-            Ok(Ok(answer)) => Ok(answer.unwrap_or_default()),
+            Ok(Ok(response)) => Ok(response.unwrap_or_default()),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 Err(format!("the agent of node {node} is too old to record {records}"))
             }
@@ -101,8 +101,8 @@ impl TimelinesApi {
         }
 
         let use_in = |frame| if let Frame::PodUse(found) = frame { Some(found) } else { None };
-        let answer = self.ask(node, open_stream::Request::PodUse(request), &meta.uid, "clients", use_in).await;
-        let mut found = answer.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });
+        let response = self.ask(node, open_stream::Request::PodUse(request), &meta.uid, "clients", use_in).await;
+        let mut found = response.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });
         found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
         Ok(Response::new(found))
     }

@@ -37,8 +37,8 @@ impl BlobInventory {
 
 impl ImageReplicas {
     /// Remembers a node's error if it is a disk failure.
-    pub(crate) fn record_failure(&self, node: &str, answer: &Status) {
-        if answer.code() == Code::Internal {
+    pub(crate) fn record_failure(&self, node: &str, response: &Status) {
+        if response.code() == Code::Internal {
             lock(&self.disk_failures).insert(node.to_owned(), Instant::now());
         }
     }
@@ -54,26 +54,29 @@ impl ImageReplicas {
         mut nodes: Vec<String>,
         blobs: &[ImageBlob],
     ) -> Result<Vec<BlobInventory>, Status> {
-        let mut kept = HashMap::<String, HashSet<ImageBlob>>::new();
+        let mut blobs_by_node = HashMap::<String, HashSet<ImageBlob>>::new();
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
-            version.replica_holders().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
+            version
+                .replica_holders()
+                .for_each(|node| blobs_by_node.entry(node.clone()).or_default().extend(version.blobs()));
         }
 
         let states = self.states();
         let nothing = HashSet::new();
         let is_cordoned = |node: &str| states.get(node) != Some(&HolderState::Healthy);
-        let kept_by = |node: &str| kept.get(node).unwrap_or(&nothing);
-        let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| kept_by(node).contains(blob))));
+        let blobs_on = |node: &str| blobs_by_node.get(node).unwrap_or(&nothing);
+        let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| blobs_on(node).contains(blob))));
         nodes.sort_by_cached_key(|node| {
-            (self.disk_failed_at(node), shared(node), is_cordoned(node), total_bytes(kept_by(node)))
+            (self.disk_failed_at(node), shared(node), is_cordoned(node), total_bytes(blobs_on(node)))
         });
 
         let mut stocks = Vec::new();
         let mut refusal = Status::unavailable("no ready node can keep an image");
-        for asked in nodes.chunks(MAX_QUERIED_NODES) {
-            for (node, answer) in asked.iter().zip(join_all(asked.iter().map(|node| self.inventory(node, blobs))).await)
+        for batch in nodes.chunks(MAX_QUERIED_NODES) {
+            for (node, response) in
+                batch.iter().zip(join_all(batch.iter().map(|node| self.inventory(node, blobs))).await)
             {
-                match answer {
+                match response {
                     Ok(inventory) => stocks.push(inventory),
                     Err(error) => refusal = of_node(node, &error),
                 }

@@ -94,8 +94,8 @@ impl ImageLoad {
 
         let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
         let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
-        let answer = self.replicas.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageWorkResponse::in_frame).await;
-        match answer.inspect_err(|error| self.replicas.record_failure(&self.node, error))? {
+        let response = self.replicas.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageWorkResponse::in_frame).await;
+        match response.inspect_err(|error| self.replicas.record_failure(&self.node, error))? {
             ImageWorkResponse::Described(images) if !images.is_empty() => Ok(images),
             _ => Err(Status::internal("it has described no image")),
         }

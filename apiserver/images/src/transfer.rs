@@ -44,8 +44,8 @@ impl ImageReplicas {
         (work, time_limit): (&ImageWork, Duration),
         extract: fn(Frame) -> Option<T>,
     ) -> Result<T, Status> {
-        let answer = async { self.tunnels.open(node, work.to_request(), "").await?.last_response(extract).await };
-        with_timeout(time_limit, answer)
+        let response = async { self.tunnels.open(node, work.to_request(), "").await?.last_response(extract).await };
+        with_timeout(time_limit, response)
             .await?
             .ok_or_else(|| Status::internal(format!("node {node} has given no answer")))
     }
@@ -56,8 +56,8 @@ impl ImageReplicas {
         match self.ask(node, (&work, INVENTORY_TIMEOUT), ImageWorkResponse::in_frame).await? {
             ImageWorkResponse::Missing { blobs: mut missing, room_bytes } => {
                 // Otherwise a node could make the server fetch any blob for it.
-                let asked: HashSet<&ImageBlob> = blobs.iter().collect();
-                missing.retain(|blob| asked.contains(blob));
+                let requested: HashSet<&ImageBlob> = blobs.iter().collect();
+                missing.retain(|blob| requested.contains(blob));
                 Ok(BlobInventory { node: node.to_owned(), missing, room_bytes })
             }
             ImageWorkResponse::Described(_) => {

@@ -122,14 +122,14 @@ impl KeyPair {
     /// Records whether the chain leads to one of these CAs. The result is cached as long as the Secret, so it is
     /// computed for the middle of the certificate's lifetime rather than for the current time.
     #[must_use]
-    pub fn verified_against(mut self, authorities: &RootCertStore) -> KeyPair {
+    pub fn verified_against(mut self, trusted_roots: &RootCertStore) -> KeyPair {
         let middle = Duration::from_secs(self.leaf.not_before_s.midpoint(self.leaf.not_after_s).unsigned_abs());
         let time = UnixTime::since_unix_epoch(middle);
         let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
         let chain = std::mem::take(&mut self.unverified_chain);
         self.has_trusted_ca = chain.split_first().is_some_and(|(first, issuers)| {
             ParsedCertificate::try_from(first).is_ok_and(|first| {
-                verify_server_cert_signed_by_trust_anchor(&first, authorities, issuers, time, algorithms).is_ok()
+                verify_server_cert_signed_by_trust_anchor(&first, trusted_roots, issuers, time, algorithms).is_ok()
             })
         });
         self

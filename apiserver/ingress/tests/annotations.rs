@@ -241,13 +241,13 @@ fn no_value_brings_a_control_character_into_a_row_or_a_note() {
                  x-forwarded-prefix auth-request-redirect auth-signin-redirect-param minipod.dev/response-headers \
                  auth-response-headers auth-realm canary-by-header canary-by-header-value canary-by-cookie";
     let names: Vec<&str> = names.split(' ').collect();
-    let pieces =
+    let fragments =
         ["https://", "/", "a", "a", "1", "$host", "$1", "$", "\r\n", "\0", "\u{1b}", " ", "\"", "ä", ",", "?", ":"];
     let mut random = fastrand::Rng::with_seed(1);
     let mut accepted = 0;
 
     for _ in 0..3_000 {
-        let value: String = (0..random.usize(1..5)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+        let value: String = (0..random.usize(1..5)).map(|_| fragments[random.usize(..fragments.len())]).collect();
         let chosen = (names[random.usize(..names.len())], value.as_str());
         let mut world = World::default();
         world.stored.secrets.insert("a/users".into(), crate::authentication::users());

@@ -36,12 +36,12 @@ fn password_files_are_parsed_in_common_text_formats() {
 
 #[test]
 fn any_file_gives_users_or_a_problem() {
-    let pieces: [&[u8]; 10] = [b"a", b"a:", b":", b"\n", b"\r", b"#", b"\xFF\xFE", b"\0", b"$2y$", HASH.as_bytes()];
+    let fragments: [&[u8]; 10] = [b"a", b"a:", b":", b"\n", b"\r", b"#", b"\xFF\xFE", b"\0", b"$2y$", HASH.as_bytes()];
     let mut random = fastrand::Rng::with_seed(1);
     let mut with_users = 0;
     for _ in 0..20_000 {
         let file: Vec<u8> =
-            (0..random.usize(..8)).flat_map(|_| pieces[random.usize(..pieces.len())].to_vec()).collect();
+            (0..random.usize(..8)).flat_map(|_| fragments[random.usize(..fragments.len())].to_vec()).collect();
         let found = Passwords::read(&[("auth".to_owned(), &file)].into(), SecretType::File);
         assert!(!found.users.is_empty() || found.problem.is_some(), "{file:?}");
         assert!(found.users.iter().all(|(user, hash)| !user.contains(char::is_control) && hash == HASH), "{file:?}");

@@ -182,8 +182,9 @@ fn a_listener_takes_only_the_routes_that_it_allows() {
     let listeners = world.status("edge/Gateway/main")["listeners"].clone();
     assert_eq!([0, 1].map(|index| listeners[index]["attachedRoutes"].as_u64()), [Some(1), Some(0)]);
     let table = world.table();
-    let answers = ["GET x.example/", "GET y.example/", "GET other.test/"].map(|line| table.through_gateway(line, &[]));
-    assert_eq!(answers, ["a/one:80", "404", "404"]);
+    let responses =
+        ["GET x.example/", "GET y.example/", "GET other.test/"].map(|line| table.through_gateway(line, &[]));
+    assert_eq!(responses, ["a/one:80", "404", "404"]);
 }
 
 #[test]

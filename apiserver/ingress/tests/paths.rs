@@ -9,14 +9,14 @@ use minipod_routing::{
 
 #[test]
 fn a_path_fits_exactly_when_the_gateway_chooses_it() {
-    let pieces = ["/", "/", "a", "A", "b", ".", "(", ")", "|", "?", "*", "[", "]", "\\", "$", "ä", "%61", ";"];
+    let fragments = ["/", "/", "a", "A", "b", ".", "(", ")", "|", "?", "*", "[", "]", "\\", "$", "ä", "%61", ";"];
     let requests = ["/", "/a", "/A", "/b", "/a/", "/a/b", "/ab", "/aa", "/a.", "/a(", "/%C3%A4", "/b/a"];
     let types = [PathType::Exact, PathType::Prefix, PathType::ImplementationSpecific];
     let mut random = fastrand::Rng::with_seed(1);
     let mut fitting = 0;
 
     for _ in 0..2_000 {
-        let rest: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+        let rest: String = (0..random.usize(..6)).map(|_| fragments[random.usize(..fragments.len())]).collect();
         let text = format!("/{rest}");
         let path = Path::read(&text, &types[random.usize(..3)], random.bool());
         let path = path.and_then(|path| path.check_pattern().map(|()| path));

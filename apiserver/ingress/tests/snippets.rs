@@ -74,12 +74,13 @@ fn each_other_directive_stops_the_ingress_and_is_named() {
 
 #[test]
 fn no_text_around_an_access_rule_hides_it() {
-    let pieces =
+    let fragments =
         ["add_header A b;", "gzip on;", "add_header A '#;';", "# '\n", " ", "\r\n", ";", "{", "}", "\\", "ä", "\0"];
     let mut random = fastrand::Rng::with_seed(1);
     let mut served = 0;
     for _ in 0..1_000 {
-        let mut text = || (0..random.usize(..4)).map(|_| pieces[random.usize(..pieces.len())]).collect::<String>();
+        let mut text =
+            || (0..random.usize(..4)).map(|_| fragments[random.usize(..fragments.len())]).collect::<String>();
         let before = text();
         let after = text();
         let with = |middle| shop_with(&[("configuration-snippet", &format!("{before}\n{middle}\n{after}"))]);

@@ -258,8 +258,8 @@ impl Table {
     }
 
     #[track_caller]
-    pub fn expect(&self, answers: Pairs<'_>) {
-        for (url, want) in answers {
+    pub fn expect(&self, responses: Pairs<'_>) {
+        for (url, want) in responses {
             assert_eq!(self.answer(url), *want, "{url}, with the notes {:?}", self.decision.notes);
         }
     }

@@ -89,11 +89,11 @@ fn unsupported_fields(sidecar: &ObjectDraft) -> Option<Vec<Problem>> {
 
 /// The problems that the injected sidecar would have in any pod.
 fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
-    let helper = Container { restart_policy: "Always".to_owned(), ..template.container.clone() };
+    let injected = Container { restart_policy: "Always".to_owned(), ..template.container.clone() };
     let mut of_pod: BTreeSet<&String> = used_volumes(&template.container).collect();
     of_pod.retain(|name| names::dns_label(name).is_ok() && template.volumes.iter().all(|own| own.name != **name));
     let mut pod = Pod::default();
-    pod.spec_mut().init_containers.push(helper);
+    pod.spec_mut().init_containers.push(injected);
     pod.spec_mut().volumes.clone_from(&template.volumes);
     pod.spec_mut().volumes.extend(of_pod.into_iter().map(|name| Volume { name: name.clone(), ..Volume::default() }));
 

@@ -160,29 +160,29 @@ pub fn check(call: &ResourceRequest, served: Option<&CustomVersion>, path: &str)
     let resource =
         custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| HttpError::nothing_at(path))?;
     let is_of_all_namespaces = call.name.is_empty() && matches!(call.verb, "list" | "watch");
-    let is_right_scope = if call.namespace.is_empty() {
+    let is_valid_scope = if call.namespace.is_empty() {
         !resource.is_namespaced || is_of_all_namespaces
     } else {
         resource.is_namespaced
     };
-    if !is_right_scope && call.namespace.is_empty() && call.verb == "deletecollection" {
+    if !is_valid_scope && call.namespace.is_empty() && call.verb == "deletecollection" {
         let message = format!("{} belong to a namespace: delete them in one namespace at a time", resource.plural);
         return Err(HttpError::new(405, "MethodNotAllowed", message));
     }
 
-    if !is_right_scope {
+    if !is_valid_scope {
         let mut failure = HttpError::nothing_at(path);
         let scope = if resource.is_namespaced { "a namespace" } else { "no namespace" };
         failure.message += &format!(": {} belong to {scope}", resource.plural);
         return Err(failure);
     }
 
-    let is_right_target = match call.verb {
+    let is_valid_target = match call.verb {
         "create" => call.name.is_empty() == call.subresource.is_empty(),
         "update" | "patch" => !call.name.is_empty(),
         _ => true,
     };
-    if is_right_target && resource.verbs.split(' ').any(|verb| verb == call.verb) {
+    if is_valid_target && resource.verbs.split(' ').any(|verb| verb == call.verb) {
         return Ok(());
     }
 

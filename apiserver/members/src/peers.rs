@@ -34,12 +34,12 @@ async fn call_member<T, F: Future<Output = Result<T, String>>>(
 ) -> Result<T, String> {
     let mut last_error = "it has no address where other members reach it".to_owned();
     for url in urls {
-        let answer = async {
+        let response = async {
             let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not answer: {why}"))?;
             call(StorePeersClient::new(channel), url.clone()).await
         };
-        match tokio::time::timeout(time_limit, answer).await {
-            Ok(Ok(answer)) => return Ok(answer),
+        match tokio::time::timeout(time_limit, response).await {
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(problem)) => last_error = problem,
             Err(_) => last_error = format!("{url} has not answered within {} s", time_limit.as_secs()),
         }
@@ -75,8 +75,8 @@ pub async fn fetch_hash(dialer: &Dialer, member: &StoreMember, revision: i64) ->
     }
 
     let call = |mut client: StorePeersClient<Channel>, url: String| async move {
-        let answer = client.hash(InspectMembersRequest { revision }).await;
-        answer.map(Response::into_inner).map_err(|status| match status.code() {
+        let response = client.hash(InspectMembersRequest { revision }).await;
+        response.map(Response::into_inner).map_err(|status| match status.code() {
             Code::Unimplemented => "its API server is too old to send a hash".to_owned(),
             _ => format!("{url}: {}", status.message()),
         })

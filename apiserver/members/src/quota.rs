@@ -31,8 +31,8 @@ impl Quota {
             return quota;
         }
 
-        let answer = tokio::time::timeout(TIMEOUT, fetch_metrics(address, access)).await;
-        let quota = answer.ok().and_then(Result::ok).as_deref().and_then(parse_quota).unwrap_or(0);
+        let response = tokio::time::timeout(TIMEOUT, fetch_metrics(address, access)).await;
+        let quota = response.ok().and_then(Result::ok).as_deref().and_then(parse_quota).unwrap_or(0);
         if quota == 0 && cached.is_none() {
             tracing::warn!(address, "this etcd does not tell its quota: nothing warns before it is full");
         }
@@ -46,14 +46,14 @@ async fn fetch_metrics(address: &str, access: &EtcdAccess) -> std::io::Result<St
     let mut stream = access.connect_http1(address).await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
     stream.flush().await?;
-    let mut answer = Vec::new();
-    stream.take(RESPONSE_LIMIT_BYTES).read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let mut response = Vec::new();
+    stream.take(RESPONSE_LIMIT_BYTES).read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 /// Finds the quota in a response with metrics, whose values look like `2.147483648e+09`.
-fn parse_quota(answer: &str) -> Option<u64> {
-    let value = answer.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '))?;
+fn parse_quota(response: &str) -> Option<u64> {
+    let value = response.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '))?;
     let bytes: f64 = value.trim().parse().ok()?;
     // The cast cannot overflow: a value that is too large becomes the largest `u64`.
     (bytes > 0.0).then_some(bytes as u64)

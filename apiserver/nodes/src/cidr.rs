@@ -21,28 +21,28 @@ pub enum RangeChoice {
 }
 
 /// Chooses a range for a node. `had` is the number of the range that the node had before the datastore was lost or
-/// restored. `given` has the owner of each range, with the revision of the range's key, by number. `alive` says whether
+/// restored. `allocated` has the owner of each range, with the revision of the range's key, by number. `alive` says whether
 /// an owner still exists or has pods.
 pub fn choose(
     cidr: ClusterCidr,
     (node, had): (&str, Option<u32>),
-    given: &BTreeMap<u32, (String, i64)>,
+    allocated: &BTreeMap<u32, (String, i64)>,
     alive: impl Fn(&str) -> bool,
 ) -> RangeChoice {
-    if let Some((index, _)) = given.iter().find(|(index, (owner, _))| owner == node && **index < cidr.capacity()) {
+    if let Some((index, _)) = allocated.iter().find(|(index, (owner, _))| owner == node && **index < cidr.capacity()) {
         return RangeChoice::Has(*index);
     }
-    if let Some(had) = had.filter(|had| !given.contains_key(had)) {
+    if let Some(had) = had.filter(|had| !allocated.contains_key(had)) {
         return RangeChoice::Free(had);
     }
 
-    // `given` is sorted by number. The first number that differs from its position shows a free range.
-    let mut numbers = (0..cidr.capacity()).zip(given.keys().map(Some).chain(std::iter::repeat(None)));
-    if let Some((free, _)) = numbers.find(|(index, given)| *given != Some(index)) {
+    // `allocated` is sorted by number. The first number that differs from its position shows a free range.
+    let mut numbers = (0..cidr.capacity()).zip(allocated.keys().map(Some).chain(std::iter::repeat(None)));
+    if let Some((free, _)) = numbers.find(|(index, allocated)| *allocated != Some(index)) {
         return RangeChoice::Free(free);
     }
 
-    let gone = given.iter().find(|(index, (owner, _))| **index < cidr.capacity() && !alive(owner));
+    let gone = allocated.iter().find(|(index, (owner, _))| **index < cidr.capacity() && !alive(owner));
     gone.map_or(RangeChoice::Full, |(index, (_, revision))| RangeChoice::Reclaim(*index, *revision))
 }
 
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn choices() {
         let cidr: ClusterCidr = "10.0.0.0/23".parse().expect("good");
-        let given = |owners: &[(u32, &str)]| {
+        let allocated = |owners: &[(u32, &str)]| {
             owners.iter().map(|(index, owner)| (*index, ((*owner).to_owned(), i64::from(*index) + 10))).collect()
         };
 
@@ -69,7 +69,7 @@ mod tests {
             (Some(0), &[(0, "b")], RangeChoice::Free(1)),
             (Some(0), &[(1, "a")], RangeChoice::Has(1)),
         ] {
-            assert_eq!(choose(cidr, ("a", had), &given(owners), alive), choice, "{had:?} {owners:?}");
+            assert_eq!(choose(cidr, ("a", had), &allocated(owners), alive), choice, "{had:?} {owners:?}");
         }
     }
 }

@@ -49,18 +49,18 @@ impl DeletedPodLogs {
     pub fn find(&self, user: &User, request: FindGonePodsRequest) -> BoxFuture<'_, Result<GonePodList, ApiError>> {
         let tenant = Tenant::user(user);
         Box::pin(async move {
-            let question = self.question(&request.namespace, Question::Find(request.clone())).await?;
+            let query = self.question(&request.namespace, Question::Find(request.clone())).await?;
             let nodes = self.registry.cache.all(Kind::Node);
             let keeping: Vec<String> =
                 nodes.iter().filter(|node| keeps_logs(node)).map(|node| node.key.clone()).collect();
             let nodes_without_keeping = u32::try_from(nodes.len() - keeping.len()).unwrap_or(u32::MAX);
             let deadline = Instant::now() + TIMEOUT;
-            let questions = keeping.into_iter().map(|node| self.ask(tenant.clone(), node, question.clone(), deadline));
-            let mut answers = stream::iter(questions.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
+            let queries = keeping.into_iter().map(|node| self.ask(tenant.clone(), node, query.clone(), deadline));
+            let mut responses = stream::iter(queries.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
             let mut all = GonePodList { nodes_without_keeping, ..GonePodList::default() };
 
-            while let Some((node, answer)) = answers.next().await {
-                match answer {
+            while let Some((node, response)) = responses.next().await {
+                match response {
                     Ok(list) => merge_response(&mut all, &request, &node, list),
                     Err(reason) => drop(all.silent_nodes.insert(node, reason.chars().take(MAX_REASON_CHARS).collect())),
                 }
@@ -77,14 +77,14 @@ impl DeletedPodLogs {
         let logs = request.logs.clone().unwrap_or_default();
         keys::object_key(Kind::Pod, &logs.namespace, &logs.pod)?;
         let node = keys::object_key(Kind::Node, "", &request.node)?;
-        let question = self.question(&logs.namespace, Question::Logs(request)).await?;
-        Ok(log_chunks(self.open(Tenant::user(user), &node, question).await?))
+        let query = self.question(&logs.namespace, Question::Logs(request)).await?;
+        Ok(log_chunks(self.open(Tenant::user(user), &node, query).await?))
     }
 
     /// Adds the uid that the namespace has now. So a new namespace of the same name gets nothing of the old one.
-    async fn question(&self, namespace: &str, question: Question) -> Result<KeptLogsQuestion, ApiError> {
+    async fn question(&self, namespace: &str, query: Question) -> Result<KeptLogsQuestion, ApiError> {
         let key = keys::object_key(Kind::Namespace, "", namespace)?;
-        let bytes = question.encoded_len();
+        let bytes = query.encoded_len();
         if bytes > MAX_REQUEST_BYTES {
             let problem = format!("the names in the request have {bytes} bytes, want at most {MAX_REQUEST_BYTES}");
             return Err(ApiError::Invalid(problem));
@@ -93,11 +93,11 @@ impl DeletedPodLogs {
         self.registry.catch_up().await?;
         let found = self.registry.cache.get(Kind::Namespace, &key);
         let found = found.ok_or(ApiError::NotFound { kind: Kind::Namespace, key })?;
-        Ok(KeptLogsQuestion { namespace_uid: found.summary.uid.to_string(), question: Some(question) })
+        Ok(KeptLogsQuestion { namespace_uid: found.summary.uid.to_string(), question: Some(query) })
     }
 
-    async fn open(&self, tenant: Tenant, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
-        self.tunnels.open_for(tenant, node, open_stream::Request::KeptLogs(question), "").await
+    async fn open(&self, tenant: Tenant, node: &str, query: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
+        self.tunnels.open_for(tenant, node, open_stream::Request::KeptLogs(query), "").await
     }
 
     /// Returns the node's name with its response, or with the reason why there is none.
@@ -105,36 +105,36 @@ impl DeletedPodLogs {
         &self,
         tenant: Tenant,
         node: String,
-        question: KeptLogsQuestion,
+        query: KeptLogsQuestion,
         deadline: Instant,
     ) -> (String, Result<GonePodList, String>) {
         if Instant::now() >= deadline {
             return (node, Err("other nodes have used up the time of the search".to_owned()));
         }
 
-        let answer = async {
+        let response = async {
             let list_in = |frame| if let Frame::GonePods(list) = frame { Some(list) } else { None };
-            let list = self.open(tenant, &node, question).await?.last_response(list_in).await?;
+            let list = self.open(tenant, &node, query).await?.last_response(list_in).await?;
             list.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
         };
-        let answer = match timeout_at(deadline.min(Instant::now() + NODE_TIMEOUT), Box::pin(answer)).await {
-            Ok(answer) => answer.map_err(|status| status.message().to_owned()),
+        let response = match timeout_at(deadline.min(Instant::now() + NODE_TIMEOUT), Box::pin(response)).await {
+            Ok(response) => response.map_err(|status| status.message().to_owned()),
             Err(_) => Err("it did not answer in time".to_owned()),
         };
-        (node, answer)
+        (node, response)
     }
 }
 
 /// Merges a node's response without trusting it: it must not impersonate another node, list unrequested pods, or be too
 /// large.
-fn merge_response(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, answer: GonePodList) {
-    for mut pod in answer.pods {
+fn merge_response(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, response: GonePodList) {
+    for mut pod in response.pods {
         node.clone_into(&mut pod.node);
         if pod.namespace == request.namespace && request.selects(&pod) && pod.encoded_len() <= MAX_RECORD_BYTES {
             all.pods.push(pod);
         }
     }
-    all.omitted = all.omitted.saturating_add(answer.omitted);
+    all.omitted = all.omitted.saturating_add(response.omitted);
     all.shorten();
 }
 

@@ -23,8 +23,8 @@ pub struct AgentContact {
 /// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `known` is the
 /// Node in the datastore.
 pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
-    let given = request.node.as_ref()?;
-    let other_ids = have_different_ids(known, given);
+    let submitted = request.node.as_ref()?;
+    let other_ids = have_different_ids(known, submitted);
     let other_agent = is_other_agent(known, request, contact);
     if !contact.is_recent || !(other_ids || other_agent) {
         return None;
@@ -33,7 +33,7 @@ pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentC
     let name = &known.meta().name;
     let address = |node: &Node| node.address("InternalIP").unwrap_or("an unknown address").to_owned();
     let theirs = address(known);
-    let ours = address(given);
+    let ours = address(submitted);
     if theirs == ours && !other_ids {
         return Some(format!(
             "node {name} has an agent at {theirs} already, which spoke a moment ago. If that agent has ended, this one is taken in some seconds; \
@@ -49,12 +49,12 @@ pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentC
 }
 
 /// Whether both Node objects have machine ids, and the ids differ.
-fn have_different_ids(known: &Node, given: &Node) -> bool {
+fn have_different_ids(known: &Node, submitted: &Node) -> bool {
     let machine = |node: &Node| {
         let info = node.status().node_info.as_ref()?;
         Some((info.system_uuid.clone(), info.machine_id.clone()))
     };
-    machine(known).zip(machine(given)).is_some_and(|(known, given)| known != given)
+    machine(known).zip(machine(submitted)).is_some_and(|(known, submitted)| known != submitted)
 }
 
 /// Whether the request comes from neither the node's registered agent nor a restart of that agent. False if either
@@ -91,7 +91,7 @@ mod tests {
     fn only_one_machine_can_register_as_a_node() {
         let is_recent = AgentContact { is_recent: true, has_session: false };
         let connected = AgentContact { is_recent: true, has_session: true };
-        let silent = AgentContact { is_recent: false, has_session: true };
+        let unresponsive = AgentContact { is_recent: false, has_session: true };
         let here = "10.0.0.3";
         let there = "10.0.0.5";
 
@@ -102,7 +102,7 @@ mod tests {
             ("a1", "b1", &["a0"], "m", there, is_recent, Some("as a copy has it")),
             ("a1", "b1", &[], "m", there, is_recent, Some("as a copy has it")),
             ("a1", "b1", &["a1"], "m", there, connected, Some("as a copy has it")),
-            ("a1", "b1", &["a1"], "m", there, silent, None),
+            ("a1", "b1", &["a1"], "m", there, unresponsive, None),
             ("a1", "a2", &["a1"], "m", here, connected, Some("some seconds")),
             ("a1", "b1", &[], "other", there, is_recent, Some("has the same name: start")),
             // One of the agents is of version 0.1.0.

@@ -10,23 +10,23 @@ use minipod_proto::{
 const OF_AGENT: &str = "minipod.dev/agent-resources";
 
 /// Records in a registering Node that all its extended resources come from the agent.
-pub(crate) fn mark(given: &mut Node) {
-    let names = given.status().allocatable.keys().map(String::as_str).filter(|name| is_extended(name));
+pub(crate) fn mark(submitted: &mut Node) {
+    let names = submitted.status().allocatable.keys().map(String::as_str).filter(|name| is_extended(name));
     let names = names.collect::<Vec<_>>().join(",");
-    given.meta_mut().annotations.insert(OF_AGENT.to_owned(), names);
+    submitted.meta_mut().annotations.insert(OF_AGENT.to_owned(), names);
 }
 
 /// The status of a registration, with the extended resources that users have added. Those of the last registration are
 /// dropped, because the agent may have started with fewer of them. In a node from an older version, all count as the
 /// agent's.
-pub(crate) fn with_added(given: NodeStatus, stored: &Node) -> NodeStatus {
-    let Some(of_agent) = stored.meta().annotations.get(OF_AGENT) else { return given };
+pub(crate) fn with_added(submitted: NodeStatus, stored: &Node) -> NodeStatus {
+    let Some(of_agent) = stored.meta().annotations.get(OF_AGENT) else { return submitted };
     let mut added = stored.status().clone();
     for name in of_agent.split(',') {
         added.capacity.remove(name);
         added.allocatable.remove(name);
     }
-    with_stored(given, &added)
+    with_stored(submitted, &added)
 }
 
 /// The status that an agent reports, with the extended resources that only the stored status has.

@@ -6,11 +6,12 @@ use minipod_proto::{Resource, encryption::RELAY_LABEL, v1::Node};
 
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
-/// The reason why a node may not register with the labels of `given`; `None` if it may. `known` is the Node in the
+/// The reason why a node may not register with the labels of `submitted`; `None` if it may. `known` is the Node in the
 /// datastore. The node may repeat a reserved label that it has already.
-pub fn rejection_reason(known: Option<&Node>, given: &Node) -> Option<String> {
+pub fn rejection_reason(known: Option<&Node>, submitted: &Node) -> Option<String> {
     let is_stored = |key: &String, value| known.is_some_and(|known| known.meta().labels.get(key) == Some(value));
-    let (key, value) = given.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;
+    let (key, value) =
+        submitted.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;
     Some(format!(
         "metadata.labels: a node cannot give itself the label {:?}; start the agent without this --label, and set it \
          as an administrator with minictl label node",
@@ -20,8 +21,8 @@ pub fn rejection_reason(known: Option<&Node>, given: &Node) -> Option<String> {
 
 /// Removes the reserved labels that a node has repeated. The stored Node has them already, unless an administrator has
 /// changed them after the check, and the registration must not undo that.
-pub fn drop_reserved(given: &mut Node) {
-    given.meta_mut().labels.retain(|key, _| !is_reserved(key));
+pub fn drop_reserved(submitted: &mut Node) {
+    submitted.meta_mut().labels.retain(|key, _| !is_reserved(key));
 }
 
 /// Whether only an administrator may set the label with this key.

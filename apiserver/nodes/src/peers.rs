@@ -92,15 +92,20 @@ fn for_others(address: &str) -> Option<IpAddr> {
 }
 
 /// Fills in the API server's fields of a node that registers from the address `source`. `known` is the stored node.
-pub(crate) fn record_registration(given: &mut Node, known: Option<&Node>, source: Option<IpAddr>, servers: &[String]) {
+pub(crate) fn record_registration(
+    submitted: &mut Node,
+    known: Option<&Node>,
+    source: Option<IpAddr>,
+    servers: &[String],
+) {
     let is_local = source.is_some_and(ip::routes_to_this_host);
     let has_api_server = known.and_then(Node::network).is_some_and(|network| network.has_api_server)
-        || (is_local && control_plane::names_this_machine(given, servers));
+        || (is_local && control_plane::names_this_machine(submitted, servers));
     let registered_from = source.map(|source| source.to_string()).unwrap_or_default();
     // A connection from this machine may have come through a proxy, so its address says nothing about the node.
     let seen_address = if is_local { String::new() } else { registered_from.clone() };
     let server_fields = NodeNetwork { seen_address, registered_from, has_api_server, ..NodeNetwork::default() };
-    add_server_fields(given.status_mut(), &server_fields);
+    add_server_fields(submitted.status_mut(), &server_fields);
 }
 
 /// The status that an agent reports, with the server-owned fields of the stored node. An invalid `status.network` keeps

@@ -62,13 +62,13 @@ impl Ranges {
     ) -> Option<ChosenRange> {
         let mut known = lock(&self.known);
         let is_from_store = known.is_none();
-        let given = match read {
+        let allocated = match read {
             Some(read) => known.get_or_insert(read),
             None => known.as_mut()?,
         };
-        let choice = cidr::choose(cidr, (node, previous_index), given, alive);
+        let choice = cidr::choose(cidr, (node, previous_index), allocated, alive);
         if let RangeChoice::Free(index) = choice {
-            given.insert(index, (node.to_owned(), 0));
+            allocated.insert(index, (node.to_owned(), 0));
             return Some(ChosenRange { choice, revision: 0, owner: None });
         }
         if !is_from_store {
@@ -80,7 +80,7 @@ impl Ranges {
             RangeChoice::Has(index) | RangeChoice::Reclaim(index, _) => Some(index),
             RangeChoice::Free(_) | RangeChoice::Full => None,
         };
-        let (owner, revision) = index.and_then(|index| given.get(&index)).cloned().unwrap_or_default();
+        let (owner, revision) = index.and_then(|index| allocated.get(&index)).cloned().unwrap_or_default();
         let owner = matches!(choice, RangeChoice::Reclaim(..)).then_some(owner);
         Some(ChosenRange { choice, revision, owner })
     }

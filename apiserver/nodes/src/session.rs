@@ -862,8 +862,8 @@ fn pod_message(delivery: Delivery) -> Option<EncodedMessage> {
     }
 
     let meta = entry.object.meta();
-    let gone = PodGone { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
-    Some(EncodedMessage::Plain(Box::new(ServerMessage { message: Some(server_message::Message::PodGone(gone)) })))
+    let deleted = PodGone { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+    Some(EncodedMessage::Plain(Box::new(ServerMessage { message: Some(server_message::Message::PodGone(deleted)) })))
 }
 
 /// A copy of the pod with another status.

@@ -29,22 +29,22 @@ static UPDATE_LOCK: Mutex<()> = Mutex::new(());
 /// # Errors
 /// When a certificate cannot be issued, or a file cannot be written.
 pub fn renew(
-    authority: &CertificateAuthority,
+    ca: &CertificateAuthority,
     directory: &PkiDirectory,
     server: &str,
     now: SystemTime,
 ) -> Result<(), Box<dyn Error>> {
     let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     for (file, user, group) in KUBECONFIGS {
-        let present = read(&directory.0.join(file), authority);
+        let present = read(&directory.0.join(file), ca);
         if present.as_ref().is_some_and(|present| is_current(present, server, now)) {
             continue;
         }
         let others = present.into_iter().flat_map(|present| present.other_servers).filter(|other| other != server);
         let servers: Vec<String> = std::iter::once(server.to_owned()).chain(others).collect();
         let subject = Subject { name: user.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime: YEAR };
-        let login = Kubeconfig::new(&servers, authority.certificate(), user, &authority.issue(&subject, now)?);
-        directory.write_kubeconfig(file, &login.to_yaml())?;
+        let kubeconfig = Kubeconfig::new(&servers, ca.certificate(), user, &ca.issue(&subject, now)?);
+        directory.write_kubeconfig(file, &kubeconfig.to_yaml())?;
     }
 
     Ok(())
@@ -56,20 +56,20 @@ pub fn renew(
 /// # Errors
 /// When a file cannot be written.
 pub fn set_servers(
-    authority: &CertificateAuthority,
+    ca: &CertificateAuthority,
     directory: &PkiDirectory,
     servers: &[String],
 ) -> Result<(), Box<dyn Error>> {
     let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     for (file, user, _) in KUBECONFIGS {
-        let Some(mut context) = read(&directory.0.join(file), authority) else { continue };
+        let Some(mut context) = read(&directory.0.join(file), ca) else { continue };
         let before = std::mem::take(&mut context.other_servers);
         context.add_servers(servers.iter().cloned());
         if let Some(own) = &context.login.certificate
             && context.other_servers != before
         {
-            let login = Kubeconfig::new(&context.servers(), authority.certificate(), user, own);
-            directory.write_kubeconfig(file, &login.to_yaml())?;
+            let kubeconfig = Kubeconfig::new(&context.servers(), ca.certificate(), user, own);
+            directory.write_kubeconfig(file, &kubeconfig.to_yaml())?;
         }
     }
 
@@ -77,9 +77,9 @@ pub fn set_servers(
 }
 
 /// The current context of a file, if the file is a kubeconfig of this CA.
-fn read(path: &Path, authority: &CertificateAuthority) -> Option<ResolvedContext> {
+fn read(path: &Path, ca: &CertificateAuthority) -> Option<ResolvedContext> {
     let context = Kubeconfig::read(path).and_then(|file| file.resolve(None, path, None)).ok()?;
-    (context.login.trust == Trust::Authorities(authority.certificate().to_owned())).then_some(context)
+    (context.login.trust == Trust::Authorities(ca.certificate().to_owned())).then_some(context)
 }
 
 /// Whether a context is for this server, and need not be renewed yet.
@@ -97,11 +97,11 @@ mod tests {
     #[test]
     fn the_admin_kubeconfig_is_renewed_after_two_thirds_of_a_year() {
         let (dir, now) = (tempfile::tempdir().expect("a directory"), SystemTime::now());
-        let authority = CertificateAuthority::create(now).expect("a CA");
+        let ca = CertificateAuthority::create(now).expect("a CA");
         let directory = PkiDirectory(dir.path().to_owned());
         let [first, early, late] = [0, 230, 250].map(|days| {
             let then = now + Duration::from_secs(days * 86_400);
-            renew(&authority, &directory, "https://localhost:1", then).expect("written");
+            renew(&ca, &directory, "https://localhost:1", then).expect("written");
             std::fs::read(dir.path().join("admin.conf")).expect("the file")
         });
         assert!(first == early && first != late);
@@ -111,30 +111,30 @@ mod tests {
     fn the_kubeconfig_still_lists_the_other_servers_after_a_renewal() {
         let dir = tempfile::tempdir().expect("a directory");
         let now = SystemTime::now();
-        let authority = CertificateAuthority::create(now).expect("a CA");
+        let ca = CertificateAuthority::create(now).expect("a CA");
         let directory = PkiDirectory(dir.path().to_owned());
-        let present = || read(&dir.path().join("admin.conf"), &authority).expect("a login");
-        renew(&authority, &directory, "https://b:1", now).expect("written");
+        let present = || read(&dir.path().join("admin.conf"), &ca).expect("a login");
+        renew(&ca, &directory, "https://b:1", now).expect("written");
         let alone = present();
 
-        set_servers(&authority, &directory, &["https://a:1", "https://b:1"].map(str::to_owned)).expect("written");
+        set_servers(&ca, &directory, &["https://a:1", "https://b:1"].map(str::to_owned)).expect("written");
         assert_eq!(present().servers(), ["https://b:1", "https://a:1"]);
         assert_eq!(present().login, alone.login);
-        renew(&authority, &directory, "https://moved:1", now).expect("written");
+        renew(&ca, &directory, "https://moved:1", now).expect("written");
         assert_eq!(present().servers(), ["https://moved:1", "https://a:1"]);
-        set_servers(&authority, &directory, &[]).expect("written");
+        set_servers(&ca, &directory, &[]).expect("written");
         assert_eq!(present().servers(), ["https://moved:1"]);
     }
 
     #[test]
     fn both_kubeconfigs_are_valid_after_each_clock_jump() {
         let dir = tempfile::tempdir().expect("a directory");
-        let authority = CertificateAuthority::create(SystemTime::now()).expect("a CA");
+        let ca = CertificateAuthority::create(SystemTime::now()).expect("a CA");
         for day in [20_400, 20_000, 20_001, 20_000, 0, 20_000, 19_997] {
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
-            renew(&authority, &PkiDirectory(dir.path().to_owned()), "https://localhost:1", now).expect("written");
+            renew(&ca, &PkiDirectory(dir.path().to_owned()), "https://localhost:1", now).expect("written");
             for (file, _, _) in KUBECONFIGS {
-                let own = read(&dir.path().join(file), &authority).and_then(|file| file.login.certificate).expect(file);
+                let own = read(&dir.path().join(file), &ca).and_then(|file| file.login.certificate).expect(file);
                 assert!(Certificate::from_pem(&own.certificate).expect(file).is_valid_at(now), "{file} on day {day}");
             }
         }

@@ -95,15 +95,15 @@ impl Pki {
     /// # Errors
     /// When the CA cannot issue it.
     pub fn front_proxy(&self, now: SystemTime) -> Result<Arc<OwnCertificate>, PkiError> {
-        let mut kept = self.front_proxy.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((certificate, issued)) = &*kept
+        let mut cached = self.front_proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((certificate, issued)) = &*cached
             && now.duration_since(*issued).is_ok_and(|age| age < FRONT_PROXY_RENEWAL)
         {
             return Ok(Arc::clone(certificate));
         }
 
         let certificate = OwnCertificate::new(&front_proxy::client(&self.authority, now)?)?;
-        *kept = Some((Arc::clone(&certificate), now));
+        *cached = Some((Arc::clone(&certificate), now));
         Ok(certificate)
     }
 
@@ -122,12 +122,12 @@ impl Pki {
 /// # Errors
 /// When a host is invalid, or the CA cannot be used.
 pub fn tls_certificates(
-    authority: &CertificateAuthority,
+    ca: &CertificateAuthority,
     hosts: Vec<String>,
 ) -> Result<(Arc<OwnCertificate>, Arc<ClientCertificates>), PkiError> {
-    let issued = serving::issue(authority, hosts, minipod_clock::now())?;
+    let issued = serving::issue(ca, hosts, minipod_clock::now())?;
     let own = OwnCertificate::new(&issued)?;
-    Ok((own, ClientCertificates::of(authority.certificate())?))
+    Ok((own, ClientCertificates::of(ca.certificate())?))
 }
 
 /// A shared handle through which the server's components get the [`Pki`] once it exists.
@@ -187,13 +187,13 @@ pub struct PkiSettings {
 }
 
 impl PkiSettings {
-    /// Reads the shared files: those in `given`, or else those in `dir`. `None` if `dir` is read and has no CA.
+    /// Reads the shared files: those in `provided`, or else those in `dir`. `None` if `dir` is read and has no CA.
     ///
     /// # Errors
     /// When a file cannot be read.
     pub fn shared_files(&self) -> Result<Option<SharedFiles>, FilesError> {
         match &self.given {
-            Some(given) => given.read().map(Some),
+            Some(provided) => provided.read().map(Some),
             None => PkiDirectory(self.dir.clone()).read(),
         }
     }

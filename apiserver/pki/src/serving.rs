@@ -47,15 +47,11 @@ pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<Strin
 ///
 /// # Errors
 /// When a host is invalid.
-pub fn issue(
-    authority: &CertificateAuthority,
-    hosts: Vec<String>,
-    now: SystemTime,
-) -> Result<KeyAndCertificate, CaError> {
+pub fn issue(ca: &CertificateAuthority, hosts: Vec<String>, now: SystemTime) -> Result<KeyAndCertificate, CaError> {
     let subject = Subject { name: "system:apiserver".to_owned(), group: MASTERS.to_owned(), hosts, lifetime: YEAR };
-    let mut issued = authority.issue(&subject, now)?;
+    let mut issued = ca.issue(&subject, now)?;
     // A machine that joins checks the fingerprint of the CA's certificate, so the server sends that certificate too.
-    issued.certificate.push_str(authority.certificate());
+    issued.certificate.push_str(ca.certificate());
     Ok(issued)
 }
 
@@ -70,7 +66,7 @@ mod tests {
         for host in ["10.9.8.7", "fe80::1", "api.example.org", "127.0.0.1", "localhost", "kubernetes.default.svc"] {
             assert!(found.iter().any(|known| known == host), "{host} in {found:?}");
         }
-        let authority = CertificateAuthority::create(SystemTime::now()).expect("an authority");
-        assert!(issue(&authority, found, SystemTime::now()).is_ok());
+        let ca = CertificateAuthority::create(SystemTime::now()).expect("an authority");
+        assert!(issue(&ca, found, SystemTime::now()).is_ok());
     }
 }

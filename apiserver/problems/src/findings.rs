@@ -302,8 +302,8 @@ fn of_alarm_target(object: &Object, subject: ProblemObject) -> Option<Finding> {
 fn of_namespace(namespace: &Namespace, subject: ProblemObject) -> Option<Finding> {
     let deleted = namespace.metadata.as_ref()?.deletion_timestamp?;
     let conditions = namespace.status.iter().flat_map(|status| &status.conditions);
-    let remains: Vec<&str> =
+    let remaining: Vec<&str> =
         conditions.filter(|left| left.status == "True").map(|left| left.message.as_str()).collect();
-    let cause = format!("its deletion does not end: {}", remains.join("; "));
+    let cause = format!("its deletion does not end: {}", remaining.join("; "));
     Some(Finding::new(ProblemKind::NamespaceStuck, subject, &cause, Some(deleted)))
 }

@@ -58,9 +58,9 @@ impl Leader {
     pub async fn resign(&self) {
         if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
             let guard = Guard::new(keys::leader(), own.revision);
-            let gone = KeyWrite::Delete(keys::leader());
+            let deletion = KeyWrite::Delete(keys::leader());
             // If this fails, the next server only waits longer.
-            let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
+            let _ = self.registry.storage.txn(vec![guard], vec![deletion]).await;
         }
     }
 }

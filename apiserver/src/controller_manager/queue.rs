@@ -40,8 +40,8 @@ impl TaskOutcome {
     pub const DONE: TaskOutcome = TaskOutcome::Done { again_at: None };
 
     /// The task runs again after this delay, or earlier after a change.
-    pub fn again_after(pause: Duration) -> TaskOutcome {
-        TaskOutcome::Done { again_at: Some(Instant::now() + pause) }
+    pub fn again_after(delay: Duration) -> TaskOutcome {
+        TaskOutcome::Done { again_at: Some(Instant::now() + delay) }
     }
 }
 

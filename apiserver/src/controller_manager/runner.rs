@@ -129,7 +129,7 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
     until_turned_on(controller.runs_on(), &registry).await;
     let mut queue = TaskQueue::new(metrics);
     let is_busy = Arc::clone(&queue.is_busy);
-    let follower =
+    let change_listener =
         registry.cache.follow(move |kind, _| C::watches(kind) || (C::watches_while_busy(kind) && is_busy.load(SeqCst)));
     let mut signals = controller.signals().fuse();
     let mut running = JoinSet::new();
@@ -158,7 +158,7 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
 
         // All arms are cancel safe.
         tokio::select! {
-            changes = follower.next() => dispatch_changes(&*controller, changes, &registry.cache, &mut queue).await,
+            changes = change_listener.next() => dispatch_changes(&*controller, changes, &registry.cache, &mut queue).await,
             Some(key) = signals.next() => queue.push(key),
             Some(Ok((key, outcome))) = running.join_next() => queue.finish(key, outcome, Instant::now()),
             Some(Ok((key, outcome))) = uncounted.join_next() => queue.finish(key, outcome, Instant::now()),

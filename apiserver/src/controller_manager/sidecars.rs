@@ -96,7 +96,7 @@ impl Controllers {
 
         changes.truncate(CHANGES_PER_PLAN);
         let mut failed = self.change_helpers(trials, true).await;
-        failed.retain(|(_, setback)| setback.blames_revision);
+        failed.retain(|(_, failure)| failure.blames_revision);
         if failed.is_empty() {
             failed = self.change_helpers(changes, false).await;
         }
@@ -126,8 +126,8 @@ impl Controllers {
         dry_run: bool,
     ) -> Vec<(String, FailedSidecarChange)> {
         let attempts = stream::iter(changes).map(|(target, change)| async move {
-            let setback = self.chain.change_sidecar(&target, change, dry_run).await.err()?;
-            Some((target.uid, setback))
+            let failure = self.chain.change_sidecar(&target, change, dry_run).await.err()?;
+            Some((target.uid, failure))
         });
         attempts.buffer_unordered(WRITES_AT_ONCE).filter_map(std::future::ready).collect().await
     }

@@ -106,13 +106,13 @@ impl Controllers {
 
     /// Runs the rounds. It has no timer while no workload is stopped.
     pub(super) async fn check_stopped(&self) {
-        let mut pause = MIN_INTERVAL;
+        let mut delay = MIN_INTERVAL;
         loop {
             if lock(&self.wake_checks.watched).is_empty() {
                 self.wake_checks.added.notified().await;
             }
 
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
             if !self.leader.may_lead() {
                 continue;
             }
@@ -126,7 +126,7 @@ impl Controllers {
                 self.check_in_round(key, rules)
             };
             stream::iter(keys).for_each_concurrent(CHECKS_AT_ONCE, check).await;
-            pause = (began.elapsed() * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+            delay = (began.elapsed() * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     }
 
@@ -209,7 +209,8 @@ fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
 fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
     let stored = cache.ledgers(std::iter::once(node)).pop().flatten();
     let (Some((stored, _)), Ok(charge)) = (stored, ledger::charge(pod)) else { return true };
-    let fits = |room: &ledger::Ledger| !matches!(room.admits(&charge), Err(ledger::NodeFitError::NoFit(_)));
+    let fits =
+        |node_ledger: &ledger::Ledger| !matches!(node_ledger.admits(&charge), Err(ledger::NodeFitError::NoFit(_)));
     if fits(&stored) {
         return true;
     }
@@ -221,12 +222,12 @@ fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> b
             || leaving.iter().any(|gone| gone.meta().uid == other.uid())
     };
 
-    let mut room = Arc::unwrap_or_clone(stored);
+    let mut node_ledger = Arc::unwrap_or_clone(stored);
     for other in cache.pods_of(node).iter().filter_map(|entry| entry.object.as_pod()).filter(gives_way) {
         if let Ok(Some((_, freed))) = ledger::charged(other) {
-            room.release(&freed);
+            node_ledger.release(&freed);
         }
     }
 
-    fits(&room)
+    fits(&node_ledger)
 }

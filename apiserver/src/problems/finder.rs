@@ -162,12 +162,12 @@ mod tests {
         assert!(Arc::ptr_eq(&published, &finder.current().await.0));
 
         scheduler.send_replace(SchedulerLink::Connected);
-        let looks_again = async {
+        let rescan = async {
             while subscriber.borrow().as_ref().is_some_and(|newest| Arc::ptr_eq(newest, &published)) {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(Duration::from_secs(50), looks_again).await.expect("a new look");
+        timeout(Duration::from_secs(50), rescan).await.expect("a new look");
         assert!(!subscriber.has_changed().expect("the finder lives"), "the list is the same");
 
         let before = finder.current().await.0;

@@ -27,7 +27,7 @@ pub fn register_metric(metrics: &Registry, finder: Arc<ProblemFinder>) {
 }
 
 fn render(found: &FoundProblems) -> String {
-    let page = Registry::default();
+    let registry = Registry::default();
     let mut named = BTreeSet::from([""]);
     for problem in &found.problems {
         if named.len() <= MAX_NAMESPACES {
@@ -36,13 +36,14 @@ fn render(found: &FoundProblems) -> String {
         let namespace = named.get(problem.namespace.as_str()).copied().unwrap_or(OTHER_NAMESPACES);
         let labels =
             [("kind", problem.kind.as_str()), ("namespace", namespace), ("severity", problem.severity.as_str())];
-        page.gauge("minipod_problems", &labels, "The problems that `minictl problems` lists.").add(1);
+        registry.gauge("minipod_problems", &labels, "The problems that `minictl problems` lists.").add(1);
     }
 
     let help = "1 if minipod_problems is complete and up to date.";
-    page.gauge("minipod_problems_certain", &[], help)
+    registry
+        .gauge("minipod_problems_certain", &[], help)
         .set((found.doubts.is_empty() && found.unproven.is_empty()).into());
-    page.render()
+    registry.render()
 }
 
 #[cfg(test)]
@@ -56,10 +57,10 @@ mod tests {
         let namespaces = (0..MAX_NAMESPACES + 7).map(|number| format!("team-{number}"));
         let namespaces = namespaces.chain([String::new(), "team-0".to_owned()]);
         let problems = namespaces.map(|namespace| Problem { namespace, ..Problem::default() }).collect();
-        let page = render(&FoundProblems { problems, ..FoundProblems::default() });
-        assert_eq!(page.matches("minipod_problems{").count(), MAX_NAMESPACES + 2);
+        let registry = render(&FoundProblems { problems, ..FoundProblems::default() });
+        assert_eq!(registry.matches("minipod_problems{").count(), MAX_NAMESPACES + 2);
         for (namespace, count) in [("(other)", 7), ("", 1), ("team-0", 2)] {
-            assert!(page.contains(&format!("namespace=\"{namespace}\",severity=\"\"}} {count}\n")), "{page}");
+            assert!(registry.contains(&format!("namespace=\"{namespace}\",severity=\"\"}} {count}\n")), "{registry}");
         }
     }
 }

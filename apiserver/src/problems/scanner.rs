@@ -63,7 +63,7 @@ impl FoundProblems {
 
     fn of(report: &ProblemReport, inputs: &ScanInputs, awaits_node: bool) -> FoundProblems {
         let is_store_down = report.problems.iter().any(|problem| problem.id.kind == ProblemKind::StoreDown);
-        let doubt = if !inputs.is_filled {
+        let uncertainty = if !inputs.is_filled {
             Some("this API server has not read its store yet")
         } else if inputs.is_cut_off || is_store_down {
             Some("the store does not work, so this API server knows only the last state")
@@ -81,7 +81,7 @@ impl FoundProblems {
         let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
         undecided.sort_unstable();
 
-        let doubts = doubt.into_iter().map(str::to_owned).collect();
+        let doubts = uncertainty.into_iter().map(str::to_owned).collect();
         let young = report.young.iter().filter(|_| inputs.is_filled);
         let young = young.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
         FoundProblems {
@@ -202,16 +202,16 @@ impl ProblemScanner {
         let report = tracker.evaluate(cache, &inputs.facts(sources), timers);
         let awaits_node = !report.is_settled && !sources.have_all_nodes_connected(timers.steady_since_ms);
         let found = Arc::new(FoundProblems::of(&report, &inputs, awaits_node));
-        let pause = (thread_cpu_time().saturating_sub(cpu_before) * COOLDOWN_FACTOR).min(MAX_COOLDOWN);
+        let delay = (thread_cpu_time().saturating_sub(cpu_before) * COOLDOWN_FACTOR).min(MAX_COOLDOWN);
         let of_rules_ms = report.reevaluate_at.map(|time| time.unix_ms());
         let due_ms = of_rules_ms.into_iter().chain(awaits_node.then_some(timers.now_ms + NODE_CHECK_MS)).min();
-        let debt_ends = earlier_debt_ends.map_or_else(Instant::now, |ends| ends.max(Instant::now())) + pause;
+        let debt_ends = earlier_debt_ends.map_or_else(Instant::now, |ends| ends.max(Instant::now())) + delay;
         ProblemScanner {
             tracker,
             noted_until: revision,
             inputs,
             due_ms,
-            cooldown_ends: Instant::now() + pause,
+            cooldown_ends: Instant::now() + delay,
             debt_ends,
             found,
         }

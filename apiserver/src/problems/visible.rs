@@ -178,10 +178,10 @@ mod tests {
     fn a_state_of_unknown_age_makes_only_the_list_of_its_tenant_uncertain() {
         let ids =
             ["b/db", "a/web"].map(|key| ProblemId::parse(&format!("NoReadyPod/Deployment/{key}")).expect("an id"));
-        let doubt = |user: &str| with_viewer(user, "", |viewer| viewer.doubt_about(&ids)).unwrap_or_default();
-        assert!(doubt("admin").contains("b/db may have the problem NoReadyPod, as may 1 more;"));
-        assert!(doubt("team").contains("a/web may have the problem NoReadyPod;"));
-        assert_eq!(doubt("stranger"), "");
+        let uncertainty = |user: &str| with_viewer(user, "", |viewer| viewer.doubt_about(&ids)).unwrap_or_default();
+        assert!(uncertainty("admin").contains("b/db may have the problem NoReadyPod, as may 1 more;"));
+        assert!(uncertainty("team").contains("a/web may have the problem NoReadyPod;"));
+        assert_eq!(uncertainty("stranger"), "");
     }
 
     #[test]

@@ -522,8 +522,8 @@ impl Components {
         let problems = Arc::clone(&self.problems);
         let identity = sessions().identity().clone();
         let dir = config.pki.dir.clone();
-        let alarms = AlertsTask { registry: registry(), tunnels, problems, identity, grace, dir };
-        tasks::spawn(Arc::new(alarms).run(), shutdown);
+        let alerts = AlertsTask { registry: registry(), tunnels, problems, identity, grace, dir };
+        tasks::spawn(Arc::new(alerts).run(), shutdown);
 
         tasks::spawn(tasks::memory::run(cache()), shutdown);
         if let Some(keep) = config.keep_history {

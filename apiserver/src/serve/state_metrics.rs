@@ -17,20 +17,20 @@ pub(super) fn register(metrics: &Registry, cache: Arc<Cache>) {
     let started = Time::from(minipod_clock::now());
     metrics.append(move || {
         // A new registry has no lines for the kinds and APIServices that are deleted.
-        let page = Registry::default();
-        build(&page);
-        process(&page, started);
+        let metrics_registry = Registry::default();
+        build(&metrics_registry);
+        process(&metrics_registry, started);
         if cache.unhealthy_reason().is_none() {
-            objects(&page, &cache);
-            api_services(&page, &cache);
-            super::workload_metrics::add(&page, &*cache);
-            minipod_apiserver_claim_data::metrics::add(&page, &*cache, minipod_clock::now().into());
+            objects(&metrics_registry, &cache);
+            api_services(&metrics_registry, &cache);
+            super::workload_metrics::add(&metrics_registry, &*cache);
+            minipod_apiserver_claim_data::metrics::add(&metrics_registry, &*cache, minipod_clock::now().into());
         }
-        page.render() + &cpu_time().unwrap_or_default()
+        metrics_registry.render() + &cpu_time().unwrap_or_default()
     });
 }
 
-fn build(page: &Registry) {
+fn build(metrics_registry: &Registry) {
     let version = public_endpoints::version();
     let labels = [
         ("compiler", "compiler"),
@@ -41,10 +41,10 @@ fn build(page: &Registry) {
         ("platform", "platform"),
     ];
     let labels = labels.map(|(label, field)| (label, version[field].as_str().unwrap_or_default()));
-    page.gauge("kubernetes_build_info", &labels, "The server's version, in the labels.").set(1);
+    metrics_registry.gauge("kubernetes_build_info", &labels, "The server's version, in the labels.").set(1);
 }
 
-fn process(page: &Registry, started: Time) {
+fn process(metrics_registry: &Registry, started: Time) {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |field: &str| {
         let kib = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"))?;
@@ -61,7 +61,7 @@ fn process(page: &Registry, started: Time) {
         ("process_max_fds", "The server's limit of open files.", limit),
     ] {
         if let Some(value) = value {
-            page.gauge(name, &[], help).set(value);
+            metrics_registry.gauge(name, &[], help).set(value);
         }
     }
 }
@@ -69,12 +69,12 @@ fn process(page: &Registry, started: Time) {
 /// The registry's counters are integers, so this metric is formatted by hand.
 fn cpu_time() -> Option<String> {
     let seconds = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).ok()?).as_secs_f64();
-    let mut page = Exposition::default();
-    page.counter("process_cpu_seconds_total", "The server's CPU time.").only(seconds);
-    Some(page.finish())
+    let mut metrics_registry = Exposition::default();
+    metrics_registry.counter("process_cpu_seconds_total", "The server's CPU time.").only(seconds);
+    Some(metrics_registry.finish())
 }
 
-fn objects(page: &Registry, cache: &Cache) {
+fn objects(metrics_registry: &Registry, cache: &Cache) {
     let definitions = cache.all(Kind::CustomResourceDefinition);
     let custom = cache.all(Kind::Custom);
     let built_in = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Custom);
@@ -91,17 +91,19 @@ fn objects(page: &Registry, cache: &Cache) {
     for ((plural, group), count) in counts {
         let count = count.try_into().unwrap_or(i64::MAX);
         let name = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };
-        page.gauge("apiserver_storage_objects", &[("resource", &name)], "Stored objects.").set(count);
+        metrics_registry.gauge("apiserver_storage_objects", &[("resource", &name)], "Stored objects.").set(count);
         let labels = [("group", group), ("resource", plural)];
-        page.gauge("apiserver_resource_objects", &labels, "Stored objects, by group and resource.").set(count);
+        metrics_registry
+            .gauge("apiserver_resource_objects", &labels, "Stored objects, by group and resource.")
+            .set(count);
     }
 }
 
-fn api_services(page: &Registry, cache: &Cache) {
+fn api_services(metrics_registry: &Registry, cache: &Cache) {
     for entry in cache.all(Kind::APIService) {
         let conditions = Conditions::of(&entry.object.to_json()["status"], Time::default(), None);
         let help = "1 for an APIService that is not available.";
-        let gauge = page.gauge("aggregator_unavailable_apiservice", &[("name", &entry.key)], help);
+        let gauge = metrics_registry.gauge("aggregator_unavailable_apiservice", &[("name", &entry.key)], help);
         gauge.set((!conditions.is_true("Available")).into());
     }
 }

@@ -69,8 +69,8 @@ pub async fn open(
     };
 
     let client = store.client(None).await?;
-    let follower = store.client(Some(storage::watch_client_options())).await?;
-    let storage = Storage::from_clients(&client, &follower, config.max_txn_ops).with_embedded(store.transactor());
+    let watch_client = store.client(Some(storage::watch_client_options())).await?;
+    let storage = Storage::from_clients(&client, &watch_client, config.max_txn_ops).with_embedded(store.transactor());
     Ok(OpenStore { storage, members, embedded: Some(store) })
 }
 

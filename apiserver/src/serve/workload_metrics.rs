@@ -14,14 +14,14 @@ use minipod_proto::{
 type Gauge = (&'static str, &'static str, usize);
 
 /// Adds the metrics to the registry of one scrape.
-pub(super) fn add(page: &Registry, view: &dyn ClusterView) {
+pub(super) fn add(registry: &Registry, view: &dyn ClusterView) {
     for kind in SLEEPING_KINDS.into_iter().chain(sidecars::KINDS) {
         for object in view.list(kind, "") {
             let meta = object.meta();
             let labels = [("kind", kind.name()), ("namespace", &meta.namespace), ("name", &meta.name)];
             let gauges = if SLEEPING_KINDS.contains(&kind) { sleep_gauges(&object) } else { rollout_gauges(&object) };
             for (name, help, value) in gauges {
-                page.gauge(name, &labels, help).set(value.try_into().unwrap_or(i64::MAX));
+                registry.gauge(name, &labels, help).set(value.try_into().unwrap_or(i64::MAX));
             }
         }
     }

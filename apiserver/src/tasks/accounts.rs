@@ -46,7 +46,7 @@ impl Controller for AccountController {
     }
 
     async fn reconcile(&self, namespace: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let authority = self.pki.wait().await.authority.certificate().to_owned();
+        let ca = self.pki.wait().await.authority.certificate().to_owned();
         if self.chain.registry.cache.get(Kind::Namespace, namespace).is_none_or(|known| known.summary.is_terminating) {
             return Ok(TaskOutcome::DONE);
         }
@@ -54,7 +54,7 @@ impl Controller for AccountController {
         self.chain.ensure_default_account(namespace).await?;
         let meta =
             ObjectMeta { namespace: namespace.clone(), name: ROOT_CA_CONFIG_MAP.to_owned(), ..ObjectMeta::default() };
-        let data = [(CA_DATA_KEY.to_owned(), authority)].into();
+        let data = [(CA_DATA_KEY.to_owned(), ca)].into();
         self.chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
         Ok(TaskOutcome::DONE)
     }

@@ -114,11 +114,11 @@ impl ApiServiceController {
                 Err(_) => ("False", "FailedDiscoveryCheck", format!("no answer within {} s", TIMEOUT.as_secs())),
             },
         };
-        let pause = if condition.0 == "False" { CHECK_INTERVAL_WHILE_DOWN } else { CHECK_INTERVAL };
+        let delay = if condition.0 == "False" { CHECK_INTERVAL_WHILE_DOWN } else { CHECK_INTERVAL };
 
         // A client that has waited for the condition must find the resources, so they come first.
         self.outbound.set_resources(name, served);
-        self.write_condition(&stored, condition).await.map(|()| TaskOutcome::again_after(pause))
+        self.write_condition(&stored, condition).await.map(|()| TaskOutcome::again_after(delay))
     }
 
     /// Writes the status, the reason and the message of the condition `Available`.

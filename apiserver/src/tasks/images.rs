@@ -63,12 +63,12 @@ impl Controller for ImageController {
     }
 
     async fn reconcile(&self, task: &ImageTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let pause = match task {
+        let delay = match task {
             ImageTask::Copies(_) if !self.leader.confirm().await => return Ok(TaskOutcome::Failed { refusal: None }),
             ImageTask::Copies(name) => self.upkeep.reconcile(name).await?,
             ImageTask::OldVersions => self.upkeep.drop_old_versions().await?.then_some(OLD_VERSION_GRACE),
         };
-        Ok(pause.map_or(TaskOutcome::DONE, TaskOutcome::again_after))
+        Ok(delay.map_or(TaskOutcome::DONE, TaskOutcome::again_after))
     }
 }
 

@@ -33,7 +33,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
     let cache = &*registry.cache;
     super::retry::caught_up(&registry).await;
     let mut range = registry.settings.until(|_| true).await.services;
-    let follower = cache.follow(|kind, _| {
+    let change_listener = cache.follow(|kind, _| {
         matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap | Kind::Node)
     });
 
@@ -43,7 +43,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
     loop {
         // All arms are cancel safe.
         let changes = tokio::select! {
-            changes = follower.next() => changes,
+            changes = change_listener.next() => changes,
             () = tokio::time::sleep_until(servers.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
             _ = registry.settings.until(|now| now.services != range) => Some(Vec::new()),
         };
@@ -157,8 +157,8 @@ fn exposed_addresses(route: &ServiceRoute) -> Option<Vec<String>> {
 /// A node's secondary addresses are known only if it has refused a port on them.
 fn own_addresses(node: Option<&Node>) -> Vec<String> {
     let Some(node) = node else { return Vec::new() };
-    let further = node.status().refused_ports.iter().filter(|refused| refused.is_own_address && node.is_ready());
-    further.map(|refused| refused.address.as_str()).chain(node.address("InternalIP")).map(str::to_owned).collect()
+    let additional = node.status().refused_ports.iter().filter(|refused| refused.is_own_address && node.is_ready());
+    additional.map(|refused| refused.address.as_str()).chain(node.address("InternalIP")).map(str::to_owned).collect()
 }
 
 /// The own addresses of the nodes, and the external IPs of the Services.

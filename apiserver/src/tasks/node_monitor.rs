@@ -58,8 +58,8 @@ impl NodeMonitor {
         // wrote no summary in the meantime, the other servers would consider its nodes unreachable.
         tokio::join!(self.watch_nodes(&shutdown), self.publish_summaries(&shutdown));
         // Deletes this server's summary, so that the others do not look for nodes here.
-        let gone = KeyWrite::Delete(keys::replica(&self.sessions.identity().id));
-        if let Err(error) = self.registry.storage.txn(Vec::new(), vec![gone]).await {
+        let deletion = KeyWrite::Delete(keys::replica(&self.sessions.identity().id));
+        if let Err(error) = self.registry.storage.txn(Vec::new(), vec![deletion]).await {
             tracing::debug!(%error, "the summary of sessions stays behind");
         }
     }
@@ -259,10 +259,10 @@ impl NodeMonitor {
         let mut is_marked = false;
         let written = registry.modify_without_admission_while(Kind::Node, name, Some(no_new_session), |object| {
             // The agent may have sent a message while this server waited for the store.
-            let silent = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
-            let silent = object.as_node().filter(silent);
-            is_marked = silent.is_some();
-            Ok(silent.map_or(UpdateDecision::Keep, |node| {
+            let unresponsive = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
+            let unresponsive = object.as_node().filter(unresponsive);
+            is_marked = unresponsive.is_some();
+            Ok(unresponsive.map_or(UpdateDecision::Keep, |node| {
                 let mut node = node.clone();
                 // A node that is not ready for another reason keeps that reason.
                 if may_be_used(&node) {

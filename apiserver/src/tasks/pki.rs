@@ -43,7 +43,7 @@ pub async fn run(
     let mut issued = minipod_clock::now();
     let get = || async { Ok::<_, ApiError>(Pki::new(key_manager.agree().await?, certified_hosts.clone())?) };
     let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
-    let renew_logins = |pki: &Pki| {
+    let renew_credentials = |pki: &Pki| {
         let error =
             kubeconfigs::renew(&pki.authority, &key_manager.directory(), url.as_ref()?, minipod_clock::now()).err()?;
         tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
@@ -51,7 +51,7 @@ pub async fn run(
     };
 
     let mut checked = issued;
-    failures.note_renewal(renew_logins(&pki));
+    failures.note_renewal(renew_credentials(&pki));
     key_manager.slot.set(pki);
     let pki = key_manager.slot.wait().await;
     loop {
@@ -63,7 +63,7 @@ pub async fn run(
         }
         checked = minipod_clock::now();
 
-        let mut failure = renew_logins(&pki);
+        let mut failure = renew_credentials(&pki);
         let present_hosts = hosts();
         let now = minipod_clock::now();
         if present_hosts != certified_hosts || is_due(issued, now) {

@@ -29,12 +29,12 @@ pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
     PolicyTables { table, follower }
 }
 
-async fn run(registry: Arc<Registry>, follower: Arc<ChangeListener>, table: watch::Sender<PolicyTable>) {
+async fn run(registry: Arc<Registry>, change_listener: Arc<ChangeListener>, table: watch::Sender<PolicyTable>) {
     let cache = &*registry.cache;
     super::retry::caught_up(&registry).await;
     let mut resolver = Resolver::default();
     loop {
-        let (changes, policy_changes) = follower.next_counted().await;
+        let (changes, policy_changes) = change_listener.next_counted().await;
         let start = Instant::now();
         match changes {
             Some(changes) => {
@@ -47,7 +47,7 @@ async fn run(registry: Arc<Registry>, follower: Arc<ChangeListener>, table: watc
             None => resolver.refresh_all(cache),
         }
 
-        follower.need_peers(resolver.has_named_groups());
+        change_listener.need_peers(resolver.has_named_groups());
         let changes = resolver.take_changes();
         table.send_if_modified(|table| table.advance(changes, policy_changes));
 

@@ -22,7 +22,7 @@ const UPDATE_INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
 pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
     super::retry::caught_up(&registry).await;
     let cache = &registry.cache;
-    let follower = cache.follow(|kind, _| kind == Kind::Node);
+    let change_listener = cache.follow(|kind, _| kind == Kind::Node);
     let mut known_stage = None;
     let mut routes = BTreeMap::<String, Route>::new();
     let mut holders = VipOwners::default();
@@ -30,14 +30,14 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
     loop {
         // All arms are cancel safe.
         tokio::select! {
-            () = follower.changed() => {}
+            () = change_listener.changed() => {}
             () = cache.encryption_stage_changed() => {}
             Ok(()) = lists.changed() => {}
         }
 
         let stage = cache.encryption_stage();
         let is_same_stage = known_stage.replace(stage) == Some(stage);
-        let changes = follower.take().filter(|_| is_same_stage).unwrap_or_else(|| {
+        let changes = change_listener.take().filter(|_| is_same_stage).unwrap_or_else(|| {
             routes.clear();
             holders = VipOwners::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()

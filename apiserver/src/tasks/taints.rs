@@ -188,10 +188,10 @@ mod tests {
     /// Checks the time that a pod's task gives to the queue. The test does not wait for that time.
     async fn expect_pause(controller: &TaintController, pod: &str, pause_s: u64) {
         let before = Instant::now();
-        let pause = Duration::from_secs(pause_s);
+        let delay = Duration::from_secs(pause_s);
         let outcome = controller.reconcile(&(Kind::Pod, format!("default/{pod}")), None).await;
         let Ok(TaskOutcome::Done { again_at: Some(due) }) = outcome else { panic!("{pod}: {outcome:?}") };
-        assert!((before + pause..=Instant::now() + pause).contains(&due), "{pod}: {:?}", due - before);
+        assert!((before + delay..=Instant::now() + delay).contains(&due), "{pod}: {:?}", due - before);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -161,8 +161,8 @@ mod tests {
         let space = SpaceMonitor::default();
         assert!(space.admit().is_ok());
         space.set(StoreSpace::Scarce { advice: ADVICE, used_bytes: 1_992_294_400, quota_bytes: 2 << 30 });
-        let told = space.admit().expect_err("refused").to_string();
-        assert!(told.contains("(1900Mi of 2Gi)") && told.contains("--store-quota"), "{told}");
+        let message = space.admit().expect_err("refused").to_string();
+        assert!(message.contains("(1900Mi of 2Gi)") && message.contains("--store-quota"), "{message}");
         space.set(StoreSpace::None { advice: ETCD_ADVICE });
         assert!(space.admit().expect_err("refused").to_string().contains("nothing can be written"));
         space.set(StoreSpace::Enough);

@@ -109,8 +109,8 @@ impl Storage {
             let each: Vec<TxnOp> = parts.iter().map(|part| TxnOp::txn(transaction(part.clone()))).collect();
             let answer = self.send("write", Request::Write, Txn::new().and_then(each)).await?;
             let revision = answer.header().map_or(0, |header| header.revision());
-            let answers = answer.op_responses().into_iter();
-            let inner = answers.filter_map(|response| match response {
+            let responses = answer.op_responses().into_iter();
+            let inner = responses.filter_map(|response| match response {
                 TxnOpResponse::Txn(answer) => Some(outcome(&answer, revision)),
                 _ => None,
             });

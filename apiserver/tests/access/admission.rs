@@ -141,9 +141,9 @@ async fn preemption_and_taint_eviction_run_admission_before_deleting() {
     add_policy(&secure, "DELETE", "pods", "!has(oldObject.metadata.labels)").await;
 
     let victims = vec![Victim { namespace: "default".into(), pod: "a".into(), uid: pod.meta().uid.clone() }];
-    let answer =
+    let response =
         secure.cluster.server.scheduling().await.preempt(PreemptRequest { victims, ..Default::default() }).await;
-    assert!(answer.expect("an answer").into_inner().failures[0].message.contains("'guard'"));
+    assert!(response.expect("an answer").into_inner().failures[0].message.contains("'guard'"));
 
     admin.expect("PATCH /api/v1/nodes/n1", "{spec: {taints: [{key: a, effect: NoExecute}]}}", 200).await;
     admin.until_shown(&format!("{CORE}/events"), "FailedEviction").await;
@@ -274,9 +274,9 @@ async fn a_pod_gets_a_warning_for_a_field_without_effect() {
     for (options, is_warned) in [(json!({}), false), (json!({"level": "s0"}), true)] {
         let spec = json!({"securityContext": {"seLinuxOptions": options}, "containers": [{"name": "a", "image": "a"}]});
         let pod = json!({"metadata": {"generateName": "a-"}, "spec": spec});
-        let answer = admin.send("POST /api/v1/namespaces/default/pods", "application/json", pod.to_string()).await;
-        assert_eq!(answer.status(), 201);
-        let warning = format!("{:?}", answer.headers().get("warning"));
+        let response = admin.send("POST /api/v1/namespaces/default/pods", "application/json", pod.to_string()).await;
+        assert_eq!(response.status(), 201);
+        let warning = format!("{:?}", response.headers().get("warning"));
         assert_eq!(warning.contains("seLinuxOptions has no effect"), is_warned, "{warning}");
     }
 }

@@ -75,8 +75,8 @@ impl Adapter {
                 "garbage" => (200, json!({"items": [{"value": "many"}]})),
                 _ => (200, json!({"items": [{"describedObject": {"name": "a"}, "value": "90"}]})),
             };
-            let answer = format!("HTTP/1.1 {code} -\r\ncontent-length: {}\r\n\r\n{body}", body.to_string().len());
-            stream.write_all(answer.as_bytes()).await.ok()?;
+            let response = format!("HTTP/1.1 {code} -\r\ncontent-length: {}\r\n\r\n{body}", body.to_string().len());
+            stream.write_all(response.as_bytes()).await.ok()?;
             stream.flush().await.ok()?;
         }
 
@@ -154,8 +154,8 @@ async fn an_autoscaler_asks_the_adapters_as_kubernetes_does() {
     assert!(requests.iter().any(|(number, head)| *number > 0 && head.contains(ACCOUNT)), "no connection is kept");
 
     // A real adapter checks that its caller is authorized.
-    let right = "{verb: list, group: external.metrics.k8s.io, resource: queue_messages, namespace: default}";
-    let review = format!("{{spec: {{user: '{ACCOUNT}', resourceAttributes: {right}}}}}");
+    let permission = "{verb: list, group: external.metrics.k8s.io, resource: queue_messages, namespace: default}";
+    let review = format!("{{spec: {{user: '{ACCOUNT}', resourceAttributes: {permission}}}}}");
     let review = admin.expect("POST /apis/authorization.k8s.io/v1/subjectaccessreviews", &review, 201).await;
     assert_eq!(review["status"]["allowed"], true);
 

@@ -193,9 +193,9 @@ async fn legacy_objects_get_no_credentials_until_they_are_written_again() {
         old.meta_mut().expect("metadata").uid = kind.name().into();
         store.put(keys::object(kind, &old.key()), old.encode_inner(), None).await.expect("written");
     }
-    let without_right = csr_manager(&secure, "sign", "kubernetes.io/*").await;
+    let without_permission = csr_manager(&secure, "sign", "kubernetes.io/*").await;
     for part in ["", "/status"] {
-        without_right.expect(&format!("PATCH {REQUESTS}/old{part}"), CLAIMED, 200).await;
+        without_permission.expect(&format!("PATCH {REQUESTS}/old{part}"), CLAIMED, 200).await;
     }
     // The task has seen the old objects when it has served later ones.
     secure.add(token_secret("younger", "cluster-admin", "")).await;

@@ -182,7 +182,7 @@ async fn a_stream_counts_for_its_user() {
     let secure = two_nodes().await;
     let mut session = session(&secure, None).await;
     let user = User::with_role(&secure, "edit", "default").await;
-    let mut next_party = async || loop {
+    let mut next_tenant = async || loop {
         if let server_message::Message::OpenStream(open) = next(&mut session).await {
             break open.party;
         }
@@ -191,17 +191,17 @@ async fn a_stream_counts_for_its_user() {
     for path in ["log?follow=true", "proxy/"] {
         let request = format!("GET /api/v1/namespaces/default/pods/a/{path}");
         // The agent never opens the stream, so the request has no answer yet.
-        let party = tokio::select! {
-            party = next_party() => party,
-            answer = user.send(&request, "application/json", String::new()) => panic!("{path}: {answer:?}"),
+        let tenant = tokio::select! {
+            tenant = next_tenant() => tenant,
+            response = user.send(&request, "application/json", String::new()) => panic!("{path}: {response:?}"),
         };
-        assert_eq!(party, "the service accounts of namespace \"default\"", "{path}");
+        assert_eq!(tenant, "the service accounts of namespace \"default\"", "{path}");
     }
 
     let admin = secure.admin();
     tokio::select! {
-        party = next_party() => assert_eq!(party, "", "the API server's own request"),
-        answer = admin.accept_node("a") => panic!("{answer:?}"),
+        tenant = next_tenant() => assert_eq!(tenant, "", "the API server's own request"),
+        response = admin.accept_node("a") => panic!("{response:?}"),
     }
 }
 
@@ -230,8 +230,8 @@ async fn a_call_to_an_api_service_stops_when_its_permission_is_revoked() {
         tunnel
     };
     let call = user.ask("GET /apis/example.com/v1/shops", serde_json::Value::Null);
-    let (answer, _tunnel) = tokio::join!(tokio::time::timeout(WAIT_TIMEOUT, call), revoke);
-    let (code, status) = answer.expect("the call ends");
+    let (response, _tunnel) = tokio::join!(tokio::time::timeout(WAIT_TIMEOUT, call), revoke);
+    let (code, status) = response.expect("the call ends");
     assert_eq!(code, 403, "{status}");
 }
 
@@ -305,15 +305,17 @@ async fn a_daemon_outlives_its_first_certificate() {
     std::fs::write(&path, file.to_yaml()).expect("written");
 
     let open = async || {
-        let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
-        let options =
-            Options { credentials: Some(login.credentials.clone()), ..super::long_timeout_options(&secure.url()) };
+        let credentials = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
+        let options = Options {
+            credentials: Some(credentials.credentials.clone()),
+            ..super::long_timeout_options(&secure.url())
+        };
         let client = Client::new(&options).expect("a client");
         client.who_am_i().await.expect("a connection with the file's certificate");
-        (login, client)
+        (credentials, client)
     };
-    let ((login, renewing), (_, idle)) = (open().await, open().await);
-    tokio::spawn(async move { login.keep_renewed().await });
+    let ((credentials, renewing), (_, idle)) = (open().await, open().await);
+    tokio::spawn(async move { credentials.keep_renewed().await });
     eventually("the first certificate ends, on an open connection too", || async {
         match idle.who_am_i().await {
             Err(error) if error.to_string().contains("has expired") => Ok(()),

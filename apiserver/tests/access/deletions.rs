@@ -88,7 +88,7 @@ async fn the_deletion_of_a_binding_with_a_finalizer_warns() {
         .await;
 
     let request = "DELETE /apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings/kept";
-    let answer = user.send(request, "application/json", String::new()).await;
-    let warning = answer.headers()["warning"].to_str().expect("text");
+    let response = user.send(request, "application/json", String::new()).await;
+    let warning = response.headers()["warning"].to_str().expect("text");
     assert!(warning.contains("default/kept grants its rights until its finalizers are removed"), "{warning}");
 }

@@ -38,10 +38,10 @@ impl Key {
     }
 
     /// A client certificate that is issued this many days from now.
-    fn login(&self, authority: &CertificateAuthority, days: i64) -> KeyAndCertificate {
+    fn login(&self, ca: &CertificateAuthority, days: i64) -> KeyAndCertificate {
         let shift = Duration::from_secs(days.unsigned_abs() * 86_400);
         let time = if days < 0 { SystemTime::now() - shift } else { SystemTime::now() + shift };
-        let certificate = authority.sign(&self.request, &self.subject, time).expect("signed");
+        let certificate = ca.sign(&self.request, &self.subject, time).expect("signed");
         KeyAndCertificate { certificate, key: self.private.clone() }
     }
 }
@@ -78,8 +78,8 @@ async fn an_expired_certificate_with_the_nodes_key_allows_only_renewal() {
         assert_final(&secure, &first.login(&other_ca, days), "not issued by this cluster's CA").await;
 
         let who = IdentitiesClient::new(secure.show(&outdated)).who_am_i(WhoAmIRequest {}).await.map(drop);
-        for answer in [who, register(&secure, &outdated).await] {
-            let refusal = answer.expect_err(state);
+        for response in [who, register(&secure, &outdated).await] {
+            let refusal = response.expect_err(state);
             assert!(refusal.message().contains(state) && !refusal.metadata().contains_key(NODE_REMOVED), "{refusal}");
         }
         renew(&secure, &outdated, &lost).await.expect("the node does not get this answer");
@@ -100,8 +100,8 @@ async fn a_removal_revokes_certificates_of_all_dates_and_a_join_records_the_key(
     register(&secure, &key.login(ca, 0)).await.expect("a valid login");
     let early = Key::of_node();
     renew(&secure, &key.login(ca, 0), &early).await.expect("renewed");
-    let logins = [400, 1, 0, -400].map(|days| early.login(ca, days));
-    renew(&secure, &logins[0], &key).await.expect("renewed");
+    let credentials = [400, 1, 0, -400].map(|days| early.login(ca, days));
+    renew(&secure, &credentials[0], &key).await.expect("renewed");
     secure.admin().delete_object(Kind::Node, "", "a", &DeleteOptions::default()).await.expect("deleted");
 
     // The revocation now has a date in the future, as after a removal by a clock that was ahead.
@@ -119,7 +119,7 @@ async fn a_removal_revokes_certificates_of_all_dates_and_a_join_records_the_key(
     support::register(&secure.cluster.server, node("a", "4", "8Gi", "10")).await;
     let renewed = renew(&secure, &new.login(ca, 500), &Key::of_node()).await.expect("the key of the join");
     register(&secure, &renewed).await.expect("the new machine");
-    for login in &logins {
+    for login in &credentials {
         assert_final(&secure, login, "node a was deleted").await;
         assert!(register(&secure, login).await.expect_err("removed").metadata().contains_key(NODE_REMOVED));
     }

@@ -45,9 +45,9 @@ impl User<'_> {
 
     /// The HTTP code, and each line of the response.
     pub async fn lines(&self, request: &str, media_type: &str, body: String) -> (u16, Vec<Json>) {
-        let answer = self.send(request, media_type, body).await;
-        let code = answer.status().as_u16();
-        let body = answer.into_body().collect().await.expect("a body").to_bytes();
+        let response = self.send(request, media_type, body).await;
+        let code = response.status().as_u16();
+        let body = response.into_body().collect().await.expect("a body").to_bytes();
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
     }
 
@@ -66,8 +66,8 @@ impl User<'_> {
     /// Waits until the response to a GET contains a string.
     pub async fn until_shown(&self, path: &str, text: &str) {
         eventually(&format!("{path} shows {text}"), || async {
-            let answer = self.ask(&format!("GET {path}"), json!({})).await.1.to_string();
-            if answer.contains(text) { Ok(()) } else { Err(answer) }
+            let response = self.ask(&format!("GET {path}"), json!({})).await.1.to_string();
+            if response.contains(text) { Ok(()) } else { Err(response) }
         })
         .await;
     }
@@ -130,8 +130,8 @@ async fn every_call_needs_its_permission() {
         (&admin, format!("PATCH {roles}/r"), role.clone(), 403),
         (&admin, format!("PUT {roles}/r"), role.clone(), 403),
     ] {
-        let (found, answer) = user.ask(&request, body).await;
-        assert_eq!(found, code, "{request}: {answer}");
+        let (found, response) = user.ask(&request, body).await;
+        assert_eq!(found, code, "{request}: {response}");
     }
 
     let watch = viewer.send(&format!("GET {MAPS}?watch=1"), JSON, String::new()).await;
@@ -159,9 +159,9 @@ async fn a_final_slash_changes_nothing() {
         "GET /openid/v1/jwks",
         "POST /apis/authentication.k8s.io/v1/selfsubjectreviews",
     ] {
-        let answer = user.ask(request, json!({})).await;
-        assert!(answer.0 < 300, "{request}: {answer:?}");
-        assert_eq!(user.ask(&format!("{request}/"), json!({})).await, answer, "{request}/");
+        let response = user.ask(request, json!({})).await;
+        assert!(response.0 < 300, "{request}: {response:?}");
+        assert_eq!(user.ask(&format!("{request}/"), json!({})).await, response, "{request}/");
     }
 }
 
@@ -174,8 +174,8 @@ async fn a_pod_cannot_preempt_against_its_class() {
     let spec =
         json!({"priorityClassName": "meek", "preemptionPolicy": "PreemptLowerPriority", "containers": containers});
     let pods = "POST /api/v1/namespaces/default/pods";
-    let (code, answer) = user.ask(pods, json!({"metadata": {"name": "a"}, "spec": spec})).await;
-    assert_eq!(code, 403, "{answer}");
+    let (code, response) = user.ask(pods, json!({"metadata": {"name": "a"}, "spec": spec})).await;
+    assert_eq!(code, 403, "{response}");
 
     let owner = json!({"apiVersion": "example.com/v1", "kind": "Set", "name": "s", "uid": "1", "controller": true});
     let (code, pod) =
@@ -199,8 +199,8 @@ async fn an_apply_needs_the_permissions_for_its_operation() {
         ("/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles/old".into(), role, 403),
     ] {
         let request = format!("PATCH {path}?fieldManager=a&force=true");
-        let (found, answer) = user.lines(&request, "application/apply-patch+yaml", body.into()).await;
-        assert_eq!(found, code, "{path}: {answer:?}");
+        let (found, response) = user.lines(&request, "application/apply-patch+yaml", body.into()).await;
+        assert_eq!(found, code, "{path}: {response:?}");
     }
 }
 
@@ -214,8 +214,8 @@ async fn endless_and_slow_clients_do_not_hold_up_others() {
         assert_eq!(user.ask(&format!("POST {MAPS}"), map).await.0, 201);
     }
 
-    let piece = || Ok::<_, tonic::Status>(http_body::Frame::data(bytes::Bytes::from_static(&[b' '; 4096])));
-    let endless = http_body_util::StreamBody::new(tokio_stream::iter(std::iter::repeat_with(piece)));
+    let chunk = || Ok::<_, tonic::Status>(http_body::Frame::data(bytes::Bytes::from_static(&[b' '; 4096])));
+    let endless = http_body_util::StreamBody::new(tokio_stream::iter(std::iter::repeat_with(chunk)));
     assert_eq!(user.send_body(&format!("POST {MAPS}"), JSON, Body::new(endless)).await.status(), 413);
     assert_eq!(unread.status(), 200);
 }
@@ -258,8 +258,8 @@ async fn a_pod_is_bound_only_where_it_fits() {
         let spec = "spec: {containers: [{name: c, image: i, resources: {requests: {cpu: 600m}}}]}";
         secure.add(object("Pod", &format!("name: {name}"), spec)).await;
         let request = format!("POST /api/v1/namespaces/default/pods/{name}/binding");
-        let (found, answer) = user.ask(&request, json!({"target": {"name": "n"}})).await;
-        assert_eq!(found, code, "{answer}");
+        let (found, response) = user.ask(&request, json!({"target": {"name": "n"}})).await;
+        assert_eq!(found, code, "{response}");
     }
 }
 

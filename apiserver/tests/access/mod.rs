@@ -46,8 +46,8 @@ use crate::identity::SecureCluster;
 /// The options of a client with long timeouts. The server shares the test's only thread, and on a busy machine its work
 /// can block that thread for longer than a client usually waits.
 fn long_timeout_options(servers: &str) -> Options {
-    let patience = std::time::Duration::from_secs(120);
-    Options { connect_timeout: patience, request_timeout: patience, keep_alive: patience, ..Options::servers(servers) }
+    let timeout = std::time::Duration::from_secs(120);
+    Options { connect_timeout: timeout, request_timeout: timeout, keep_alive: timeout, ..Options::servers(servers) }
 }
 
 impl SecureCluster {

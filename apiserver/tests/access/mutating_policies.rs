@@ -49,8 +49,8 @@ async fn apply(user: &User<'_>, collection: &str, name: &str, body: &str) -> (u1
 /// Creates or replaces a policy and its binding. `reference` has further fields of the binding.
 async fn set(admin: &User<'_>, name: &str, policy: &str, reference: &str) {
     for (collection, body) in [(POLICIES, policy), (BINDINGS, binding(name, reference).as_str())] {
-        let (code, answer) = apply(admin, collection, name, body).await;
-        assert!(code < 300, "{body}: {answer}");
+        let (code, response) = apply(admin, collection, name, body).await;
+        assert!(code < 300, "{body}: {response}");
     }
 }
 
@@ -106,14 +106,14 @@ async fn a_mutation_changes_the_object_or_fails_as_a_whole() {
         ("Object{spec: Object.spec{replicas: object.none}}".to_owned(), Err("no such key: none")),
     ] {
         set(&admin, "a", &policy("deployments", &[&first, double], variables), "").await;
-        let mut answer = admin.expect(&create, &web("replicas: 3,"), if want.is_ok() { 201 } else { 403 }).await;
+        let mut response = admin.expect(&create, &web("replicas: 3,"), if want.is_ok() { 201 } else { 403 }).await;
         if let Err(why) = want {
-            assert!(answer["message"].to_string().contains(why), "{first}: {answer}");
+            assert!(response["message"].to_string().contains(why), "{first}: {response}");
             let ignoring = policy("deployments", &[&first, double], &format!("{variables}, failurePolicy: Ignore"));
             set(&admin, "a", &ignoring, "").await;
-            answer = admin.expect(&create, &web("replicas: 3,"), 201).await;
+            response = admin.expect(&create, &web("replicas: 3,"), 201).await;
         }
-        assert_eq!(answer["spec"]["replicas"], want.unwrap_or(6), "{first}");
+        assert_eq!(response["spec"]["replicas"], want.unwrap_or(6), "{first}");
     }
     for (condition, code, replicas) in
         [("false", 201, json!(3)), ("true", 201, json!(6)), ("object.a", 403, Json::Null)]
@@ -192,8 +192,8 @@ async fn policies_run_by_name_before_the_webhooks_and_again_if_needed() {
         (BINDINGS, "c", binding("c", named), 201),
         (BINDINGS, "a", binding("a", &format!("{reference}, matchResources: {{}}")), 200),
     ] {
-        let (code, answer) = apply(&author, collection, name, &body).await;
-        assert_eq!(code, want, "{body}: {answer}");
+        let (code, response) = apply(&author, collection, name, &body).await;
+        assert_eq!(code, want, "{body}: {response}");
     }
 }
 
@@ -209,7 +209,7 @@ async fn the_runs_for_all_parameters_have_one_limit() {
     for (mutations, on_failure, code) in [(2, "Fail", 201), (39, "Fail", 403), (39, "Ignore", 201)] {
         let more = format!("paramKind: {{apiVersion: v1, kind: ConfigMap}}, failurePolicy: {on_failure}");
         set(&admin, "a", &policy("secrets", &vec!["Object{}"; mutations], &more), reference).await;
-        let answer = admin.expect(&format!("POST {CORE}/secrets?dryRun=All"), "{metadata: {name: a}}", code).await;
-        assert_eq!(answer["message"].to_string().contains("of this write need more than"), code == 403, "{answer}");
+        let response = admin.expect(&format!("POST {CORE}/secrets?dryRun=All"), "{metadata: {name: a}}", code).await;
+        assert_eq!(response["message"].to_string().contains("of this write need more than"), code == 403, "{response}");
     }
 }

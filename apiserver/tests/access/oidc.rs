@@ -42,11 +42,11 @@ struct Provider {
 
 impl Provider {
     async fn start() -> Provider {
-        let authority = CertificateAuthority::create(SystemTime::now()).expect("a CA");
+        let ca = CertificateAuthority::create(SystemTime::now()).expect("a CA");
         let subject =
             Subject { name: "provider".into(), group: String::new(), hosts: vec!["127.0.0.1".into()], lifetime: MONTH };
-        let own = OwnCertificate::new(&authority.issue(&subject, SystemTime::now()).expect("issued")).expect("good");
-        let tls = tls::server(own, ClientCertificates::of(authority.certificate()).expect("a CA")).expect("TLS");
+        let own = OwnCertificate::new(&ca.issue(&subject, SystemTime::now()).expect("issued")).expect("good");
+        let tls = tls::server(own, ClientCertificates::of(ca.certificate()).expect("a CA")).expect("TLS");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let curve = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
         let random = SystemRandom::new();
@@ -60,7 +60,7 @@ impl Provider {
             rsa: RsaKeyPair::from_pkcs8(include_bytes!("../../testdata/test-provider-rsa.der")).expect("a key"),
             p256: EcdsaKeyPair::from_pkcs8(curve, p256.as_ref(), &random).expect("a key"),
         };
-        std::fs::write(&provider.ca_file, authority.certificate()).expect("written");
+        std::fs::write(&provider.ca_file, ca.certificate()).expect("written");
         provider.publish("RS256");
         tokio::spawn(serve(listener, tls.into(), provider.issuer.clone(), Arc::clone(&provider.published)));
         provider

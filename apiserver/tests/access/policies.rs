@@ -19,9 +19,9 @@ fn deployment(name: &str, label: &str, replicas: u32) -> Json {
 
 /// Sends a request, checks the code of the response, and returns its message.
 pub(super) async fn expect(user: &User<'_>, request: String, body: Json, code: u16) -> String {
-    let (found, answer) = user.ask(&request, body).await;
-    assert_eq!(found, code, "{request}: {answer}");
-    answer["message"].as_str().unwrap_or_default().to_owned()
+    let (found, response) = user.ask(&request, body).await;
+    assert_eq!(found, code, "{request}: {response}");
+    response["message"].as_str().unwrap_or_default().to_owned()
 }
 
 #[tokio::test]
@@ -45,9 +45,9 @@ async fn the_example_limits_replicas() {
 
     let warn = json!({"spec": {"validationActions": ["Warn"]}});
     expect(&admin, format!("PATCH {ADMISSION}/validatingadmissionpolicybindings/replica-limit"), warn, 200).await;
-    let answer = admin.send(&format!("PATCH {DEPLOYMENTS}/free"), "application/json", label.to_string()).await;
-    assert_eq!(answer.status(), 200);
-    assert!(format!("{:?}", answer.headers().get("warning")).contains("want at most 5 replicas"), "{answer:?}");
+    let response = admin.send(&format!("PATCH {DEPLOYMENTS}/free"), "application/json", label.to_string()).await;
+    assert_eq!(response.status(), 200);
+    assert!(format!("{:?}", response.headers().get("warning")).contains("want at most 5 replicas"), "{response:?}");
 }
 
 #[tokio::test]

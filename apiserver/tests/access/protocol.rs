@@ -87,9 +87,9 @@ async fn the_accept_header_selects_the_format() {
         ("HEAD", MAPS, JSON, 404, ""),
     ] {
         let request = http::Request::builder().method(method).uri(path).header("accept", accepted).body(Body::empty());
-        let answer = secure.user("admin", MASTERS).oneshot(request.expect("a request")).await.expect("an answer");
-        assert_eq!(answer.status(), code, "{path}");
-        let body = answer.into_body().collect().await.expect("a body").to_bytes();
+        let response = secure.user("admin", MASTERS).oneshot(request.expect("a request")).await.expect("an answer");
+        assert_eq!(response.status(), code, "{path}");
+        let body = response.into_body().collect().await.expect("a body").to_bytes();
         assert!(String::from_utf8_lossy(&body).contains(words) && body.is_empty() == words.is_empty(), "{body:?}");
     }
 }
@@ -110,8 +110,8 @@ async fn a_list_counts_remaining_items_and_continues_after_its_token_expires() {
     assert_eq!(first["metadata"]["remainingItemCount"], 2);
 
     let expired = eventually("the token expires", || async {
-        let (code, answer) = page(&first).await;
-        if code == 410 { Ok(answer) } else { Err(answer.to_string()) }
+        let (code, response) = page(&first).await;
+        if code == 410 { Ok(response) } else { Err(response.to_string()) }
     })
     .await;
     let (_, second) = page(&expired).await;

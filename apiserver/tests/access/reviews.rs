@@ -20,9 +20,9 @@ pub async fn post(secure: &SecureCluster, token: &str, path: &str, spec: Json) -
     let request = http::Request::post(path).header("content-type", "application/json");
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
     let request = request.body(Body::new(json!({"spec": spec}).to_string())).expect("a request");
-    let answer = secure.channel(&Credentials::none(secure.trust())).oneshot(request).await.expect("an answer");
-    let code = answer.status().as_u16();
-    let body = answer.into_body().collect().await.expect("a body").to_bytes();
+    let response = secure.channel(&Credentials::none(secure.trust())).oneshot(request).await.expect("an answer");
+    let code = response.status().as_u16();
+    let body = response.into_body().collect().await.expect("a body").to_bytes();
     (code, serde_json::from_slice::<Json>(&body).expect("JSON")["status"].take())
 }
 

@@ -117,8 +117,8 @@ async fn refusal(channel: Channel, call: &str, message: &[u8]) -> Option<Status>
     let framed = [&[0][..], &u32::try_from(message.len()).expect("short").to_be_bytes(), message].concat();
     let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(framed)));
     let request = http::Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
-    let answer = channel.oneshot(request.body(body).expect("a request")).await.expect("an answer");
-    let status = Status::from_header_map(answer.headers())?;
+    let response = channel.oneshot(request.body(body).expect("a request")).await.expect("an answer");
+    let status = Status::from_header_map(response.headers())?;
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
 }
 

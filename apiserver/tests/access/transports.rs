@@ -173,12 +173,12 @@ impl Subject<'_> {
     /// The error has the HTTP code and the response. If the server requires a resourceVersion, this function sends the
     /// request again with the stored version.
     async fn write_by_http(&self, verb: Verb, patch: &Json) -> Result<(), (u16, Json)> {
-        let says = |answer: &Result<(), (u16, Json)>, words: &str| {
-            answer.as_ref().is_err_and(|(_, status)| status["message"].to_string().contains(words))
+        let says = |response: &Result<(), (u16, Json)>, words: &str| {
+            response.as_ref().is_err_and(|(_, status)| status["message"].to_string().contains(words))
         };
-        let answer = self.send(verb, patch).await;
-        if !says(&answer, "must be specified for an update") {
-            return answer;
+        let response = self.send(verb, patch).await;
+        if !says(&response, "must be specified for an update") {
+            return response;
         }
 
         loop {
@@ -186,10 +186,10 @@ impl Subject<'_> {
             let stored = ObjectsClient::new(self.channel.clone()).get(request).await.expect("it exists").into_inner();
             let mut patch = patch.clone();
             patch["metadata"]["resourceVersion"] = stored.meta().resource_version.as_str().into();
-            let answer = self.send(verb, &patch).await;
+            let response = self.send(verb, &patch).await;
             // A task of the server may have written the status meanwhile.
-            if !says(&answer, "the object has been modified") {
-                return answer;
+            if !says(&response, "the object has been modified") {
+                return response;
             }
         }
     }
@@ -302,12 +302,12 @@ async fn both_transports_store_and_refuse_the_same() {
         let mut before = Json::Null;
         for (verb, patch, wanted) in script(kind, sample) {
             let case = format!("{kind} {verb:?} {patch}");
-            let answers = tokio::join!(grpc.write_by_grpc(verb, &patch), https.write_by_http(verb, &patch));
+            let responses = tokio::join!(grpc.write_by_grpc(verb, &patch), https.write_by_http(verb, &patch));
             let stored = grpc.stored().await;
             let other = https.stored().await;
-            assert!(stored == other, "{case}: {answers:?}\ngRPC stores  {stored}\nHTTPS stores {other}");
+            assert!(stored == other, "{case}: {responses:?}\ngRPC stores  {stored}\nHTTPS stores {other}");
 
-            let found = match &answers {
+            let found = match &responses {
                 (Ok(()), Ok(())) if stored == before => Outcome::Unchanged,
                 (Ok(()), Ok(())) => Outcome::Changed,
                 (Err(status), Err((code, _))) if stored == before => {
@@ -315,9 +315,9 @@ async fn both_transports_store_and_refuse_the_same() {
                     assert_eq!(code_and_reason(status.code()).0, if *code == 422 { 400 } else { *code }, "{case}");
                     Outcome::Refused(*code)
                 }
-                _ => panic!("{case}: {answers:?}"),
+                _ => panic!("{case}: {responses:?}"),
             };
-            assert_eq!(found, wanted, "{case}: {answers:?}\nbefore {before}\nafter  {stored}");
+            assert_eq!(found, wanted, "{case}: {responses:?}\nbefore {before}\nafter  {stored}");
             before = stored;
         }
 

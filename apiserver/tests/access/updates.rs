@@ -99,8 +99,8 @@ async fn parses_of(admin: &User<'_>, request: &str, body: &Json, code: u16) -> u
     let mut least = u64::MAX;
     for _ in 0..10 {
         let before = Document::parse_count();
-        let (found, answer) = admin.ask(request, body.clone()).await;
-        assert_eq!(found, code, "{answer}");
+        let (found, response) = admin.ask(request, body.clone()).await;
+        assert_eq!(found, code, "{response}");
         least = least.min(Document::parse_count() - before);
     }
     least
@@ -191,9 +191,9 @@ async fn a_field_without_effect_gets_a_warning_even_if_the_server_drops_it() {
         let spec = json!({"selector": {"matchLabels": labels}, "template": template, "updateStrategy": strategy});
         let set = json!({"metadata": {"name": format!("db-{count}")}, "spec": spec});
         let request = "POST /apis/apps/v1/namespaces/default/statefulsets";
-        let answer = admin.send(request, "application/json", set.to_string()).await;
-        assert_eq!(answer.status(), 201);
-        let warning = format!("{:?}", answer.headers().get("warning"));
+        let response = admin.send(request, "application/json", set.to_string()).await;
+        assert_eq!(response.status(), 201);
+        let warning = format!("{:?}", response.headers().get("warning"));
         assert_eq!(warning.contains("maxUnavailable has no effect"), is_warned, "{warning}");
     }
 }

@@ -44,8 +44,8 @@ impl Reviews {
             Subject { name: name.into(), group: String::new(), hosts: vec!["127.0.0.1".into()], lifetime: MONTH };
         let own =
             OwnCertificate::new(&secure.authority.issue(&subject, SystemTime::now()).expect("issued")).expect("good");
-        let authority = secure.authority.certificate();
-        let tls = tls::server(own, ClientCertificates::of(authority).expect("a CA")).expect("TLS");
+        let ca = secure.authority.certificate();
+        let tls = tls::server(own, ClientCertificates::of(ca).expect("a CA")).expect("TLS");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let [operation, group, resource] = rule;
         let mut webhook = json!({
@@ -54,7 +54,7 @@ impl Reviews {
         });
 
         let url = format!("https://{}", listener.local_addr().expect("an address"));
-        webhook["clientConfig"] = json!({"url": url, "caBundle": base64::encode(authority.as_bytes())});
+        webhook["clientConfig"] = json!({"url": url, "caBundle": base64::encode(ca.as_bytes())});
         let mut kind = "ValidatingWebhookConfiguration";
         if patch.is_some() {
             kind = "MutatingWebhookConfiguration";
@@ -81,8 +81,8 @@ impl Reviews {
             self.received.lock().expect("the reviews").push(review);
             drop(self.response_lock.lock().await);
 
-            let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-            stream.write_all(answer.as_bytes()).await.expect("written");
+            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(response.as_bytes()).await.expect("written");
             stream.flush().await.expect("sent");
         }
     }
@@ -183,8 +183,8 @@ async fn a_webhook_that_fails_names_the_cause() {
     const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
-    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("https://{}/slow", silent.local_addr().expect("an address"));
+    let unresponsive = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("https://{}/slow", unresponsive.local_addr().expect("an address"));
     let bundle = base64::encode(secure.authority.certificate().as_bytes());
     let configuration = |condition: &str| {
         format!(

@@ -85,14 +85,14 @@ impl InvariantChecker {
 
         self.newest.extend(saved_at.map(|time| (key.clone(), time)));
         let plan = world.plan("");
-        let is_told = plan.status.phase == Phase::Failed
+        let is_reported = plan.status.phase == Phase::Failed
             || plan.status.awaits_claims
             || plan.is_overdue(world.now())
             || claim.is_lost()
             || !claim.data().backup_problem.is_empty();
 
         let excused_at = self.excused_at.entry(key.clone()).or_insert(now);
-        if is_told {
+        if is_reported {
             *excused_at = now;
         }
         if now - saved_at.unwrap_or(0).max(*excused_at) > QUIET_SECONDS {

@@ -344,8 +344,11 @@ async fn retention_by_age_keeps_the_last_backup_of_each_period_once_a_backup_is_
 
     all.last_mut().unwrap().claims[0].sequence = 1;
     let gone = expired(&plan, &all, &claims, &["02-02T00".to_owned()].into());
-    let kept = Vec::from_iter(all.into_iter().map(|backup| backup.name).filter(|name| !gone.contains(name)));
-    assert_eq!(kept, ["01-05T12", "01-31T12", "02-02T00", "02-28T12", "03-01T12", "03-08T12", "03-11T12", "03-12T12"]);
+    let retained = Vec::from_iter(all.into_iter().map(|backup| backup.name).filter(|name| !gone.contains(name)));
+    assert_eq!(
+        retained,
+        ["01-05T12", "01-31T12", "02-02T00", "02-28T12", "03-01T12", "03-08T12", "03-11T12", "03-12T12"]
+    );
 }
 
 #[tokio::test]

@@ -97,10 +97,10 @@ impl Etcd {
             let mut stream = std::net::TcpStream::connect(("127.0.0.1", self.client_port))?;
             stream.set_read_timeout(Some(Duration::from_secs(2)))?;
             stream.write_all(b"GET /health HTTP/1.0\r\n\r\n")?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).map(|_| answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).map(|_| response)
         };
-        ask().is_ok_and(|answer: String| answer.contains("\"health\":\"true\""))
+        ask().is_ok_and(|response: String| response.contains("\"health\":\"true\""))
     }
 
     /// Stops etcd and gives it an empty data directory, as if its disk were not mounted. Returns the old data, which
@@ -200,9 +200,9 @@ impl Server {
         eventually("the cache is filled", || async {
             let mut stream = tokio::net::TcpStream::connect(self.metrics).await.expect("the port of the metrics");
             stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.expect("an answer");
-            if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer) }
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.expect("an answer");
+            if response.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(response) }
         })
         .await;
     }

@@ -87,10 +87,10 @@ impl Dialer {
             ReceiverStream::new(frames).map_while(Result::ok).map(move |tunnel| frame(Relayed::Tunnel(tunnel)));
         let frames = tokio_stream::once(frame(Relayed::Start(start))).chain(frames);
         let mut client = RelaysClient::new(channel);
-        let answer = tokio::time::timeout(OPEN_TIMEOUT + MARGIN, client.relay(frames)).await;
+        let response = tokio::time::timeout(OPEN_TIMEOUT + MARGIN, client.relay(frames)).await;
 
-        match answer {
-            Ok(Ok(answer)) => Ok(Tunnel { inbound: answer.into_inner(), outbound, node: node.to_owned() }),
+        match response {
+            Ok(Ok(response)) => Ok(Tunnel { inbound: response.into_inner(), outbound, node: node.to_owned() }),
             Ok(Err(status)) if status.code() == Code::NotFound => Err(gone(format!("says: {}", status.message()))),
             Ok(Err(status)) => Err(RelayError::Failed(status)),
             Err(_) => {

@@ -65,7 +65,7 @@ impl Tunnels {
     /// Asks each node for the usage of the whole machine and of the pods with the given uids.
     async fn measure(&self, uids_by_node: BTreeMap<String, Vec<String>>) -> Vec<NodeUsage> {
         let deadline = Instant::now() + TIMEOUT;
-        let answers = stream::iter(uids_by_node).map(|(node, pod_uids)| async move {
+        let responses = stream::iter(uids_by_node).map(|(node, pod_uids)| async move {
             let problem = match timeout_at(deadline, self.measure_node(&node, MeasureRequest { pod_uids })).await {
                 Ok(Ok(usage)) => return NodeUsage { node, problem: String::new(), ..usage },
                 Ok(Err(status)) if status.code() == Code::Unimplemented => "its agent is too old to measure".to_owned(),
@@ -74,7 +74,7 @@ impl Tunnels {
             };
             NodeUsage { node, problem, ..NodeUsage::default() }
         });
-        answers.buffer_unordered(NODES_AT_ONCE).collect().await
+        responses.buffer_unordered(NODES_AT_ONCE).collect().await
     }
 
     async fn measure_node(&self, node: &str, request: MeasureRequest) -> Result<NodeUsage, Status> {

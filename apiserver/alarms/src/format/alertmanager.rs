@@ -54,8 +54,8 @@ fn pairs<const N: usize>(all: [(&'static str, String); N]) -> Pairs {
     all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-fn alert(message: &AlertMessage, alarm: &Alarm) -> Alert {
-    let Alarm { kind, severity, namespace, object, cause, command, since, ended_at, .. } = alarm.clone();
+fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
+    let Alarm { kind, severity, namespace, object, cause, command, since, ended_at, .. } = alert.clone();
     let cluster = message.cluster.clone();
     let labels = pairs([
         ("alertname", kind),
@@ -65,9 +65,9 @@ fn alert(message: &AlertMessage, alarm: &Alarm) -> Alert {
         ("severity", severity),
     ]);
 
-    let log = message.logs.get(&alarm.id).map(|lines| lines.join("\n")).unwrap_or_default();
+    let log = message.logs.get(&alert.id).map(|lines| lines.join("\n")).unwrap_or_default();
     let annotations =
-        pairs([("summary", text::subject(alarm)), ("description", cause), ("command", command), ("log", log)]);
+        pairs([("summary", text::subject(alert)), ("description", cause), ("command", command), ("log", log)]);
 
     // Prometheus hashes the sorted names and values, each followed by the byte 255.
     let words = labels.iter().flat_map(|(name, value)| [*name, value.as_str()]);

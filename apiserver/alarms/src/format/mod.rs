@@ -65,11 +65,11 @@ impl AlertMessage {
         }
     }
 
-    pub(crate) fn of_problems(target: &AlarmTarget, alarms: &[Alarm], findings: &TargetProblems) -> AlertMessage {
-        let message = AlertMessage::standalone(target, alarms.to_vec());
+    pub(crate) fn of_problems(target: &AlarmTarget, alerts: &[Alarm], findings: &TargetProblems) -> AlertMessage {
+        let message = AlertMessage::standalone(target, alerts.to_vec());
         let new =
-            text::changes_in_order(&message).into_iter().filter(|alarm| !alarm.announced && target.spec.with_logs);
-        let logs = new.filter_map(|alarm| Some((alarm.id.clone(), findings.logs.get(&alarm.id)?.clone())));
+            text::changes_in_order(&message).into_iter().filter(|alert| !alert.announced && target.spec.with_logs);
+        let logs = new.filter_map(|alert| Some((alert.id.clone(), findings.logs.get(&alert.id)?.clone())));
         let wanted_logs = logs.take(ASKED_LOGS).collect();
         AlertMessage { is_standalone: false, wanted_logs, ..message }
     }
@@ -77,7 +77,7 @@ impl AlertMessage {
     /// The message of `minictl alarms test`.
     #[must_use]
     pub fn test(target: &AlarmTarget, now: Time) -> AlertMessage {
-        let alarm = Alarm {
+        let alert = Alarm {
             id: "test".to_owned(),
             kind: text::TEST_KIND.to_owned(),
             severity: "info".to_owned(),
@@ -87,7 +87,7 @@ impl AlertMessage {
             command: LIST_COMMAND.to_owned(),
             ..Alarm::default()
         };
-        AlertMessage::standalone(target, vec![alarm])
+        AlertMessage::standalone(target, vec![alert])
     }
 
     /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). The first ones with output stay.
@@ -132,11 +132,11 @@ impl AlertMessage {
             false => format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(title)),
         };
 
-        let mut begun = self.alarms.iter().filter(|alarm| !alarm.announced && alarm.ended_at.is_none()).peekable();
+        let mut begun = self.alarms.iter().filter(|alert| !alert.announced && alert.ended_at.is_none()).peekable();
         let (priority, tag) = match begun.peek() {
             None => ("low", "white_check_mark"),
-            Some(alarm) if alarm.kind == text::TEST_KIND => ("default", "wave"),
-            Some(_) => match begun.any(|alarm| alarm.severity == CRITICAL) {
+            Some(alert) if alert.kind == text::TEST_KIND => ("default", "wave"),
+            Some(_) => match begun.any(|alert| alert.severity == CRITICAL) {
                 true => ("high", "rotating_light"),
                 false => ("default", "warning"),
             },

@@ -16,28 +16,28 @@ const SHOWN_ALERTS: usize = 10;
 const FOOTER_BYTES: usize = 120;
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
-pub(super) fn subject(alarm: &Alarm) -> String {
+pub(super) fn subject(alert: &Alarm) -> String {
     // A team gets the problem of a node with the namespace of its pods.
-    let object_kind = alarm.object.split('/').next().unwrap_or_default();
+    let object_kind = alert.object.split('/').next().unwrap_or_default();
     let is_outside = Kind::ALL.iter().any(|kind| !kind.namespaced() && kind.name().eq_ignore_ascii_case(object_kind));
-    let place = match alarm.namespace.as_str() {
+    let location = match alert.namespace.as_str() {
         "" => String::new(),
         namespace if is_outside => format!(" (affects {namespace})"),
         namespace => format!(" in {namespace}"),
     };
-    log_line::escape(&format!("{} {}{place}", alarm.kind, alarm.object))
+    log_line::escape(&format!("{} {}{location}", alert.kind, alert.object))
 }
 
 /// The number of problems that these alerts cover. An overflow alert has no ids once it is resolved.
-fn count<'a>(alarms: impl Iterator<Item = &'a Alarm>) -> usize {
-    alarms.map(|alarm| alarm.further.len().max(1)).sum()
+fn count<'a>(alerts: impl Iterator<Item = &'a Alarm>) -> usize {
+    alerts.map(|alert| alert.further.len().max(1)).sum()
 }
 
 /// One line.
 pub(super) fn title(message: &AlertMessage) -> String {
-    let changes: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
-    let ended = changes.iter().filter(|alarm| alarm.ended_at.is_some()).count();
-    let open = count(message.alarms.iter().filter(|alarm| alarm.ended_at.is_none()));
+    let changes: Vec<&Alarm> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
+    let ended = changes.iter().filter(|alert| alert.ended_at.is_some()).count();
+    let open = count(message.alarms.iter().filter(|alert| alert.ended_at.is_none()));
     let summary = match changes.as_slice() {
         [only] if ended == 1 => format!("ended: {}", subject(only)),
         [only] => subject(only),
@@ -51,34 +51,34 @@ pub(super) fn title(message: &AlertMessage) -> String {
 /// The changed alerts, with the first of each kind at the top, so that many alerts of one kind do not crowd out the
 /// others.
 pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alarm> {
-    let mut changes: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
-    changes.sort_by_key(|alarm| (alarm.ended_at.is_some(), alarm.severity != CRITICAL));
+    let mut changes: Vec<&Alarm> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
+    changes.sort_by_key(|alert| (alert.ended_at.is_some(), alert.severity != CRITICAL));
     let mut seen = HashMap::new();
     let mut ranked = Vec::new();
-    for alarm in changes {
-        let rank: &mut usize = seen.entry((&alarm.kind, alarm.ended_at.is_some())).or_default();
+    for alert in changes {
+        let rank: &mut usize = seen.entry((&alert.kind, alert.ended_at.is_some())).or_default();
         *rank += 1;
-        ranked.push((*rank > 1, alarm));
+        ranked.push((*rank > 1, alert));
     }
 
     ranked.sort_by_key(|(is_later, _)| *is_later);
-    ranked.into_iter().map(|(_, alarm)| alarm).collect()
+    ranked.into_iter().map(|(_, alert)| alert).collect()
 }
 
-fn paragraph(alarm: &Alarm) -> String {
-    let subject = subject(alarm);
-    let cause = log_line::escape(&alarm.cause);
-    let since = alarm.since.unwrap_or_default();
-    let Some(end) = alarm.ended_at else {
-        let again = if alarm.flapping { " (again)" } else { "" };
-        let severity = log_line::escape(&alarm.severity.to_uppercase());
-        let command = log_line::escape(&alarm.command);
+fn paragraph(alert: &Alarm) -> String {
+    let subject = subject(alert);
+    let cause = log_line::escape(&alert.cause);
+    let since = alert.since.unwrap_or_default();
+    let Some(end) = alert.ended_at else {
+        let again = if alert.flapping { " (again)" } else { "" };
+        let severity = log_line::escape(&alert.severity.to_uppercase());
+        let command = log_line::escape(&alert.command);
         return format!("{severity}{again} {subject}, since {since}\n{cause}\n$ {command}");
     };
 
     // A clock that has jumped can put the end before the beginning.
     let length = age::human(end.seconds.saturating_sub(since.seconds).max(0));
-    match alarm.announced {
+    match alert.announced {
         true => format!("ENDED {subject}, after {length}"),
         false => format!("BEGAN AND ENDED {subject}, from {since} for {length}\n{cause}"),
     }
@@ -87,31 +87,31 @@ fn paragraph(alarm: &Alarm) -> String {
 /// One paragraph per changed alert. The result has at most `limit_bytes` after `escape`.
 pub(super) fn body(message: &AlertMessage, limit_bytes: usize, escape: fn(&str) -> String) -> String {
     let changes = changes_in_order(message);
-    let mut room = limit_bytes - FOOTER_BYTES;
+    let mut bytes_left = limit_bytes - FOOTER_BYTES;
     let mut paragraphs = Vec::new();
-    for alarm in changes.iter().take(SHOWN_ALERTS) {
-        let text = clipped(&escape(&paragraph(alarm)), limit_bytes * 2 / 3);
-        let Some(left) = room.checked_sub(text.len() + 2) else { break };
-        room = left;
+    for alert in changes.iter().take(SHOWN_ALERTS) {
+        let text = clipped(&escape(&paragraph(alert)), limit_bytes * 2 / 3);
+        let Some(left) = bytes_left.checked_sub(text.len() + 2) else { break };
+        bytes_left = left;
         paragraphs.push(text);
     }
 
     // Logs get only the space that the alerts leave. The prefix keeps a log line from posing as an alert.
-    for (text, alarm) in paragraphs.iter_mut().zip(&changes) {
-        let lines = message.logs.get(&alarm.id).into_iter().flatten();
+    for (text, alert) in paragraphs.iter_mut().zip(&changes) {
+        let lines = message.logs.get(&alert.id).into_iter().flatten();
         let log: String = lines.map(|line| escape(&format!("\n| {line}"))).collect();
-        if let Some(left) = room.checked_sub(log.len()) {
-            room = left;
+        if let Some(left) = bytes_left.checked_sub(log.len()) {
+            bytes_left = left;
             text.push_str(&log);
         }
     }
 
     let left_out = &changes[paragraphs.len()..];
-    let left_out_ends = || left_out.iter().filter(|alarm| alarm.ended_at.is_some());
+    let left_out_ends = || left_out.iter().filter(|alert| alert.ended_at.is_some());
     let ended = left_out_ends().count();
-    let least = if left_out_ends().any(|alarm| alarm.id.is_empty()) { "at least " } else { "" };
-    let unnamed = message.alarms.iter().filter(|alarm| !alarm.is_news()).chain(left_out.iter().copied());
-    let open = count(unnamed.filter(|alarm| alarm.ended_at.is_none()));
+    let least = if left_out_ends().any(|alert| alert.id.is_empty()) { "at least " } else { "" };
+    let unnamed = message.alarms.iter().filter(|alert| !alert.is_news()).chain(left_out.iter().copied());
+    let open = count(unnamed.filter(|alert| alert.ended_at.is_none()));
     let mut footer = Vec::new();
     footer.extend((ended > 0).then(|| format!("Other ended problems: {least}{ended}")));
     footer.extend((open > 0).then(|| format!("Other open problems: {open}\n$ {LIST_COMMAND}")));

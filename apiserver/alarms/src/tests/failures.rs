@@ -172,9 +172,9 @@ fn a_late_message_has_the_newest_description_and_announces_no_fixed_problem_as_o
     assert_eq!(world.writes, writes, "a new cause needs no write");
     world.refusal = None;
     assert_eq!(world.have(&newer[..2], 30), ["+open ±mended"]);
-    let alarms = &world.received[1].1.alarms;
-    assert!(alarms.iter().all(|alarm| alarm.cause == "new" && alarm.command == "new"), "{alarms:?}");
-    assert_eq!(Vec::from_iter(alarms.iter().map(|alarm| &alarm.severity)), ["warning", "critical", "critical"]);
+    let alerts = &world.received[1].1.alarms;
+    assert!(alerts.iter().all(|alert| alert.cause == "new" && alert.command == "new"), "{alerts:?}");
+    assert_eq!(Vec::from_iter(alerts.iter().map(|alert| &alert.severity)), ["warning", "critical", "critical"]);
 
     let mut world = World::new(1);
     (world.target.spec.min_severity, world.refusal) = (minipod_proto::alarms::MinSeverity::Critical, refusal(0));

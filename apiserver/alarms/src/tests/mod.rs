@@ -47,13 +47,13 @@ fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
 
 /// The changes in a message: `+OBJECT` for firing, `-OBJECT` for resolved, and `±OBJECT` for both.
 fn changes(message: &AlertMessage) -> String {
-    let changes = message.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| {
-        let sign = match (alarm.announced, alarm.ended_at) {
+    let changes = message.alarms.iter().filter(|alert| alert.is_news()).map(|alert| {
+        let sign = match (alert.announced, alert.ended_at) {
             (_, None) => '+',
             (true, Some(_)) => '-',
             (false, Some(_)) => '±',
         };
-        format!("{sign}{}", alarm.object.rsplit('/').next().unwrap_or_default())
+        format!("{sign}{}", alert.object.rsplit('/').next().unwrap_or_default())
     });
     changes.collect::<Vec<_>>().join(" ")
 }

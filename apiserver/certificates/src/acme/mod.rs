@@ -66,8 +66,8 @@ pub struct RenewalWindow {
 impl Client {
     /// Creates a client. It sends nothing before the first attempt.
     #[must_use]
-    pub fn new(settings: &AcmeSettings, authority: &SiteCa) -> Client {
-        let key = authority.account_key().to_vec();
+    pub fn new(settings: &AcmeSettings, ca: &SiteCa) -> Client {
+        let key = ca.account_key().to_vec();
         Client { settings: settings.clone(), key, server: OnceCell::new(), account: OnceCell::new() }
     }
 
@@ -108,11 +108,11 @@ impl Client {
     pub async fn advice(&self, pair: &CertificatePair) -> Result<Option<RenewalWindow>, AcmeError> {
         let (transport, directory) = self.server().await?;
         let Some((url, id)) = directory.renewal_info.as_ref().zip(pair.id()) else { return Ok(None) };
-        let answer = transport.get(&format!("{}/{id}", url.trim_end_matches('/'))).await?;
-        let window = answer.json::<RenewalInfo>()?.suggested_window;
+        let response = transport.get(&format!("{}/{id}", url.trim_end_matches('/'))).await?;
+        let window = response.json::<RenewalInfo>()?.suggested_window;
         match [window.start, window.end].map(|time| time.parse().map(Timestamp::as_second)) {
             [Ok(start), Ok(end)] if start < end => {
-                Ok(Some(RenewalWindow { start, end, retry_after: answer.retry_after() }))
+                Ok(Some(RenewalWindow { start, end, retry_after: response.retry_after() }))
             }
             _ => Err(AcmeError::permanent("the CA's window for the renewal is invalid")),
         }
@@ -136,11 +136,11 @@ impl Client {
         let binding = self.settings.external_account.as_ref().map(|it| transport.binding(it, &directory.new_account));
         let order_request =
             NewAccount { terms_of_service_agreed: true, contact: &contact, external_account_binding: binding };
-        let answer = session.post(&directory.new_account, Some(&json!(order_request))).await?;
-        let account = answer.location()?;
+        let response = session.post(&directory.new_account, Some(&json!(order_request))).await?;
+        let account = response.location()?;
 
         // A CA ignores the contact in a request for an account that exists.
-        if answer.json::<Account>()?.contact.unwrap_or_default() != contact {
+        if response.json::<Account>()?.contact.unwrap_or_default() != contact {
             session.account = Some(&account);
             session.post(&account, Some(&json!({"contact": contact}))).await?;
         }
@@ -166,16 +166,16 @@ impl Attempt<'_> {
         record: &CertificateRecord,
         journal: &mut impl Journal,
     ) -> Result<CertificatePair, AcmeError> {
-        let (order, mut answer) = match record.order() {
+        let (order, mut response) = match record.order() {
             Some(order) => (order.clone(), self.session.post(&order.url, None).await?),
             None => self.create(record, journal).await?,
         };
 
         let mut has_answered = false;
         let mut has_requested = false;
-        let mut pause = INITIAL_POLL_INTERVAL_S;
+        let mut delay = INITIAL_POLL_INTERVAL_S;
         loop {
-            let state: OrderState = answer.json()?;
+            let state: OrderState = response.json()?;
             match state.status {
                 Status::Valid => return self.download(state, order).await,
                 Status::Invalid => return Err(self.refusal(state).await),
@@ -185,21 +185,21 @@ impl Attempt<'_> {
                 }
                 Status::Ready if !has_requested => {
                     let request = json!({"csr": encode(leaf::signing_request(self.host, &order.key)?)});
-                    answer = self.session.post(&state.finalize, Some(&request)).await?;
-                    (has_requested, pause) = (true, INITIAL_POLL_INTERVAL_S);
+                    response = self.session.post(&state.finalize, Some(&request)).await?;
+                    (has_requested, delay) = (true, INITIAL_POLL_INTERVAL_S);
                     continue;
                 }
                 _ => {}
             }
 
-            let retry_after = answer.retry_after();
+            let retry_after = response.retry_after();
             if retry_after > MAX_POLL_INTERVAL_S {
                 return Err(AcmeError { retry_after, ..AcmeError::transient("the CA needs more time for the order") });
             }
 
-            sleep(Duration::from_secs(pause.max(retry_after).unsigned_abs())).await;
-            pause = (pause * 2).min(MAX_POLL_INTERVAL_S);
-            answer = self.session.post(&order.url, None).await?;
+            sleep(Duration::from_secs(delay.max(retry_after).unsigned_abs())).await;
+            delay = (delay * 2).min(MAX_POLL_INTERVAL_S);
+            response = self.session.post(&order.url, None).await?;
         }
     }
 
@@ -221,17 +221,17 @@ impl Attempt<'_> {
         let replaces = record.pair.id().filter(|_| is_renewal);
         let mut order_request =
             NewOrder { identifiers: json!([{"type": "dns", "value": self.host}]), profile, replaces };
-        let mut answer = self.session.post(&directory.new_order, Some(&json!(order_request))).await;
+        let mut response = self.session.post(&directory.new_order, Some(&json!(order_request))).await;
 
         // A CA refuses to replace a certificate twice, or for another account.
-        if answer.as_ref().is_err_and(|failure| !failure.keeps_order) && order_request.replaces.take().is_some() {
-            answer = self.session.post(&directory.new_order, Some(&json!(order_request))).await;
+        if response.as_ref().is_err_and(|failure| !failure.keeps_order) && order_request.replaces.take().is_some() {
+            response = self.session.post(&directory.new_order, Some(&json!(order_request))).await;
         }
 
-        let answer = answer?;
-        let order = Order { url: answer.location()?, key: rcgen::KeyPair::generate()?.serialize_pem(), proof: None };
+        let response = response?;
+        let order = Order { url: response.location()?, key: rcgen::KeyPair::generate()?.serialize_pem(), proof: None };
         journal.store(&order, None).await?;
-        Ok((order, answer))
+        Ok((order, response))
     }
 
     /// An order for one name has one authorization.

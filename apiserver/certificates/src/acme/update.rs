@@ -56,9 +56,9 @@ pub(super) async fn send(address: &str, key: &TsigKey, name: &str, value: &str, 
 /// The nearest name with an SOA record. The SOA in a negative answer would mislead below a wildcard with a CNAME.
 async fn zone_of(address: &str, key: &TsigKey, mut name: Name) -> Outcome<Name> {
     while !name.is_root() {
-        let mut question = Message::query();
-        question.add_query(Query::query(name.clone(), RecordType::SOA));
-        let records = exchange(address, key, question).await?.answers;
+        let mut query = Message::query();
+        query.add_query(Query::query(name.clone(), RecordType::SOA));
+        let records = exchange(address, key, query).await?.answers;
         if records.iter().any(|record| record.name == name && record.record_type() == RecordType::SOA) {
             return Ok(name);
         }

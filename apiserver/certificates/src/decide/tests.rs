@@ -101,13 +101,13 @@ impl World {
     }
 
     /// Lets time pass until an order is due. The CA gives this response to each ARI request.
-    fn until_order(&mut self, answer: &Result<Option<RenewalWindow>, AcmeError>) -> i64 {
+    fn until_order(&mut self, response: &Result<Option<RenewalWindow>, AcmeError>) -> i64 {
         loop {
             match self.step() {
                 CertificateStep::Order => return self.now,
                 CertificateStep::Wait(time) => self.now = time,
                 CertificateStep::FetchRenewalInfo => {
-                    self.store(self.situation().with_renewal_info(self.record.clone(), answer.clone()))
+                    self.store(self.situation().with_renewal_info(self.record.clone(), response.clone()))
                 }
                 step => panic!("{step:?}"),
             }
@@ -310,9 +310,9 @@ fn a_certificate_without_a_route_stays_for_a_week() {
 fn a_ca_that_recovers_before_expiry_is_retried_before_expiry() {
     for lifetime in [240, DAY, 160 * HOUR, 90 * DAY] {
         for pair in World::with_lifetime(lifetime).failures(&AcmeError::transient("away")).windows(2) {
-            let pause = pair[1] - pair[0];
+            let delay = pair[1] - pair[0];
             let rest = NOW + lifetime - pair[0];
-            assert!((10..=900).contains(&pause) && (pause < rest || rest <= 10), "{lifetime}: {pause} s of {rest} s");
+            assert!((10..=900).contains(&delay) && (delay < rest || rest <= 10), "{lifetime}: {delay} s of {rest} s");
         }
     }
 }
@@ -351,7 +351,7 @@ fn a_request_ends_our_backoff_but_not_that_of_the_ca_and_the_certificate_stays()
 fn the_renewal_follows_the_renewal_info_of_the_ca() {
     let window =
         |start, end| Ok(Some(RenewalWindow { start: NOW + start * DAY, end: NOW + end * DAY, retry_after: DAY }));
-    for (name, answer, due) in [
+    for (name, response, due) in [
         ("no advice", Ok(None), 6 * DAY..=6 * DAY),
         ("no answer", Err(AcmeError::transient("away")), 6 * DAY..=6 * DAY),
         ("early", window(1, 2), DAY..=2 * DAY),
@@ -359,7 +359,7 @@ fn the_renewal_follows_the_renewal_info_of_the_ca() {
         ("after the end", window(20, 21), 81 * DAY / 10..=81 * DAY / 10),
         ("revoked at once", window(-2, -1), HOUR..=HOUR),
     ] {
-        let waited = World::with_lifetime(9 * DAY).until_order(&answer) - NOW;
+        let waited = World::with_lifetime(9 * DAY).until_order(&response) - NOW;
         assert!(due.contains(&waited), "{name}: {waited}");
     }
 

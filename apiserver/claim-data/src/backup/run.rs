@@ -117,8 +117,8 @@ impl BackupEnvironment for BackupRun {
         Box::pin(async move {
             let copies = [CopyName::of(claim)];
             let asked = self.cluster.inspect(claim.node().unwrap_or_default(), &copies, 0);
-            let answer = tokio::time::timeout(PROBE_TIMEOUT, asked).await;
-            matches!(answer, Ok(Ok(found)) if found.claims.iter().all(|claim| claim.exists))
+            let response = tokio::time::timeout(PROBE_TIMEOUT, asked).await;
+            matches!(response, Ok(Ok(found)) if found.claims.iter().all(|claim| claim.exists))
         })
     }
 

@@ -71,8 +71,8 @@ async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> 
             (fewest, since) = (lacking, Instant::now());
         }
 
-        if let Some(obstacle) = permanent_wake_error(&workload) {
-            return Err(JobError::Retry(obstacle));
+        if let Some(blocker) = permanent_wake_error(&workload) {
+            return Err(JobError::Retry(blocker));
         } else if since.elapsed().as_secs() >= u64::from(MAX_WAKE_TIMEOUT_S) {
             return Err(JobError::Retry(format!("a pod was not ready within {MAX_WAKE_TIMEOUT_S} s: ask minictl why")));
         }

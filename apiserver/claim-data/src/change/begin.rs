@@ -217,12 +217,12 @@ impl ChangePlanner<'_> {
             return Ok(BeginOutcome::Unnecessary);
         }
 
-        let way_out = "promote its standby copy, or restore a backup";
+        let remedy = "promote its standby copy, or restore a backup";
         if let Some(lost) = self.group.claims.iter().find(|claim| claim.is_lost() || state.is_none()) {
-            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} is Lost: {way_out}", lost.name())));
+            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} is Lost: {remedy}", lost.name())));
         }
 
-        cluster.check_node(&from).map_err(|it| JobError::Wait(format!("{}: wait for it, {way_out}", it.message())))?;
+        cluster.check_node(&from).map_err(|it| JobError::Wait(format!("{}: wait for it, {remedy}", it.message())))?;
         if state.is_some_and(|node| !node.declares(features::CLAIM_WORK)) {
             return Err(JobError::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
         }

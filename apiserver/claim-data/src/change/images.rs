@@ -44,9 +44,9 @@ impl ImagePuller<'_> {
     /// This function and the next two return the reason if the node cannot get the image.
     async fn provide_in_time(&self, node: &str, image: &WantedImage) -> JobResult<Option<String>> {
         if Instant::now() < self.deadline
-            && let Ok(answer) = timeout_at(self.deadline, self.provide(node, image)).await
+            && let Ok(response) = timeout_at(self.deadline, self.provide(node, image)).await
         {
-            return answer;
+            return response;
         }
         let why = self.provide(node, &WantedImage { policy: NEVER.to_owned(), ..image.clone() }).await?;
         Ok(why.map(|_| "the pulls have taken too long; try minictl image pull".to_owned()))

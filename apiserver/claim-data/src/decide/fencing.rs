@@ -94,8 +94,8 @@ pub fn check_loss(
     now: Time,
     grace: Duration,
 ) -> Result<(), String> {
-    let silent_since = node.and_then(node_loss::unreachable).and_then(|taint| taint.time_added);
-    let mut noticed_ms = silent_since.unwrap_or(now).unix_ms();
+    let unreachable_since = node.and_then(node_loss::unreachable).and_then(|taint| taint.time_added);
+    let mut noticed_ms = unreachable_since.unwrap_or(now).unix_ms();
 
     // If both times are in the future, they are from the same wrong clock, and their difference is correct.
     if copy.time_ms() <= now.unix_ms() {
@@ -109,7 +109,7 @@ pub fn check_loss(
         ));
     }
 
-    let last_heard_ms = noticed_ms - silent_since.map_or(0, |_| i64::try_from(grace.as_millis()).unwrap_or(0));
+    let last_heard_ms = noticed_ms - unreachable_since.map_or(0, |_| i64::try_from(grace.as_millis()).unwrap_or(0));
     let age_seconds = (last_heard_ms - copy.time_ms()) / 1_000;
     if age_seconds > i64::from(policy.max_loss_seconds) {
         return Err(format!(

@@ -21,8 +21,8 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
         let mut app = pod.clone();
         minipod_proto::helpers::hide(&mut app);
         let own = images::of_spec(app.spec()).map(|(image, policy)| (image.to_owned(), policy, &[][..]));
-        let helpers = pod.spec().current_helpers().filter(|sidecar| sidecar.required).filter_map(sidecar_image);
-        for (reference, policy, more_secrets) in own.chain(helpers) {
+        let sidecars = pod.spec().current_helpers().filter(|sidecar| sidecar.required).filter_map(sidecar_image);
+        for (reference, policy, more_secrets) in own.chain(sidecars) {
             let keys =
                 pod.spec().image_pull_secrets.iter().map(|secret| format!("{}/{}", pod.namespace(), secret.name));
             let secrets = keys.chain(more_secrets.iter().cloned()).filter_map(|key| credentials(view, &key)).collect();

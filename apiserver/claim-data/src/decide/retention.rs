@@ -30,29 +30,29 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
 
     // A corrupt backup does not displace a good one. It is not deleted early either, because its files may be only
     // temporarily unavailable.
-    let mut kept = choose(&plan.spec, top_level.clone());
-    kept.extend(choose(&plan.spec, top_level.clone().filter(|backup| backup.damage.is_none())));
-    kept.extend(top_level.filter(|backup| is_complete(backup)).take(1).map(name_of));
+    let mut retained = choose(&plan.spec, top_level.clone());
+    retained.extend(choose(&plan.spec, top_level.clone().filter(|backup| backup.damage.is_none())));
+    retained.extend(top_level.filter(|backup| is_complete(backup)).take(1).map(name_of));
 
     for claim in claims {
         let copies = copies_of(all, claim.name());
         let newest_checked = copies.iter().position(|(_, copy)| copy.sequence > 0 && copy.damage.is_none());
         let irreplaceable = newest_checked.filter(|_| !awaits_data(claim)).map_or(copies.len(), |found| found + 1);
-        kept.extend(copies[..irreplaceable].iter().map(|(backup, _)| name_of(backup)));
+        retained.extend(copies[..irreplaceable].iter().map(|(backup, _)| name_of(backup)));
         let is_chosen = plan.spec.claims.is_empty() || own.first().is_some_and(|last| concerns(last, claim.name()));
         if is_chosen && !plan.spec.excludes(claim.namespace(), claim.name()) {
             let good = copies.iter().filter(|(backup, copy)| copy.damage.is_none() && plan_of(backup) == plan_name);
-            kept.extend(choose(&plan.spec, good.map(|(backup, _)| *backup)));
+            retained.extend(choose(&plan.spec, good.map(|(backup, _)| *backup)));
         }
     }
 
     for (namespace, claim) in plan.status.unknown_claims.iter().filter_map(|key| key.split_once('/')) {
         let mut copies = copies_of(all, claim).into_iter().filter(|(backup, _)| backup.namespace == namespace);
-        kept.extend(copies.find(|(_, copy)| copy.damage.is_none()).map(|(backup, _)| name_of(backup)));
+        retained.extend(copies.find(|(_, copy)| copy.damage.is_none()).map(|(backup, _)| name_of(backup)));
     }
 
     let names = own.into_iter().map(name_of);
-    names.filter(|name| !kept.contains(name) && !pinned.contains(*name)).map(str::to_owned).collect()
+    names.filter(|name| !retained.contains(name) && !pinned.contains(*name)).map(str::to_owned).collect()
 }
 
 /// The backups that the plan's retention counts keep.
@@ -61,7 +61,7 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
     let newest = spec.keep.unwrap_or(if by_age.iter().any(Option::is_some) { 1 } else { DEFAULT_KEEP });
     let timetable = super::plan::timetable(spec);
     let mut rules = by_age.map(|count| (count.unwrap_or(0) as usize, BTreeSet::new()));
-    let mut kept = BTreeSet::new();
+    let mut retained = BTreeSet::new();
 
     for (position, backup) in (0..).zip(newest_first) {
         let mut is_kept = position < newest;
@@ -70,10 +70,10 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
         for ((count, seen), period) in rules.iter_mut().zip([day, (day + 3).div_euclid(7), month.into()]) {
             is_kept |= seen.len() < *count && seen.insert(period);
         }
-        kept.extend(is_kept.then(|| name_of(backup)));
+        retained.extend(is_kept.then(|| name_of(backup)));
     }
 
-    kept
+    retained
 }
 
 /// All copies of a PVC with their backups, the newest first. `all` has the oldest first.

@@ -140,13 +140,13 @@ impl NodeSearch<'_> {
             return Err(format!("the claim has no pod that tolerates its taint {}:{}", taint.key, taint.effect));
         }
 
-        let mut room = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));
+        let mut node_ledger = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));
         let is_there = |pod: &Pod| if is_template(pod) { is_home } else { pod.node_name() == Some(node.name()) };
         for pod in self.group.pods.iter().filter(|pod| !is_there(pod)) {
             let is_scaled_down = is_template(pod) && templates::workload_of(pod).is_none();
             // A terminating pod and its replacement would count twice.
-            let room = room.as_mut().filter(|_| !pod.is_terminating() && !is_scaled_down);
-            self.check_pod(pod, node, others, room).map_err(|why| format!("pod {} {why}", pod.name()))?;
+            let node_ledger = node_ledger.as_mut().filter(|_| !pod.is_terminating() && !is_scaled_down);
+            self.check_pod(pod, node, others, node_ledger).map_err(|why| format!("pod {} {why}", pod.name()))?;
         }
 
         Ok(())
@@ -157,7 +157,7 @@ impl NodeSearch<'_> {
         pod: &Pod,
         node: &Node,
         others: &RestOfCluster,
-        room: Option<&mut Ledger>,
+        node_ledger: Option<&mut Ledger>,
     ) -> Result<(), String> {
         let spec = pod.spec();
         if !scheduling::node_matches(spec, &node.meta().labels, node.name()) {
@@ -185,12 +185,12 @@ impl NodeSearch<'_> {
         }
 
         others.check_rules(self.view, pod, node)?;
-        if let Some(room) = room {
+        if let Some(node_ledger) = node_ledger {
             let charge = ledger::charge(pod).map_err(|error| error.to_string())?;
-            if let Err(NodeFitError::NoFit(why)) = room.admits(&charge) {
+            if let Err(NodeFitError::NoFit(why)) = node_ledger.admits(&charge) {
                 return Err(format!("does not fit: {why}"));
             }
-            room.take(&charge);
+            node_ledger.take(&charge);
         }
 
         Ok(())

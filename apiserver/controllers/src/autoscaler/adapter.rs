@@ -28,12 +28,12 @@ pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<Metr
 
 pub(super) fn propose(
     source: &AdapterSource,
-    answers: &AdapterResponses,
+    responses: &AdapterResponses,
     situation: &WorkloadState,
 ) -> Result<Proposal, String> {
     let kind = source.kind;
-    let answer = answers.get(&query(source, situation.selector)?);
-    let samples = answer.ok_or("the autoscaler has changed during the measurement")?.as_ref()?;
+    let response = responses.get(&query(source, situation.selector)?);
+    let samples = response.ok_or("the autoscaler has changed during the measurement")?.as_ref()?;
     if samples.is_empty() {
         return Err("no metrics returned from the adapter".to_owned());
     }

@@ -83,7 +83,7 @@ struct RolloutState<'a> {
 
 impl RolloutState<'_> {
     fn counts(&self, sets: &[StoredReplicaSet], index: usize) -> PodCounts {
-        self.release.as_ref().map_or_else(|| PodCounts::of(sets[index].status()), |release| release.counts[index])
+        self.release.as_ref().map_or_else(|| PodCounts::of(sets[index].status()), |rollout| rollout.counts[index])
     }
 }
 
@@ -102,8 +102,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         NewSet::Equal(index) | NewSet::Altered(index) => Some(index),
         NewSet::Missing(_) => None,
     };
-    let begins_release = new.is_none_or(|new| sets[new].name() != newest_first[0].name());
-    if begins_release && sources.waits_for_quiet(deployment, sets.is_empty(), context, plan) {
+    let begins_rollout = new.is_none_or(|new| sets[new].name() != newest_first[0].name());
+    if begins_rollout && sources.waits_for_quiet(deployment, sets.is_empty(), context, plan) {
         return;
     }
     let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
@@ -336,8 +336,8 @@ fn create(
 
 /// The event for the size of a ReplicaSet. If the size changes, Kubernetes' sentence comes before `message`.
 fn scaling_event(set: &str, before: i64, after: i64, message: String) -> (&'static str, String) {
-    let way = if after > before { "up" } else { "down" };
-    let scaled = format!("Scaled {way} replica set {set} from {before} to {after} - {message}");
+    let direction = if after > before { "up" } else { "down" };
+    let scaled = format!("Scaled {direction} replica set {set} from {before} to {after} - {message}");
     ("ScalingReplicaSet", if after == before { message } else { scaled })
 }
 

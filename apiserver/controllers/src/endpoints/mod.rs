@@ -70,9 +70,9 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
     match service.typed.parsed().pod_selector() {
         Some(selector) => {
             let mut groups = Groups::new();
-            let sleepers = sleep::workloads_of(&service.typed, context.view);
-            let ignored = ignored::common_to(&sleepers, &service.typed, context.view);
-            let stopping = ScaleToZeroWorkload::among(sleepers);
+            let sleep_enabled = sleep::workloads_of(&service.typed, context.view);
+            let ignored = ignored::common_to(&sleep_enabled, &service.typed, context.view);
+            let stopping = ScaleToZeroWorkload::among(sleep_enabled);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
 
             // Services have only IPv4. A pod in the network of a node with IPv6 only has no such address.

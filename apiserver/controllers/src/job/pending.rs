@@ -46,8 +46,8 @@ pub(super) fn adjust(
         return plan.delete_pods(surplus, "the job needs fewer pods");
     }
 
-    let room = count_to_usize(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
-    if room == 0 {
+    let capacity = count_to_usize(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
+    if capacity == 0 {
         return;
     }
 
@@ -70,7 +70,7 @@ pub(super) fn adjust(
 
     let mut new = Vec::new();
     if !spec.is_indexed() {
-        new.extend(names(None, tally.successes()).take(room).map(|name| named(&model, name)));
+        new.extend(names(None, tally.successes()).take(capacity).map(|name| named(&model, name)));
     } else {
         let occupies = |pod: &Pod| !pod.is_terminal() && (!pod.is_terminating() || waits_for_stop(job));
         let busy: BTreeSet<i64> =
@@ -81,7 +81,7 @@ pub(super) fn adjust(
             [&busy, &tally.completed_indexes, &tally.failed_indexes].iter().all(|set| !set.contains(index))
         };
 
-        for index in (0..spec.index_count()).filter(is_open).take(room) {
+        for index in (0..spec.index_count()).filter(is_open).take(capacity) {
             let failures = tally.index_failures.get(&index).copied().unwrap_or(0);
             if !is_backing_off(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, context))), context, plan) {
                 let pod = names(Some(index), 0).next().map(|name| named(&model, name));

@@ -55,7 +55,7 @@ pub(super) struct BatchChooser<'a> {
 fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
     let Some(wanted) = wanted.filter(|_| member.is_running()) else { return false };
     let spec = member.pod.spec();
-    let others = spec.all_containers().filter(|it| spec.helper(&it.name).is_none_or(|helper| helper.required));
+    let others = spec.all_containers().filter(|it| spec.helper(&it.name).is_none_or(|injected| injected.required));
     wanted.template.required.unwrap_or(!member.joins_later())
         || member.current.is_some_and(|current| current.required)
         || seconds_to_fail(others) > 0
@@ -187,13 +187,13 @@ impl BatchChooser<'_> {
     fn update_slot(&self, member: &SelectedPod, is_rollout: bool) -> UpdateSlot {
         let pod = member.pod;
         let now = self.context.now;
-        let is_young = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
+        let is_recent = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
         let is_open = || matches!(member.finding(self.sidecar, now), Some(PodFinding::Pending(_)));
         if member.serving_workload().is_some_and(|workload| self.busy.contains(workload))
             || (is_rollout && member.is_trying() && is_failing(member) && is_open())
         {
             UpdateSlot::Blocking
-        } else if (member.is_reachable && is_on_trial(pod)) || (is_young && !pod.condition_true("Ready")) {
+        } else if (member.is_reachable && is_on_trial(pod)) || (is_recent && !pod.condition_true("Ready")) {
             UpdateSlot::Taken
         } else {
             UpdateSlot::Free

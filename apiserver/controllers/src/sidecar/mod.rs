@@ -170,10 +170,10 @@ fn plan_rollout(
 /// The pods that terminated with a revision that is still being evaluated. Removes all others from `evicted`.
 fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a mut Vec<SharedObject>) -> Vec<&'a Pod> {
     let source = sidecar.source();
-    let judged = history::unverified(&sidecar.status).map(|revision| revision.number);
+    let under_evaluation = history::unverified(&sidecar.status).map(|revision| revision.number);
     let counts = |pod: &Pod| {
-        let helper = pod.spec().helper_from(&source, Role::Current).filter(|_| pod.is_terminal());
-        helper.is_some_and(|it| Some(it.revision) == judged && it.source_uid == sidecar.metadata.uid)
+        let injected = pod.spec().helper_from(&source, Role::Current).filter(|_| pod.is_terminal());
+        injected.is_some_and(|it| Some(it.revision) == under_evaluation && it.source_uid == sidecar.metadata.uid)
     };
     evicted.retain(|object| object.as_pod().is_some_and(counts));
 

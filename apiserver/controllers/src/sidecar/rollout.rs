@@ -68,7 +68,7 @@ impl<'a> RolloutPlanner<'a> {
         template_checks: &TemplateChecks,
     ) -> Self {
         let BatchChooser { sidecar, members, context, .. } = *chooser;
-        let mut release = RolloutPlanner {
+        let mut planner = RolloutPlanner {
             sidecar,
             members,
             chooser,
@@ -82,15 +82,15 @@ impl<'a> RolloutPlanner<'a> {
         };
 
         // A client may have overwritten the status. The next write of the spec repairs it.
-        if sidecar.status.find(sidecar.status.revision).is_some() && !release.pin_image() {
-            release.status.phase = release.next_phase(observer, template_checks);
+        if sidecar.status.find(sidecar.status.revision).is_some() && !planner.pin_image() {
+            planner.status.phase = planner.next_phase(observer, template_checks);
         }
 
         // After a new failure or a new image the pod states are out of date, and the next plan follows at once.
-        if release.status.revisions == sidecar.status.revisions {
-            release.finish_observations();
+        if planner.status.revisions == sidecar.status.revisions {
+            planner.finish_observations();
         }
-        release
+        planner
     }
 
     fn next_phase(&mut self, observer: &Observer, template_checks: &TemplateChecks) -> Phase {
@@ -245,11 +245,11 @@ impl<'a> RolloutPlanner<'a> {
             _ => None,
         });
         refusal.or_else(|| {
-            let mut with_helper = self.members.iter().filter(|member| member.current.is_some()).peekable();
-            let first = *with_helper.peek()?;
+            let mut with_sidecar = self.members.iter().filter(|member| member.current.is_some()).peekable();
+            let first = *with_sidecar.peek()?;
             let message = &first.obstacle()?.message;
-            with_helper
-                .all(|member| member.obstacle().is_some_and(|obstacle| !obstacle.reason.is_temporary()))
+            with_sidecar
+                .all(|member| member.obstacle().is_some_and(|blocker| !blocker.reason.is_temporary()))
                 .then(|| format!("no pod can get it; pod {}: {message}", first.pod.key()))
         })
     }

@@ -77,9 +77,9 @@ impl<'a> SelectedPod<'a> {
             let failed_update =
                 known.remove(&pod.meta().uid).filter(|failed_update| failed_update.revision == revision);
             let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, failed_update) {
-                (UpdateState::Outdated, Some(obstacle), _) => UpdateState::Blocked(obstacle),
-                (UpdateState::Updated, Some(obstacle), _) if obstacle.reason == BlockerReason::NodeTooOld => {
-                    UpdateState::Blocked(obstacle)
+                (UpdateState::Outdated, Some(blocker), _) => UpdateState::Blocked(blocker),
+                (UpdateState::Updated, Some(blocker), _) if blocker.reason == BlockerReason::NodeTooOld => {
+                    UpdateState::Blocked(blocker)
                 }
                 (UpdateState::Outdated, None, Some(failed_update)) => {
                     failed_updates.insert(pod.meta().uid.clone(), failed_update.clone());
@@ -213,7 +213,7 @@ impl<'a> SelectedPod<'a> {
         // Brief downtime is better than a rollback that waits for capacity.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &=
-            !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == BlockerReason::NoRoom));
+            !(goes_back && self.obstacle().is_some_and(|blocker| blocker.reason == BlockerReason::NoRoom));
         let predecessor = self.pod.spec().helper_from(&source, Role::Predecessor);
         if predecessor.is_some_and(|old| is_wanted_version(self.pod, old, &version)) {
             return (target, SidecarChange::RollBack { source, on_trial });
@@ -232,8 +232,8 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
     if current.is_some_and(|current| is_wanted_version(pod, current, wanted)) {
         return UpdateState::Updated;
     }
-    if let Err(obstacle) = versions::check_names(pod, wanted) {
-        return UpdateState::Blocked(obstacle);
+    if let Err(blocker) = versions::check_names(pod, wanted) {
+        return UpdateState::Blocked(blocker);
     }
 
     let created_ms = |time: Option<Time>| time.map(|time| time.unix_ms());
@@ -264,6 +264,7 @@ pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<Injecti
         );
     }
 
-    let knows_helpers = node.declares(features::HELPERS);
-    (!knows_helpers).then(|| BlockerReason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
+    let supports_sidecars = node.declares(features::HELPERS);
+    (!supports_sidecars)
+        .then(|| BlockerReason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
 }

@@ -218,8 +218,8 @@ impl TemplateInjector<'_> {
         let with = |revision| versions::new_pod_with(&pod, versions::of(sidecar, revision, false));
         let stable = sidecar.status.find(sidecar.status.stable_revision).filter(|stable| stable.released);
         let before = stable.and_then(|stable| with(stable).ok());
-        let after = with(self.revision).map_err(|obstacle| Outcome::Skipped {
-            why: format!("{name} would be skipped: {}", obstacle.message),
+        let after = with(self.revision).map_err(|blocker| Outcome::Skipped {
+            why: format!("{name} would be skipped: {}", blocker.message),
             had_sidecar: before.is_some(),
         })?;
 

@@ -28,8 +28,8 @@ pub(crate) fn after(
     match kind {
         Kind::Deployment | Kind::StatefulSet => {
             // With the same spec, both states have the same Services and ReplicaSets. The view lacks the former state.
-            let sleepers = states().filter(|state| asks_for_sleep(state)).take(if has_new_spec { 2 } else { 1 });
-            for workload in sleepers.filter_map(|state| StoredDocument::of(state.clone().into())) {
+            let sleep_enabled = states().filter(|state| asks_for_sleep(state)).take(if has_new_spec { 2 } else { 1 });
+            for workload in sleep_enabled.filter_map(|state| StoredDocument::of(state.clone().into())) {
                 let keys = services_of(&workload, view).into_iter().map(|service| service.object().key());
                 tasks.extend(keys.map(|key| ControllerTask::Control(Kind::Service, key)));
                 tasks.extend(replica_sets(&workload, view));
@@ -45,9 +45,9 @@ pub(crate) fn after(
                 let Sidecar { status, .. } = Sidecar::read(state?.as_document()?)?;
                 Some((status.revision, status.stable_revision, status.phase, status.step, status.revisions))
             };
-            let sleepers = sleepers_in(&object.meta().namespace, view);
-            if !sleepers.is_empty() && (has_new_spec || release(before) != release(after)) {
-                tasks = with_replica_sets(sleepers, view);
+            let sleep_enabled = sleepers_in(&object.meta().namespace, view);
+            if !sleep_enabled.is_empty() && (has_new_spec || release(before) != release(after)) {
+                tasks = with_replica_sets(sleep_enabled, view);
             }
         }
         // A ClusterSidecar selects namespaces by their labels.

@@ -41,21 +41,25 @@ impl OwnershipCheck {
             ));
         }
 
-        let given = wanted.meta();
-        let kept = stored.meta();
-        let loses_owner = match (given.controller(), kept.controller()) {
-            (Some(given), Some(kept)) => given.uid != kept.uid,
+        let desired_meta = wanted.meta();
+        let stored_meta = stored.meta();
+        let loses_owner = match (desired_meta.controller(), stored_meta.controller()) {
+            (Some(desired_meta), Some(stored_meta)) => desired_meta.uid != stored_meta.uid,
             // A workload adopts a selected object that has no controller.
             (Some(_), None) => !is_selected,
             (None, _) => false,
         };
 
-        let loses_label =
-            |name: &&str| given.labels.get(*name).is_some_and(|text| kept.labels.get(*name) != Some(text));
-        let loses_index = given.annotations.get(INDEX).is_some_and(|text| kept.annotations.get(INDEX) != Some(text));
+        let loses_label = |name: &&str| {
+            desired_meta.labels.get(*name).is_some_and(|text| stored_meta.labels.get(*name) != Some(text))
+        };
+        let loses_index =
+            desired_meta.annotations.get(INDEX).is_some_and(|text| stored_meta.annotations.get(INDEX) != Some(text));
         let loses_node =
             self.kind == Some(Kind::DaemonSet) && wanted.as_pod().map(node_of) != stored.as_pod().map(node_of);
-        let part = if given.namespace != kept.namespace || (!given.name.is_empty() && given.name != kept.name) {
+        let part = if desired_meta.namespace != stored_meta.namespace
+            || (!desired_meta.name.is_empty() && desired_meta.name != stored_meta.name)
+        {
             "name".to_owned()
         } else if loses_owner {
             "ownerReferences".to_owned()

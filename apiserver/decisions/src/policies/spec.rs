@@ -41,8 +41,8 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
 
     message.pod_selector = Some(spec.pod_selector.clone());
     for (index, given) in spec.ingress.iter().enumerate().filter(|_| message.isolates_ingress) {
-        let place = RuleLocation { policy, namespace, path: format!("spec.ingress[{index}]"), peers_field: "from" };
-        let Some((mut rule, peers)) = place.rule(&given.from, &given.ports) else { continue };
+        let location = RuleLocation { policy, namespace, path: format!("spec.ingress[{index}]"), peers_field: "from" };
+        let Some((mut rule, peers)) = location.rule(&given.from, &given.ports) else { continue };
         if !peers.is_empty() {
             rule.peer_group = group(Query::new(peers, &[]));
         }
@@ -50,8 +50,8 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     }
 
     for (index, given) in spec.egress.iter().enumerate().filter(|_| message.isolates_egress) {
-        let place = RuleLocation { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
-        let Some((mut rule, peers)) = place.rule(&given.to, &given.ports) else { continue };
+        let location = RuleLocation { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
+        let Some((mut rule, peers)) = location.rule(&given.to, &given.ports) else { continue };
         if rule.ports.iter().any(|port| !port.name.is_empty()) {
             // A block may contain any pod.
             let receivers = if rule.blocks.is_empty() { peers.clone() } else { vec![Peer::all()] };

@@ -91,9 +91,9 @@ impl Injector {
     /// # Errors
     /// The warning for the pod's author, when the pod is skipped.
     pub fn inject(&self, pod: &mut Pod, view: &dyn ClusterView, now: Time) -> Result<(), String> {
-        let Some(helper) = self.helper.as_ref().filter(|_| self.selection.has(pod, view)) else { return Ok(()) };
-        *pod = versions::new_pod_with(pod, PodHelper { since: Some(now), ..helper.clone() })
-            .map_err(|obstacle| format!("the pod gets no helper from {}: {}", helper.source, obstacle.message))?;
+        let Some(injected) = self.helper.as_ref().filter(|_| self.selection.has(pod, view)) else { return Ok(()) };
+        *pod = versions::new_pod_with(pod, PodHelper { since: Some(now), ..injected.clone() })
+            .map_err(|blocker| format!("the pod gets no helper from {}: {}", injected.source, blocker.message))?;
         Ok(())
     }
 }
@@ -113,7 +113,7 @@ impl Injectors {
 
     /// Leaves out one Sidecar, such as `Sidecar/logs`.
     pub fn without(mut self, source: &str) -> Injectors {
-        self.0.retain(|injector| injector.helper.as_ref().is_some_and(|helper| helper.source != source));
+        self.0.retain(|injector| injector.helper.as_ref().is_some_and(|injected| injected.source != source));
         self
     }
 

@@ -164,7 +164,7 @@ pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelp
         "" => format!("{}/{}", secret.namespace, secret.name),
         own => format!("{own}/{}", secret.name),
     };
-    let mut helper = PodHelper {
+    let mut injected = PodHelper {
         source: sidecar.source(),
         source_uid: sidecar.metadata.uid.clone(),
         revision: revision.number,
@@ -184,11 +184,11 @@ pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelp
     };
     if revision.number != sidecar.status.stable_revision {
         let rules = steps::rules(sidecar);
-        (helper.watch_seconds, helper.deadline_seconds) = (rules.observation_s(), rules.deadline_s);
+        (injected.watch_seconds, injected.deadline_seconds) = (rules.observation_s(), rules.deadline_s);
     }
 
-    helper.set_role(Role::Current);
-    helper
+    injected.set_role(Role::Current);
+    injected
 }
 
 /// The names of the volumes that a container reads.
@@ -223,7 +223,7 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocke
         }
     }
 
-    let owner_of = |name: &str| spec.current_helpers().find(|helper| has(&helper.volumes, name));
+    let owner_of = |name: &str| spec.current_helpers().find(|injected| has(&injected.volumes, name));
     for volume in version.volumes.iter().filter(|volume| has(&spec.volumes, &volume.name)) {
         check_owner("volume", &volume.name, owner_of(&volume.name))?;
     }

@@ -61,8 +61,8 @@ pub fn workloads_of(service: &TypedObject<Service>, view: &dyn ClusterView) -> V
         return Vec::new();
     }
     let all = KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, &service.meta().namespace));
-    let sleepers = all.filter(|workload| settings_of(workload.meta()).is_some()).filter_map(StoredDocument::of);
-    sleepers.filter(|workload| selects(service, workload)).collect()
+    let sleep_enabled = all.filter(|workload| settings_of(workload.meta()).is_some()).filter_map(StoredDocument::of);
+    sleep_enabled.filter(|workload| selects(service, workload)).collect()
 }
 
 /// The Services that select the pods of a workload.

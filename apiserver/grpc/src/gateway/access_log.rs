@@ -54,28 +54,28 @@ pub(super) async fn collect(
     }
 
     let deadline = Instant::now() + TIMEOUT;
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for node in nodes {
         let cursor = cursors.get(&node.name).cloned().unwrap_or_default();
-        let question = GatewayQuery::AccessLog { source: source.to_owned(), cursor };
+        let query = GatewayQuery::AccessLog { source: source.to_owned(), cursor };
         let tunnels = Arc::clone(tunnels);
-        questions.push(async move {
+        queries.push(async move {
             if !node.is_ready {
                 return (node.name, Err("it is not ready".to_owned()));
             }
-            let answer = match timeout_at(deadline, query_node(&tunnels, &node.name, &question)).await {
-                Ok(answer) => answer.map_err(|status| status.message().to_owned()),
+            let response = match timeout_at(deadline, query_node(&tunnels, &node.name, &query)).await {
+                Ok(response) => response.map_err(|status| status.message().to_owned()),
                 Err(_) => Err(format!("it did not answer within {} s", TIMEOUT.as_secs())),
             };
-            (node.name, answer)
+            (node.name, response)
         });
     }
 
-    let mut answers = stream::iter(questions).buffer_unordered(NODES_AT_ONCE);
+    let mut responses = stream::iter(queries).buffer_unordered(NODES_AT_ONCE);
     let mut newest = NewestEntries::default();
     let mut problems = BTreeMap::new();
-    while let Some((node, answer)) = answers.next().await {
-        match answer {
+    while let Some((node, response)) = responses.next().await {
+        match response {
             Ok(log) => {
                 newest.add(&node, log.entries, MAX_RESPONSE_BYTES);
                 cursors.insert(node, log.cursor);
@@ -90,9 +90,9 @@ pub(super) async fn collect(
     Ok(AccessLogResponse { entries: newest.entries.into_values().collect(), cursors, problems })
 }
 
-async fn query_node(tunnels: &Tunnels, node: &str, question: &GatewayQuery) -> Result<AccessLog, Status> {
-    let question = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
-    let mut tunnel = tunnels.open(node, open_stream::Request::GatewayQuestion(question.into()), "").await?;
+async fn query_node(tunnels: &Tunnels, node: &str, query: &GatewayQuery) -> Result<AccessLog, Status> {
+    let query = serde_json::to_vec(query).map_err(|error| Status::internal(error.to_string()))?;
+    let mut tunnel = tunnels.open(node, open_stream::Request::GatewayQuestion(query.into()), "").await?;
     let mut json = Vec::new();
     while let Some(frame) = tunnel.next().await? {
         if let Frame::Data(data) = frame {

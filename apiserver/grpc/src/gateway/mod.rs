@@ -85,7 +85,7 @@ impl GatewayApi {
         let chain = Arc::clone(&self.chain);
 
         // In a large cluster, the explanation reads thousands of objects.
-        let answer = tokio::task::spawn_blocking(move || {
+        let response = tokio::task::spawn_blocking(move || {
             let may_read = |kind: Kind, key: &str| {
                 let permission = match Source::parse(key).filter(|_| kind == Kind::Custom) {
                     Some(Source { kind, namespace, name }) => {
@@ -113,7 +113,7 @@ impl GatewayApi {
             };
             Ok(RouteExplanation { steps, addresses: Vec::new() })
         });
-        Ok(Response::new(answer.await.map_err(|error| Status::internal(error.to_string()))??))
+        Ok(Response::new(response.await.map_err(|error| Status::internal(error.to_string()))??))
     }
 
     async fn access_log(&self, request: Request<AccessLogRequest>) -> Result<Response<AccessLogResponse>, Status> {

@@ -77,8 +77,8 @@ impl InnerPorts {
             InnerPorts { given: old.into_iter().map(|key| (key.clone(), self.given[&key])).collect(), ..*self };
         let used: HashSet<u16> = self.given.values().copied().collect();
         let circle = INNER_PORTS.filter(|port| *port > self.last).chain(INNER_PORTS.filter(|port| *port <= self.last));
-        let room = MAX_PORTS.saturating_sub(next.given.len());
-        for (key, inner) in new.into_iter().zip(circle.filter(|port| !used.contains(port))).take(room) {
+        let capacity = MAX_PORTS.saturating_sub(next.given.len());
+        for (key, inner) in new.into_iter().zip(circle.filter(|port| !used.contains(port))).take(capacity) {
             next.given.insert(key, inner);
             next.last = inner;
         }

@@ -53,14 +53,14 @@ pub(super) fn attach<'a>(
     sites: &mut Sites,
 ) -> Vec<(ParentRef, Vec<Condition>)> {
     let source = &object.source;
-    let mut places: BTreeSet<ListenerPosition> = BTreeSet::new();
+    let mut positions: BTreeSet<ListenerPosition> = BTreeSet::new();
     let mut parents: Vec<(&ParentRef, Option<ConditionFailure>)> = Vec::new();
     for parent in &spec.parent_refs {
         let Some(gateway) = parent.gateway(&source.namespace).and_then(|it| outcome.gateways.get(&it)) else {
             continue;
         };
         let found = listeners_for(context, source, spec, parent, gateway);
-        places.extend(found.iter().flatten().map(|index| (gateway.source.clone(), *index)));
+        positions.extend(found.iter().flatten().map(|index| (gateway.source.clone(), *index)));
         parents.push((parent, found.err()));
     }
 
@@ -69,18 +69,18 @@ pub(super) fn attach<'a>(
     }
 
     let listener_at = |(gateway, index): &ListenerPosition| &outcome.gateways[gateway].listeners[*index];
-    let wanted = || places.iter().map(listener_at).flat_map(|it| hosts_at(spec, it).map(move |host| (it, host)));
-    let (mut rules, refusal) = match (!places.is_empty()).then(|| Rules::read(context, source, spec, wanted().count()))
-    {
-        Some(Ok(rules)) => (rules, None),
-        other => {
-            let too_large =
-                |limit| ConditionFailure::new(UNSUPPORTED_VALUE, format!("the route is too large: {limit}"));
-            (Rules::unused(context, source, spec), other.and_then(Result::err).map(too_large))
-        }
-    };
+    let wanted = || positions.iter().map(listener_at).flat_map(|it| hosts_at(spec, it).map(move |host| (it, host)));
+    let (mut rules, refusal) =
+        match (!positions.is_empty()).then(|| Rules::read(context, source, spec, wanted().count())) {
+            Some(Ok(rules)) => (rules, None),
+            other => {
+                let too_large =
+                    |limit| ConditionFailure::new(UNSUPPORTED_VALUE, format!("the route is too large: {limit}"));
+                (Rules::unused(context, source, spec), other.and_then(Result::err).map(too_large))
+            }
+        };
 
-    if refusal.is_none() && !places.is_empty() {
+    if refusal.is_none() && !positions.is_empty() {
         let bytes = rules.bytes();
         for (listener, host) in wanted() {
             // Other teams can fill a site. The route must still work in its other sites.
@@ -89,8 +89,8 @@ pub(super) fn attach<'a>(
                     sites.0.entry((listener.row.name.clone(), host.to_owned())).or_default().extend(rules.routes())
                 }
                 Err(limit) => {
-                    let place = format!("{} at the listener {}", text::quoted(host), listener.row.name);
-                    rules.unsupported.push(format!("the route lacks the host {place}, because {limit}"));
+                    let location = format!("{} at the listener {}", text::quoted(host), listener.row.name);
+                    rules.unsupported.push(format!("the route lacks the host {location}, because {limit}"));
                 }
             }
         }
@@ -98,8 +98,8 @@ pub(super) fn attach<'a>(
         for backend in &rules.backends {
             context.decision.use_backend(&source.to_string(), backend);
         }
-        for place in &places {
-            let wanted = shared_hosts(source, spec, &outcome.gateways[&place.0], listener_at(place));
+        for location in &positions {
+            let wanted = shared_hosts(source, spec, &outcome.gateways[&location.0], listener_at(location));
             outcome.shared_hosts.extend(wanted);
         }
     }
@@ -113,7 +113,7 @@ pub(super) fn attach<'a>(
 
     let unsupported = ConditionFailure::joined(&each_unsupported);
     let refusal = refusal.or(unsupported.clone().filter(|_| !rules.has_valid_rule()));
-    for (gateway, index) in places.iter().filter(|_| refusal.is_none()) {
+    for (gateway, index) in positions.iter().filter(|_| refusal.is_none()) {
         if let Some(gateway) = outcome.gateways.get_mut(gateway) {
             gateway.listeners[*index].attached_routes += 1;
         }

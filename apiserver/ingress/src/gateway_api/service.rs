@@ -201,8 +201,8 @@ impl Gateway {
         let addresses: Vec<String> = if self.is_shared && !cluster.shared_addresses.is_empty() {
             cluster.shared_addresses.iter().map(|address| (*address).to_owned()).collect()
         } else if stored.spec.r#type == ServiceType::LoadBalancer {
-            let given = stored.status.load_balancer.ingress.iter();
-            given
+            let assigned = stored.status.load_balancer.ingress.iter();
+            assigned
                 .map(|it| if it.ip.is_empty() { &it.hostname } else { &it.ip })
                 .filter(|it| !it.is_empty())
                 .cloned()

@@ -88,8 +88,8 @@ pub(super) fn resolve(
     Some(guards)
 }
 
-fn may_ask(context: &mut SiteContext<'_>, asker: &Ingress, server: &BackendRef) -> bool {
-    server.names()[0] == asker.namespace || auth_server::is_granted(context, server, &asker.namespace)
+fn may_ask(context: &mut SiteContext<'_>, requester: &Ingress, server: &BackendRef) -> bool {
+    server.names()[0] == requester.namespace || auth_server::is_granted(context, server, &requester.namespace)
 }
 
 /// The headers in a ConfigMap; `None` if it is missing or invalid. ingress-nginx refuses such a route too.
@@ -114,7 +114,7 @@ pub(super) fn headers_in(
 /// The backend of the route for a host and a path, and the protocol that its Ingress states.
 fn server_behind<'a>(
     context: &mut SiteContext<'_>,
-    asker: &Ingress,
+    requester: &Ingress,
     host: &str,
     path_and_query: &str,
     drafts: &SiteDrafts<'a>,
@@ -130,13 +130,13 @@ fn server_behind<'a>(
         _ if it.rule.path.rank == Rank::DefaultBackend => false,
         // Any namespace can take a free host name, and must not become the auth server by that alone.
         Target::Service(server) if context.inputs.settings.login_servers.contains(&server.service) => true,
-        _ => it.ingress.namespace == asker.namespace,
+        _ => it.ingress.namespace == requester.namespace,
     });
 
-    let place = quoted(&format!("{host}{path}"));
+    let location = quoted(&format!("{host}{path}"));
     let Some(Candidate { ingress, rule }) = found else {
         return Err(format!(
-            "no Ingress of this namespace has a rule for {place}: add one, or name a Service as \
+            "no Ingress of this namespace has a rule for {location}: add one, or name a Service as \
              SERVICE.NAMESPACE.svc.cluster.local. For the rule of another namespace, an administrator can run: minictl \
              gateway set login-servers=NAMESPACE/SERVICE"
         ));
@@ -145,14 +145,14 @@ fn server_behind<'a>(
     let options = &ingress.options;
     // A protected application must not answer the auth subrequest itself: its 200 would let every client in.
     if options.is_refused || options.guards.basic.is_some() || options.guards.external.is_some() {
-        return Err(format!("the rule for {place} needs an authentication itself: add an Ingress without one"));
+        return Err(format!("the rule for {location} needs an authentication itself: add an Ingress without one"));
     }
 
     match &rule.target {
         Target::Service(backend) if options.redirect.is_none() && ingress.rewrite_of(rule).is_none() => {
             Ok((backend, options.protocol))
         }
-        _ => Err(format!("the rule for {place} must lead to a Service, without a redirect or a rewrite")),
+        _ => Err(format!("the rule for {location} must lead to a Service, without a redirect or a rewrite")),
     }
 }
 

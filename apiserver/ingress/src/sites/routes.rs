@@ -240,8 +240,8 @@ fn note_unused(context: &mut SiteContext<'_>, host: &str, canary: Candidate<'_>,
     let path = &canary.rule.path;
     if path.rank != Rank::DefaultBackend || !canary.ingress.has_rules {
         let path = quoted(path.identity().1);
-        let place = describe_host(host);
-        let message = format!("the canary gets no requests for the path {path} of {place}, because {cause}");
+        let location = describe_host(host);
+        let message = format!("the canary gets no requests for the path {path} of {location}, because {cause}");
         context.note(canary.ingress, Note::fatal(Stage::Route, CANARY_UNUSED, message).at_host(host));
     }
 }

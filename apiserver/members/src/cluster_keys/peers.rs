@@ -70,8 +70,8 @@ impl KeyManager {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let called = async { call(self.dialer.connect(url).await.map_err(Status::unavailable)?).await };
-        let answer = tokio::time::timeout(CALL_TIMEOUT, called).await;
-        Ok(answer.map_err(|_| Status::deadline_exceeded("it has not answered"))??.into_inner())
+        let response = tokio::time::timeout(CALL_TIMEOUT, called).await;
+        Ok(response.map_err(|_| Status::deadline_exceeded("it has not answered"))??.into_inner())
     }
 
     /// The shared files of all other servers that respond.
@@ -147,8 +147,8 @@ impl KeyManager {
 
     async fn responds_as_v0_1_0(&self, url: &str) -> bool {
         let ask = |channel| async { IdentitiesClient::new(channel).who_am_i(WhoAmIRequest {}).await };
-        let answer = self.call(url, ask).await;
-        answer.is_err_and(|status| status.code() == Code::Unimplemented)
+        let response = self.call(url, ask).await;
+        response.is_err_and(|status| status.code() == Code::Unimplemented)
     }
 
     /// Finds out whether a peer is still running. Waits until the peer writes its next summary (returns true) or that

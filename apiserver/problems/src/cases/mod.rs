@@ -207,10 +207,10 @@ impl<'a> Case<'a> {
         let started_ms = if evaluation.facts.is_mere_restart { i64::MIN } else { evaluation.timers.steady_since_ms };
         let earliest_ms = nodes_ready_ms.into_iter().fold(started_ms, i64::max);
         for finding in self.findings.iter_mut().filter(|finding| finding.since.is_none()) {
-            let young_from_ms = evaluation.timers.now_ms - evaluation.time_scale.ms(finding.problem.id.kind.lasts_s());
+            let recent_from_ms = evaluation.timers.now_ms - evaluation.time_scale.ms(finding.problem.id.kind.lasts_s());
             let created_lately_ms = || {
                 let created_ms = subject.get(evaluation.view)?.meta().creation_timestamp?.unix_ms();
-                (created_ms > young_from_ms).then_some(created_ms)
+                (created_ms > recent_from_ms).then_some(created_ms)
             };
             let of_status_ms = finding.likely_since.map(|time| time.unix_ms());
             let guess_ms = of_status_ms.or(waits_since_ms.iter().copied().min()).or_else(created_lately_ms);
@@ -257,14 +257,14 @@ impl<'a> Case<'a> {
     /// Sets aside the pods that wait only because of a node or a lost PVC.
     fn attribute_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, evaluation: &mut Evaluation) {
         let mut read = 0;
-        let mut obstacle = None;
+        let mut blocker = None;
         let has_out_of_service_node = nodes.has_out_of_service();
         for waiting in std::mem::take(&mut self.symptoms) {
             let kinds = [ProblemKind::PodUnschedulable, ProblemKind::PodNotStarting];
             // The first alert about a node must list the pods that wait for it, however new they are.
             let may_need_node = has_out_of_service_node && waiting.symptom.fits(ProblemKind::PodUnschedulable);
-            let may_have_obstacle = kinds.iter().any(|kind| waiting.symptom.fits(*kind));
-            if !(may_need_node || (may_have_obstacle && choice::is_due(waiting, false, evaluation))) {
+            let may_have_blocker = kinds.iter().any(|kind| waiting.symptom.fits(*kind));
+            if !(may_need_node || (may_have_blocker && choice::is_due(waiting, false, evaluation))) {
                 self.symptoms.push(waiting);
                 continue;
             }
@@ -272,12 +272,12 @@ impl<'a> Case<'a> {
             if read < MAX_READ_PODS {
                 read += 1;
                 let stored = evaluation.view.get(Kind::Pod, waiting.key);
-                obstacle = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, evaluation.view));
+                blocker = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, evaluation.view));
             }
 
-            match &obstacle {
-                Some(obstacle) => {
-                    obstacle.add_impact(subject, nodes);
+            match &blocker {
+                Some(blocker) => {
+                    blocker.add_impact(subject, nodes);
                     self.attribute_elsewhere(waiting.symptom);
                 }
                 None => self.symptoms.push(waiting),
@@ -292,9 +292,9 @@ impl<'a> Case<'a> {
         if cannot_wake
             && !self.is_explained
             && let Some(stand_in) = subject.get(view).and_then(|stored| consumers::first_pod_of(&stored, view))
-            && let Some(obstacle) = self.obstacle(subject, &stand_in, nodes, view)
+            && let Some(blocker) = self.obstacle(subject, &stand_in, nodes, view)
         {
-            obstacle.add_impact(subject, nodes);
+            blocker.add_impact(subject, nodes);
             self.is_explained = true;
         }
     }

@@ -96,8 +96,8 @@ fn evaluate(evaluation: &mut Evaluation, certificate: &CertificateFacts) -> Opti
 }
 
 /// How many seconds before its expiry a certificate becomes a problem.
-fn notice_s(certificate: &CertificateFacts, life: CertificateValidity) -> i64 {
-    let lifetime_s = life.end_s.saturating_sub(life.start_s);
+fn notice_s(certificate: &CertificateFacts, validity: CertificateValidity) -> i64 {
+    let lifetime_s = validity.end_s.saturating_sub(validity.start_s);
     match certificate.role {
         // The renewal begins with a third of the lifetime left, so a short outage of the CA is no problem.
         CertificateRole::OfSite { .. } if certificate.failure.is_some() => lifetime_s / 4,

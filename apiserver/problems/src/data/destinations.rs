@@ -30,8 +30,8 @@ pub(super) fn find(
 
     for destination in all {
         let name = &destination.metadata.name;
-        let care = destination.care();
-        for (namespace, damage) in &care.damage {
+        let maintenance = destination.care();
+        for (namespace, damage) in &maintenance.damage {
             let object = ProblemObject { kind: "Backups".to_owned(), namespace: namespace.clone(), name: name.clone() };
             let command = backup_command(&["list", "--from", name], namespace);
             report(evaluation, None, Problem::new(ProblemKind::BackupDamaged, object, damage, command));
@@ -47,14 +47,15 @@ pub(super) fn find(
             || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(evaluation.view, &directory.node));
 
         // A destination without backups gets no maintenance.
-        let last = care.cared_at.or_else(|| destination.metadata.creation_timestamp.filter(|_| used.contains(name)));
+        let last =
+            maintenance.cared_at.or_else(|| destination.metadata.creation_timestamp.filter(|_| used.contains(name)));
         match last {
-            _ if !care.problem.is_empty() => {
+            _ if !maintenance.problem.is_empty() => {
                 report_unless(
                     evaluation,
                     is_part_of_other,
-                    care.cared_at,
-                    problem(&format!("has failed: {}", care.problem)),
+                    maintenance.cared_at,
+                    problem(&format!("has failed: {}", maintenance.problem)),
                 );
             }
             // A timestamp in the future makes maintenance due immediately, so it persists only if maintenance does not

@@ -110,9 +110,10 @@ impl Wait {
         }
 
         let name = culprit.map_or("", |(spec, _)| &spec.name);
-        let of_helper = pod.spec().helper(name).and_then(|helper| pod.status().of_helper(helper)?.unready_since);
+        let sidecar_status =
+            pod.spec().helper(name).and_then(|injected| pod.status().of_helper(injected)?.unready_since);
         let of_pod = ["PodScheduled", "Initialized", "Ready"].map(|condition| changed(pod, condition));
-        let times = of_pod.into_iter().chain([pod.meta().creation_timestamp, of_helper]);
+        let times = of_pod.into_iter().chain([pod.meta().creation_timestamp, sidecar_status]);
         Some(Wait {
             container: name.to_owned(),
             sidecar: sidecar_of(pod, name),

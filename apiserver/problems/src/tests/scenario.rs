@@ -74,8 +74,8 @@ fn text_of(problem: &Problem) -> String {
     format!("{} {} {} x{count}: {cause} > {command}", id.kind.name(), id.object, severity.name())
 }
 
-fn has_pieces(mut text: &str, pieces: &str) -> bool {
-    pieces.split('…').all(|piece| text.split_once(piece.trim()).map(|(_, rest)| text = rest).is_some())
+fn has_pieces(mut text: &str, fragments: &str) -> bool {
+    fragments.split('…').all(|piece| text.split_once(piece.trim()).map(|(_, rest)| text = rest).is_some())
 }
 
 impl Scenario {
@@ -212,9 +212,9 @@ impl Scenario {
 
     fn expect(&self, expected: &str) {
         let found: Vec<String> = self.report.problems.iter().map(text_of).collect();
-        let expected: Vec<&str> = expected.split(" // ").filter(|pieces| !pieces.is_empty()).collect();
-        let agrees =
-            found.len() == expected.len() && found.iter().zip(&expected).all(|(text, pieces)| has_pieces(text, pieces));
+        let expected: Vec<&str> = expected.split(" // ").filter(|fragments| !fragments.is_empty()).collect();
+        let agrees = found.len() == expected.len()
+            && found.iter().zip(&expected).all(|(text, fragments)| has_pieces(text, fragments));
         assert!(agrees, "found {found:#?}");
 
         let other = self.new_tracker().evaluate(&self.objects, &self.facts, self.timers);

@@ -35,7 +35,7 @@ impl AlertsTask {
     /// Starts a task for each target. It stops when the target is deleted or this future is dropped.
     pub async fn run(self: Arc<Self>) {
         let cache = &self.registry.cache;
-        let follower = cache.follow(|kind, _| kind == Kind::AlarmTarget);
+        let change_listener = cache.follow(|kind, _| kind == Kind::AlarmTarget);
 
         // A cache that has not synced yet may contain deleted targets.
         cache.wait_past_revision(0).await;
@@ -44,7 +44,7 @@ impl AlertsTask {
         let mut workers = JoinSet::new();
 
         loop {
-            follower.next().await;
+            change_listener.next().await;
             while workers.try_join_next().is_some() {}
             let mut present = HashSet::new();
             for entry in cache.all(Kind::AlarmTarget) {

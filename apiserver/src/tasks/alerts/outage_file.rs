@@ -27,17 +27,17 @@ impl OutageFile {
             return OutageFile { path: None, alarms: Vec::new() };
         }
         let path = dir.join(format!("store-alarm-{target_uid}.json"));
-        let alarms = fs::read(&path).await.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        OutageFile { path: Some(path), alarms: alarms.unwrap_or_default() }
+        let alerts = fs::read(&path).await.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        OutageFile { path: Some(path), alarms: alerts.unwrap_or_default() }
     }
 
     /// Touches the disk only after a change.
-    pub async fn keep(&mut self, alarms: &[Alarm]) {
-        let Some(path) = self.path.as_ref().filter(|_| self.alarms != alarms) else { return };
-        self.alarms = alarms.to_vec();
-        let written = match alarms {
+    pub async fn keep(&mut self, alerts: &[Alarm]) {
+        let Some(path) = self.path.as_ref().filter(|_| self.alarms != alerts) else { return };
+        self.alarms = alerts.to_vec();
+        let written = match alerts {
             [] => timeout(DISK_TIMEOUT, fs::remove_file(path)).await,
-            _ => timeout(DISK_TIMEOUT, fs::write(path, serde_json::json!(alarms).to_string())).await,
+            _ => timeout(DISK_TIMEOUT, fs::write(path, serde_json::json!(alerts).to_string())).await,
         };
         if let Ok(Err(error)) = written {
             tracing::debug!(path = %path.display(), %error, "the alarm about the store is only in memory");

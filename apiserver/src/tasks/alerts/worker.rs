@@ -174,8 +174,8 @@ async fn with_logs(task: &AlertsTask, mut message: AlertMessage) -> AlertMessage
     let wanted = std::mem::take(&mut message.wanted_logs);
     let asked =
         wanted.iter().map(|(_, log)| last_lines::of_node(&task.registry, &task.tunnels, &log.pod, &log.container));
-    for ((alarm, _), lines) in wanted.iter().zip(join_all(asked).await) {
-        message.add_log(alarm, &lines);
+    for ((alert, _), lines) in wanted.iter().zip(join_all(asked).await) {
+        message.add_log(alert, &lines);
     }
     message
 }

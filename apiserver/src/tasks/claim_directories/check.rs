@@ -105,9 +105,9 @@ impl DirectoryController {
     async fn list(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let mut tunnel = self.tunnels.open(node, Request::ClaimDirectories(ClaimDirectoriesRequest {}), "").await?;
         while let Some(frame) = tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))? {
-            if let Frame::ClaimDirectories(mut answer) = frame {
-                answer.paths.retain(|uid, path| claims::is_path_for(path, uid));
-                return Ok(answer.paths);
+            if let Frame::ClaimDirectories(mut response) = frame {
+                response.paths.retain(|uid, path| claims::is_path_for(path, uid));
+                return Ok(response.paths);
             }
         }
         Err(ApiError::Unavailable(format!("node {node} has not listed its claims' directories")))

@@ -21,11 +21,7 @@ const OTHER_USES: [&str; 2] = ["digital signature", "key encipherment"];
 /// The minimum certificate lifetime. Earlier versions stored requests with shorter ones.
 const MIN_LIFETIME_S: i64 = 600;
 
-pub(super) async fn serve(
-    chain: &WriteChain,
-    authority: &CertificateAuthority,
-    stored: &Object,
-) -> Result<(), ApiError> {
+pub(super) async fn serve(chain: &WriteChain, ca: &CertificateAuthority, stored: &Object) -> Result<(), ApiError> {
     let request = ParsedContent::<CertificateSigningRequest>::of(stored);
     if !request.awaits_built_in_signer() {
         return Ok(());
@@ -36,7 +32,7 @@ pub(super) async fn serve(
     match check(spec) {
         Ok(checked) => {
             let wanted_s = spec.expiration_seconds.map(|seconds| seconds.max(MIN_LIFETIME_S).unsigned_abs());
-            let pem = checked.sign(authority, wanted_s.map_or(YEAR, Duration::from_secs), minipod_clock::now());
+            let pem = checked.sign(ca, wanted_s.map_or(YEAR, Duration::from_secs), minipod_clock::now());
             let pem = pem.map_err(|error| ApiError::Unavailable(error.to_string()))?;
             status["certificate"] = base64::encode(pem.as_bytes()).into();
         }

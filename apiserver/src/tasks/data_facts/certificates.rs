@@ -17,14 +17,14 @@ const ROW_PREFIX: &str = "certificate/";
 
 /// The cluster CA, and this server's peer certificate if the member list is static.
 pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<CertificateFacts> {
-    let authority = pki.map(|pki| (CertificateRole::ClusterCa, parse_validity(pki.authority.certificate().as_bytes())));
+    let ca = pki.map(|pki| (CertificateRole::ClusterCa, parse_validity(pki.authority.certificate().as_bytes())));
     let member = member_file.map(|file| {
         (
             CertificateRole::Member(file.display().to_string()),
             std::fs::read(file).ok().and_then(|pem| parse_validity(&pem)),
         )
     });
-    authority.into_iter().chain(member).map(|(role, life)| CertificateFacts { role, life, failure: None }).collect()
+    ca.into_iter().chain(member).map(|(role, life)| CertificateFacts { role, life, failure: None }).collect()
 }
 
 fn parse_validity(chain: &[u8]) -> Option<CertificateValidity> {
@@ -95,11 +95,11 @@ fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<
     let Some((meta, Some(object::Kind::Secret(secret)))) = stored.map(|stored| (stored.meta(), &stored.kind)) else {
         return (None, is_of_site.then(|| format!("the API server has not written the Secret {key}")));
     };
-    let life = secret.data.get(CHAIN_KEY).and_then(|chain| parse_validity(chain));
+    let validity = secret.data.get(CHAIN_KEY).and_then(|chain| parse_validity(chain));
     match is_of_site {
-        false => (life, None),
+        false => (validity, None),
         true if meta.annotations.contains_key(HOST_ANNOTATION) => {
-            (life, meta.annotations.get(PROBLEM_ANNOTATION).cloned())
+            (validity, meta.annotations.get(PROBLEM_ANNOTATION).cloned())
         }
         true => (None, Some(format!("somebody else has made the Secret {key}"))),
     }
@@ -124,8 +124,11 @@ mod tests {
             let mut secret = Secret::default();
             secret.data.insert(CHAIN_KEY.to_owned(), pem.clone().into_bytes().into());
             secret.meta_mut().annotations.extend(annotations.iter().map(|key| ((*key).to_owned(), "text".to_owned())));
-            let (life, reason) = read_secret("n/s", Some(&secret.into()), is_of_site);
-            assert_eq!((life.is_some_and(|life| life.start_s < life.end_s), reason.as_deref()), (has_life, want));
+            let (validity, reason) = read_secret("n/s", Some(&secret.into()), is_of_site);
+            assert_eq!(
+                (validity.is_some_and(|validity| validity.start_s < validity.end_s), reason.as_deref()),
+                (has_life, want)
+            );
         }
 
         assert!(read_secret("n/s", None, true).1.is_some() && read_secret("n/s", None, false).1.is_none());

@@ -79,8 +79,8 @@ impl Ingresses {
 
     /// Reloads all Ingresses after missed changes.
     pub async fn reload(&mut self, cache: &Cache, builder: &mut TableBuilder) {
-        let gone: Vec<String> = self.all.keys().filter(|key| !cache.has(Kind::Ingress, key)).cloned().collect();
-        gone.iter().for_each(|key| self.set(key, None, builder));
+        let deleted: Vec<String> = self.all.keys().filter(|key| !cache.has(Kind::Ingress, key)).cloned().collect();
+        deleted.iter().for_each(|key| self.set(key, None, builder));
         self.read_all(cache.all(Kind::Ingress), false, builder).await;
     }
 

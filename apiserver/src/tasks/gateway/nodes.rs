@@ -40,9 +40,13 @@ impl NodeInfo {
     fn of(node: &Node, is_chosen: bool) -> NodeInfo {
         let status = node.status();
         // A node's secondary addresses are known only if it has refused a port on them.
-        let further = status.refused_ports.iter().filter(|port| port.is_own_address).map(|port| &port.address);
-        let stated =
-            status.addresses.iter().map(|stated| &stated.address).chain(further).filter_map(|text| text.parse().ok());
+        let additional = status.refused_ports.iter().filter(|port| port.is_own_address).map(|port| &port.address);
+        let stated = status
+            .addresses
+            .iter()
+            .map(|stated| &stated.address)
+            .chain(additional)
+            .filter_map(|text| text.parse().ok());
         let range = node.spec().pod_cidr.split('/').next().and_then(|base| base.parse::<Ipv4Addr>().ok());
         let bridge = range.map(|base| Ipv4Addr::from_bits(base.to_bits().wrapping_add(1)));
         let listens =

@@ -104,7 +104,7 @@ impl StoredHosts {
 /// The key of a Service that asks for a TCP port of the nodes.
 pub(super) fn conflicting_service(cache: &Cache, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> Option<String> {
     let port = Port { protocol: "TCP".to_owned(), number: port.into() };
-    let is_on_nodes = |place: &ExposedAt| match place {
+    let is_on_nodes = |exposed_at: &ExposedAt| match exposed_at {
         ExposedAt::Nodes => exposure::is_balancer_on(cache),
         ExposedAt::Address(IpAddr::V4(address)) => nodes.contains(address),
         ExposedAt::Address(IpAddr::V6(_)) => false,

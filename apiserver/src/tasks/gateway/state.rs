@@ -241,9 +241,9 @@ impl GatewayState {
         self.nodes =
             if self.is_active { GatewayNodes::load(&chain.registry.cache, choice) } else { GatewayNodes::default() };
         let ranges = [cluster.pods.addresses(), cluster.services.addresses()];
-        let further = additional_ranges(&*chain.registry.cache, cluster.pods.addresses());
+        let additional = additional_ranges(&*chain.registry.cache, cluster.pods.addresses());
         self.network = Network {
-            ranges: ranges.into_iter().chain(further.iter().map(|range| range.network)).collect(),
+            ranges: ranges.into_iter().chain(additional.iter().map(|range| range.network)).collect(),
             nodes: self.nodes.addresses(),
             allows_outside: self.settings.allows_outside_backends,
             host_network_namespaces: self.settings.host_network_namespaces.clone(),

@@ -134,9 +134,9 @@ pub(super) async fn create_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;
     let definition = format!("{}.{GROUP}", ApiKind::GatewayClass.plural());
     let key = Source::new(ApiKind::GatewayClass, "", CLASS).stored_key();
-    let follower = cache.follow(|kind, _| matches!(kind, Kind::CustomResourceDefinition | Kind::Custom));
+    let change_listener = cache.follow(|kind, _| matches!(kind, Kind::CustomResourceDefinition | Kind::Custom));
     loop {
-        let changes = follower.next().await;
+        let changes = change_listener.next().await;
         let is_concerned = |entry: &Arc<CachedObject>| entry.key == definition || entry.key == key;
         let is_new = changes
             .is_none_or(|all| all.iter().flat_map(|(before, after)| before.iter().chain(after)).any(is_concerned));

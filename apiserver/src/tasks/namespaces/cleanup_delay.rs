@@ -64,18 +64,18 @@ mod tests {
             (Kind::Secret, 5, 5_000),
             (Kind::Pod, 1, 1_000),
         ] {
-            let mut pause = CleanupDelay::default();
-            pause.note_deletion(Kind::Namespace, "team", start);
+            let mut delay = CleanupDelay::default();
+            delay.note_deletion(Kind::Namespace, "team", start);
             for number in 1..=count {
-                pause.note_deletion(kind, "a", at(number * 900));
+                delay.note_deletion(kind, "a", at(number * 900));
             }
 
-            assert_eq!(pause.waits_until("other", start), None);
-            assert_eq!(pause.waits_until("team", at(end_ms - 1)), Some(at(end_ms)), "{kind} {count}");
-            assert_eq!(pause.waits_until("team", at(end_ms)), None, "{kind} {count}");
+            assert_eq!(delay.waits_until("other", start), None);
+            assert_eq!(delay.waits_until("team", at(end_ms - 1)), Some(at(end_ms)), "{kind} {count}");
+            assert_eq!(delay.waits_until("team", at(end_ms)), None, "{kind} {count}");
 
-            pause.note_deletion(Kind::Secret, "team/a", at(end_ms));
-            assert_eq!(pause.waits_until("team", at(end_ms)), None, "the emptying must not delay itself");
+            delay.note_deletion(Kind::Secret, "team/a", at(end_ms));
+            assert_eq!(delay.waits_until("team", at(end_ms)), None, "the emptying must not delay itself");
         }
     }
 }

@@ -213,10 +213,10 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     }
 
     let is_in_use = !left.is_empty() || (kind == Kind::Namespace && chain.registry.cache.namespace_in_use(&marked.key));
-    let mut remains = RemainingContent::default();
+    let mut remaining = RemainingContent::default();
     left.iter()
-        .for_each(|entry| remains.add(entry.object.stored_kind(), &entry.key, entry.object.peek_metadata().meta()));
-    remains.failure = deleted.as_ref().err().map(ToString::to_string);
+        .for_each(|entry| remaining.add(entry.object.stored_kind(), &entry.key, entry.object.peek_metadata().meta()));
+    remaining.failure = deleted.as_ref().err().map(ToString::to_string);
     let now = chain.registry.now();
     let written = chain.registry.modify_without_admission(kind, &marked.key, |object| {
         Ok(if object.meta().uid != marked.object.meta().uid {
@@ -224,7 +224,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
         } else if !is_in_use && object.meta().finalizers.is_empty() && !waits_for_finalizers(object) {
             UpdateDecision::Delete
         } else {
-            remains.written_into(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
+            remaining.written_into(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
         })
     });
     ignore_not_found(written.await).and(deleted).map(|()| outcome)

@@ -60,7 +60,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: SharedPki, mut tables: GatewayTabl
         required = RequiredCertificates::next(&mut tables, Some(&required)).await;
     }
 
-    let follower = cache.follow(|kind, _| matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Ingress));
+    let change_listener = cache.follow(|kind, _| matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Ingress));
     let mut manager = CertificateManager {
         chain,
         cluster_key,
@@ -75,7 +75,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: SharedPki, mut tables: GatewayTabl
         // All arms are cancel safe.
         tokio::select! {
             new = RequiredCertificates::next(&mut tables, Some(&required)) => required = new,
-            () = until_own_object_changes(&follower) => {}
+            () = until_own_object_changes(&change_listener) => {}
             host = manager.orders.ended() => manager.pause(host, RETRY_DELAY),
             () = tokio::time::sleep(sleep) => {}
         }
@@ -83,7 +83,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: SharedPki, mut tables: GatewayTabl
     }
 }
 
-async fn until_own_object_changes(follower: &ChangeListener) {
+async fn until_own_object_changes(change_listener: &ChangeListener) {
     let matters = |(before, after): &States| {
         after.as_ref().or(before.as_ref()).is_some_and(|entry| {
             let name = entry.key.strip_prefix(NAMESPACE).and_then(|rest| rest.strip_prefix('/'));
@@ -92,7 +92,7 @@ async fn until_own_object_changes(follower: &ChangeListener) {
             name.is_some_and(|it| is_ingress || inputs.contains(&it) || it.starts_with(SECRET_PREFIX))
         })
     };
-    while follower.next().await.is_some_and(|changes| !changes.iter().any(matters)) {}
+    while change_listener.next().await.is_some_and(|changes| !changes.iter().any(matters)) {}
 }
 
 struct CertificateManager {
@@ -127,8 +127,8 @@ struct Plan {
 }
 
 impl CertificateManager {
-    fn pause(&mut self, host: String, pause: Duration) {
-        self.paused.insert(host, Instant::now() + pause);
+    fn pause(&mut self, host: String, delay: Duration) {
+        self.paused.insert(host, Instant::now() + delay);
     }
 
     /// Does the work that is due. Returns the time until the next call.

@@ -106,16 +106,16 @@ impl Snapshotter {
     /// Saves snapshots until the server stops. Start it before the tasks that write to the datastore.
     pub async fn run(self: Arc<Self>, recorder: Recorder, failures: Arc<LocalFailures>) {
         let timing = self.schedule.timing;
-        let mut pause = self.initial_delay().await;
+        let mut delay = self.initial_delay().await;
         self.key_manager.slot.wait().await;
 
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
 
-            pause = match self.save_if_needed().await {
-                Ok(pause) => {
+            delay = match self.save_if_needed().await {
+                Ok(delay) => {
                     failures.note_snapshot(None);
-                    pause
+                    delay
                 }
                 // An unavailable datastore is reported as a problem of its own.
                 Err(SnapshotError::Store(StoreError::Unavailable { .. })) if timing.is_automatic() => timing.retry(),

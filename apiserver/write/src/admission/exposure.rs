@@ -34,9 +34,9 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
     let servers = server_ports(registry);
     let additional = additional_ranges(&*registry.cache, settings.pods.addresses());
     for ip in new.external_ips() {
-        let place = ExposedAt::Address(ip);
+        let exposed_at = ExposedAt::Address(ip);
         let range = match ip {
-            _ if old.places.contains(&place) => None,
+            _ if old.places.contains(&exposed_at) => None,
             IpAddr::V4(ip) if settings.pods.contains(ip) => Some(format!("{}, the range of pods", settings.pods)),
             IpAddr::V4(ip) if settings.services.contains(ip) => {
                 Some(format!("{}, the range of Services", settings.services))
@@ -51,7 +51,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
 
         for port in new.ports.iter().filter(|port| port.protocol == "TCP") {
             let is_of_server = |server: &SocketAddr| server.ip() == ip && u64::from(server.port()) == port.number;
-            if servers.iter().any(is_of_server) && !old.wants(place, port) {
+            if servers.iter().any(is_of_server) && !old.wants(exposed_at, port) {
                 problems.push(format!(
                     "spec.externalIPs: found {ip} with the port {port}: an API server has it: want another address \
                          or port"
@@ -87,8 +87,8 @@ pub(super) fn external_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
 fn external_addresses_of(object: &Object) -> Vec<IpAddr> {
     let service = Service::of(object);
     let exposure = Exposure::with_spec(object, &service.spec);
-    let given = service.status.load_balancer.ingress.iter().filter_map(|entry| entry.ip.parse::<IpAddr>().ok());
-    exposure.external_ips().chain(given).collect()
+    let assigned = service.status.load_balancer.ingress.iter().filter_map(|entry| entry.ip.parse::<IpAddr>().ok());
+    exposure.external_ips().chain(assigned).collect()
 }
 
 /// The ports of the API servers that advertise an address, and not a name.
@@ -103,7 +103,7 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
     let mut problems = Vec::new();
     let in_node_port_range = |number: u64| u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number));
     for (index, port) in new.ports.iter().enumerate().filter(|(_, port)| in_node_port_range(port.number)) {
-        if new.places.iter().any(|&place| !old.wants(place, port) && is_on_nodes(registry, place))
+        if new.places.iter().any(|&exposed_at| !old.wants(exposed_at, port) && is_on_nodes(registry, exposed_at))
             && let Some(owner) = exposure::node_port_owner(&*registry.cache, &new.key, port)
         {
             problems.push(format!(
@@ -130,8 +130,8 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
     problems
 }
 
-fn is_on_nodes(registry: &Registry, place: ExposedAt) -> bool {
-    let ExposedAt::Address(ip) = place else { return exposure::is_balancer_on(&*registry.cache) };
+fn is_on_nodes(registry: &Registry, exposed_at: ExposedAt) -> bool {
+    let ExposedAt::Address(ip) = exposed_at else { return exposure::is_balancer_on(&*registry.cache) };
     let ip = ip.to_string();
     let nodes = registry.cache.all(Kind::Node);
     nodes.iter().filter_map(|node| node.object.as_node()).any(|node| node.address("InternalIP") == Some(ip.as_str()))

@@ -40,7 +40,7 @@ pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Res
     }
 
     let mut warnings = Vec::new();
-    let is_further_class = |other: &Arc<CachedObject>| {
+    let is_additional_class = |other: &Arc<CachedObject>| {
         let is_ours = other.typed::<IngressClass>().is_some_and(|class| class.spec.controller == CONTROLLER);
         is_ours && other.key != *name && other.key != CLASS
     };
@@ -52,7 +52,7 @@ pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Res
                 .map_err(|cause| ApiError::Invalid(format!("metadata.annotations[{ADDRESSES}]: {cause}")))?;
         }
         None if ![CLASS, "nginx", "traefik"].contains(&name.as_str())
-            || cache.all(Kind::IngressClass).iter().any(is_further_class) =>
+            || cache.all(Kind::IngressClass).iter().any(is_additional_class) =>
         {
             warnings.push(format!(
                 "the sites of the class {name} answer at all addresses of the nodes. An internal class needs the \

@@ -101,14 +101,14 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
     let spec = pod.spec();
     let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
     for container in spec.all_containers().chain(&debug) {
-        for helper in &spec.helpers {
+        for injected in &spec.helpers {
             let name = &container.name;
-            let source = &helper.source;
-            if helper.run_name == *name || helper.previous_run_name == *name {
+            let source = &injected.source;
+            if injected.run_name == *name || injected.previous_run_name == *name {
                 return Err(ApiError::Invalid(format!("spec: container {name:?}: want another name, {source} has it")));
             }
 
-            let is_of_sidecar = |name: &&String| helper.volumes.iter().any(|volume| volume.name == **name);
+            let is_of_sidecar = |name: &&String| injected.volumes.iter().any(|volume| volume.name == **name);
             if let Some(volume) = used_volumes(container).find(is_of_sidecar) {
                 return Err(ApiError::Invalid(format!(
                     "spec: container {name:?} uses the volume {volume:?} of {source}: want a volume of the pod itself"
@@ -128,10 +128,10 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
 pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result<(), ApiError> {
     // A sender with another annotation has an older state of the pod, or only the manifest.
     if old.meta().annotations.get(ANNOTATION) == new.meta().annotations.get(ANNOTATION) {
-        for helper in old.spec().current_helpers() {
-            let name = helper.name();
-            let source = &helper.source;
-            let (Some(sent), Some(stored)) = (new.spec().container(name), &helper.container) else { continue };
+        for injected in old.spec().current_helpers() {
+            let name = injected.name();
+            let source = &injected.source;
+            let (Some(sent), Some(stored)) = (new.spec().container(name), &injected.container) else { continue };
             let advice = || format!("container {name:?} comes from {source}, and changes only with that object");
             let amounts = |container: &Container| container.resources.clone().unwrap_or_default();
             if subresource == Subresource::Resize && amounts(sent) != amounts(stored) {
@@ -153,8 +153,8 @@ pub(crate) fn add_sources_to_error(mut error: ApiError, refused: &Object) -> Api
         ApiError::Denied(denial) => &mut denial.message,
         _ => return error,
     };
-    for helper in refused.as_pod().iter().flat_map(|pod| pod.spec().current_helpers()) {
-        *message += &format!("; container {:?} comes from {}", helper.name(), helper.source);
+    for injected in refused.as_pod().iter().flat_map(|pod| pod.spec().current_helpers()) {
+        *message += &format!("; container {:?} comes from {}", injected.name(), injected.source);
     }
     error
 }

@@ -102,7 +102,7 @@ impl WriteChain {
             return Ok(None);
         }
 
-        let new = change.apply(old, self.registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
+        let new = change.apply(old, self.registry.now()).map_err(|blocker| ApiError::Invalid(blocker.message))?;
         Ok((new != *old).then_some(new))
     }
 

@@ -156,8 +156,8 @@ impl Extensions {
             let input = Input { request: &review.request, namespace: &namespace, authorize: &authorize };
             timed(|| work(&bound.policy, &params, &input))
         };
-        let answer = run_blocking(move || on_large_stack(evaluate)).await?;
-        let (result, time) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
+        let response = run_blocking(move || on_large_stack(evaluate)).await?;
+        let (result, time) = response.map_err(|message| ApiError::Refused { code: 500, message })?;
         budget.count_run(time);
         Ok(result)
     }

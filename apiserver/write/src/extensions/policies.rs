@@ -190,9 +190,9 @@ impl Extensions {
         let namespace = self.namespace_object(&meta.namespace).await?;
         let authorize = self.authorizer(request.user);
         let before = std::mem::take(budget);
-        let answer =
+        let response =
             run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize, before))).await?;
-        let (decision, after) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
+        let (decision, after) = response.map_err(|message| ApiError::Refused { code: 500, message })?;
         *budget = after;
         apply_decision(decision, request, &meta.name)
     }

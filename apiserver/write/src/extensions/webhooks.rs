@@ -82,7 +82,7 @@ impl Extensions {
         payload: Payload<'_>,
     ) -> Result<(), ApiError> {
         let calls: Vec<_> = webhooks.iter().map(|webhook| self.call(webhook, request, payload)).collect();
-        timed(join_all(calls)).await.into_iter().try_for_each(|answer| answer.map(drop))
+        timed(join_all(calls)).await.into_iter().try_for_each(|response| response.map(drop))
     }
 
     /// Calls one webhook. Returns `None` if the webhook does not want the request, or has failed and is ignored.

@@ -445,7 +445,7 @@ fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
     if let Some((old, new)) =
         old.as_pod().zip(new.as_pod()).filter(|(old, new)| old.spec().helpers != new.spec().helpers)
     {
-        return new.spec().helpers.iter().any(|helper| old.spec().helper_run_as(&helper.run_name).is_none());
+        return new.spec().helpers.iter().any(|injected| old.spec().helper_run_as(&injected.run_name).is_none());
     }
     let has_pending_resize = |object: &Object| object.as_pod().is_some_and(|pod| resize::pending(pod).is_some());
     old.meta().generation != new.meta().generation || (has_pending_resize(old) && !has_pending_resize(new))

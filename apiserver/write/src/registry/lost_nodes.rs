@@ -90,10 +90,10 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     pod.meta_mut().traceparent = span.traceparent();
 
     // The pod keeps the injected sidecars that admission has seen. Their controller brings them up to date.
-    pod.spec_mut().helpers.retain(|helper| helper.role() == Role::Current);
-    for helper in &mut pod.spec_mut().helpers {
-        helper.earlier_restarts = 0;
-        helper.previous_run_name.clear();
+    pod.spec_mut().helpers.retain(|injected| injected.role() == Role::Current);
+    for injected in &mut pod.spec_mut().helpers {
+        injected.earlier_restarts = 0;
+        injected.previous_run_name.clear();
     }
 
     let mut object = kinds::ObjectDraft::from(Object::from(pod));

@@ -139,15 +139,15 @@ mod tests {
         let now = Time::default();
         for (cpu, at_once, after_report) in [("3", "2 3000", "3 3000"), ("1", "2 2000", "1 2000")] {
             let old = pod("2", None);
-            let answer = granted(&old, pod(cpu, Some(&old)), now);
-            assert_eq!(amounts(&answer), at_once);
-            assert!(answer.condition_true(resize::IN_PROGRESS));
+            let response = granted(&old, pod(cpu, Some(&old)), now);
+            assert_eq!(amounts(&response), at_once);
+            assert!(response.condition_true(resize::IN_PROGRESS));
 
-            let mut reported = answer.clone();
-            resize::keep_decision(&answer, reported.status_mut());
+            let mut reported = response.clone();
+            resize::keep_decision(&response, reported.status_mut());
             assert_eq!(amounts(&reported), after_report);
 
-            let waiting = deferred(&answer, pod("9", Some(&answer)), resize::DEFERRED, "", now);
+            let waiting = deferred(&response, pod("9", Some(&response)), resize::DEFERRED, "", now);
             assert_eq!(amounts(&waiting), after_report, "a later request must not take the grant back");
         }
     }

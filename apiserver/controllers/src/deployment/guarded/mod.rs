@@ -97,16 +97,16 @@ impl GuardedRollout {
 }
 
 /// Writes the record into the annotations of a Deployment, or removes it.
-pub(super) fn note_record(release: Option<&GuardedRollout>, annotations: &mut BTreeMap<String, String>) {
-    match release {
-        Some(release) => annotations.insert(RECORD.to_owned(), release.next.to_annotation()),
+pub(super) fn note_record(rollout: Option<&GuardedRollout>, annotations: &mut BTreeMap<String, String>) {
+    match rollout {
+        Some(rollout) => annotations.insert(RECORD.to_owned(), rollout.next.to_annotation()),
         None => annotations.remove(RECORD),
     };
 }
 
 /// Marks the ReplicaSet of a failed rollout. The annotation stays until that ReplicaSet is retried.
-pub(super) fn note_failure(release: Option<&GuardedRollout>, set: &str, annotations: &mut BTreeMap<String, String>) {
-    let Some(phase) = release.filter(|release| release.next.verdict.set == set).map(GuardedRollout::phase) else {
+pub(super) fn note_failure(rollout: Option<&GuardedRollout>, set: &str, annotations: &mut BTreeMap<String, String>) {
+    let Some(phase) = rollout.filter(|rollout| rollout.next.verdict.set == set).map(GuardedRollout::phase) else {
         return;
     };
     annotations.remove(FAILED_AS);
@@ -116,12 +116,12 @@ pub(super) fn note_failure(release: Option<&GuardedRollout>, set: &str, annotati
 /// Caps the ready pods that an unverified ReplicaSet reports. Helm 3 reads nothing else, and stops waiting when they
 /// reach [`Limits::min_available`].
 pub(super) fn note_ready_limit(
-    release: Option<&GuardedRollout>,
+    rollout: Option<&GuardedRollout>,
     set: &str,
     limits: &Limits,
     annotations: &mut BTreeMap<String, String>,
 ) {
-    match release.filter(|release| release.next.is_unverified(set)) {
+    match rollout.filter(|rollout| rollout.next.is_unverified(set)) {
         Some(_) => annotations.insert(READY_LIMIT.to_owned(), (limits.min_available() - 1).max(0).to_string()),
         None => annotations.remove(READY_LIMIT),
     };

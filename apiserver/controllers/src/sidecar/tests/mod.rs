@@ -167,17 +167,17 @@ impl World {
 }
 
 fn image_of(pod: &Pod) -> &str {
-    pod.spec().container("helper").map_or("", |helper| &helper.image)
+    pod.spec().container("helper").map_or("", |injected| &injected.image)
 }
 
 fn report(pod: &mut Pod, now: Time) {
-    let status = |helper: &PodHelper| {
-        let image = helper.container.as_ref().map_or("", |container| &container.image);
-        let gone = helper.role() != Role::Current;
+    let status = |injected: &PodHelper| {
+        let image = injected.container.as_ref().map_or("", |container| &container.image);
+        let gone = injected.role() != Role::Current;
         let ready = !gone && !matches!(image, "missing" | "unready") && pod.status().reason != "Rebooting";
-        let unready_since = pod.status().of_helper(helper).and_then(|it| it.unready_since).unwrap_or(now);
+        let unready_since = pod.status().of_helper(injected).and_then(|it| it.unready_since).unwrap_or(now);
         PodHelperStatus {
-            run_name: helper.run_name.clone(),
+            run_name: injected.run_name.clone(),
             gone,
             ready,
             unready_since: (!ready).then_some(unready_since),

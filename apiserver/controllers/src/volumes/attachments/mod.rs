@@ -131,11 +131,11 @@ impl AttachmentPlan {
         let name = attachment_name(csi, node);
         let volume_name = &volume.meta.name;
         let is_for_many_nodes = volume.is_for_many_nodes();
-        let is_in_way = |other: &&Attachment| other.node != *node && !(is_for_many_nodes && other.is_for_many_nodes);
+        let is_blocking = |other: &&Attachment| other.node != *node && !(is_for_many_nodes && other.is_for_many_nodes);
         let problem = if let Some(own) = present.iter().find(|attachment| attachment.meta.name == name) {
             let error = own.status.attach_error.as_ref().filter(|_| !own.status.attached);
             error.map(|error| format!("AttachVolume.Attach failed for volume {volume_name:?} : {}", error.message))
-        } else if let Some(other) = present.iter().find(is_in_way) {
+        } else if let Some(other) = present.iter().find(is_blocking) {
             Some(format!(
                 "Multi-Attach error for volume {volume_name:?}: only one node may use it, and it is attached to {}. \
                  If that machine is off, give its node the taint {}:NoExecute",

@@ -28,7 +28,8 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
         Fixture::new([plan(Kind::BackupPlan, spec, status), destination("", &Default::default()), claim])
     };
 
-    let of_care = |care| Fixture::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..care })]);
+    let with_maintenance =
+        |maintenance| Fixture::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..maintenance })]);
     let of_operation = |kind, fields| Fixture::new([object(kind, "shop", fields)]);
     let member = |absence| StoreMemberFacts { name: "b".into(), is_voter: true, absence };
     let saved = claim("a", |_| {});
@@ -50,10 +51,11 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
         BackupBlocked => of_plan("destination: b", "", saved),
         BackupSuspended => of_plan("suspend: true", "lastBackupAt: @900000", saved),
         ClaimNotBackedUp => of_plan("", "", claim("a", |data| data.backup_problem = "too deep".into())),
-        BackupDamaged => {
-            of_care(CareRecord { damage: [("shop".into(), "b is damaged".into())].into(), ..Default::default() })
-        }
-        BackupCareFailed => of_care(CareRecord { problem: "no disk".into(), ..Default::default() }),
+        BackupDamaged => with_maintenance(CareRecord {
+            damage: [("shop".into(), "b is damaged".into())].into(),
+            ..Default::default()
+        }),
+        BackupCareFailed => with_maintenance(CareRecord { problem: "no disk".into(), ..Default::default() }),
         ClaimLost => Fixture::new([lost(&saved)]),
         ClaimNearlyFull => {
             let full = FullFileSystem {

@@ -13,9 +13,13 @@ pub fn plan(kind: Kind, spec: &str, status: &str) -> Object {
     object(kind, namespace, &format!("spec: {{{}{spec}}}, status: {{{status}}}", String::from_iter(defaults)))
 }
 
-pub fn destination(spec: &str, care: &CareRecord) -> Object {
+pub fn destination(spec: &str, maintenance: &CareRecord) -> Object {
     let mut destination = object(Kind::BackupDestination, "", &format!("spec: {{{spec}}}"));
-    destination.meta_mut().expect("metadata").annotations.insert(CARE.into(), serde_json::json!(care).to_string());
+    destination
+        .meta_mut()
+        .expect("metadata")
+        .annotations
+        .insert(CARE.into(), serde_json::json!(maintenance).to_string());
     destination
 }
 
@@ -89,7 +93,7 @@ fn failed_or_overdue_maintenance_is_reported() {
     let days_ago = |days: i64| CareRecord { cared_at: Some(ago(days * DAY_S)), ..CareRecord::default() };
     let failed = CareRecord { problem: "no disk".into(), ..days_ago(0) };
     let damaged = CareRecord { damage: [("shop".into(), "b is damaged".into())].into(), ..days_ago(0) };
-    for (node, care, want) in [
+    for (node, maintenance, want) in [
         ("a", days_ago(1), ""),
         ("a", CareRecord::default(), ""),
         ("a", days_ago(4), "BackupCareFailed*has not run since 2026-01-06"),
@@ -99,7 +103,7 @@ fn failed_or_overdue_maintenance_is_reported() {
         ("a", damaged, "critical BackupDamaged/Backups/shop/a: b is damaged => minictl backup list --from a -n shop"),
     ] {
         let spec = format!("directory: {{node: {node}, path: /b}}");
-        Fixture::new([destination(&spec, &care)]).lists(want).put(destination(&spec, &days_ago(0))).lists("");
+        Fixture::new([destination(&spec, &maintenance)]).lists(want).put(destination(&spec, &days_ago(0))).lists("");
     }
 
     with_plan("", "phase: Failed, failures: 1, dueAt: @9000").put(destination("", &failed)).lists("BackupFailed");
