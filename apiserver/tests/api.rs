@@ -409,7 +409,7 @@ async fn a_well_known_namespace_is_created_on_first_use() {
         deleted.map_err(|status| status.to_string())
     })
     .await;
-    until_gone(&cluster.server, "Namespace", "", "kube-node-lease").await;
+    until_deleted(&cluster.server, "Namespace", "", "kube-node-lease").await;
 
     for name in ["default", "kube-node-lease"] {
         let mut first = pod("first", "1m", "1Mi");
@@ -457,7 +457,7 @@ async fn terminating_namespaces_delete_their_contents_and_reject_new_objects() {
     assert!(!marked.gone);
     let refused = objects.create(member("b")).await.expect_err("refused");
     assert!(matches!(refused.code(), Grpc::FailedPrecondition | Grpc::NotFound), "{refused}");
-    until_gone(&cluster.server, "Namespace", "", "team").await;
+    until_deleted(&cluster.server, "Namespace", "", "team").await;
     assert_eq!(objects.get(get("Pod", "team", "a")).await.expect_err("gone").code(), Grpc::NotFound);
     assert_eq!(objects.get(get("ConfigMap", "team", "m")).await.expect_err("gone").code(), Grpc::NotFound);
 }
@@ -494,7 +494,7 @@ async fn a_force_finalized_namespace_still_waits_for_its_pods() {
     let mut force = delete("Pod", "team", "a");
     force.grace_period_seconds = Some(0);
     objects.delete(force).await.expect("deleted");
-    until_gone(&cluster.server, "Namespace", "", "team").await;
+    until_deleted(&cluster.server, "Namespace", "", "team").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -766,7 +766,7 @@ async fn an_upgrade_deletes_no_pod_whose_owner_is_missing() {
     for name in ["new", "newer"] {
         let server = Server::start(config(&etcd)).await;
         create_pod(&server, exported(name)).await;
-        until_gone(&server, "Pod", "default", name).await;
+        until_deleted(&server, "Pod", "default", name).await;
         server.objects().await.get(get("Pod", "default", "old")).await.expect("the old pod stays");
         server.stop().await;
     }

@@ -317,14 +317,14 @@ async fn a_gang_acquires_a_claim_atomically_and_deletion_waits_for_its_last_pod(
         assert!(read(server, "data").await.is_ok(), "{name} still uses it");
         server.objects().await.delete(delete("Pod", "default", name)).await.expect("an orphan goes at once");
     }
-    until_gone(server, "PersistentVolumeClaim", "default", "data").await;
+    until_deleted(server, "PersistentVolumeClaim", "default", "data").await;
 
     // The protection finalizer does not block the deletion of an unused PVC.
     let mut foreign = claim("data");
     foreign.meta_mut().finalizers = vec!["kubernetes.io/pvc-protection".into()];
     server.objects().await.create(create(foreign)).await.expect("created");
     server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
-    until_gone(server, "PersistentVolumeClaim", "default", "data").await;
+    until_deleted(server, "PersistentVolumeClaim", "default", "data").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -353,7 +353,7 @@ async fn a_deleted_claim_without_its_protection_goes_when_its_pod_has_finished()
     assert!(read(server, "data").await.is_ok(), "the pod has not finished");
 
     server.objects().await.patch(patch("Pod", "user", r#"{"status":{"phase":"Succeeded"}}"#)).await.expect("ended");
-    until_gone(server, "PersistentVolumeClaim", "default", "data").await;
+    until_deleted(server, "PersistentVolumeClaim", "default", "data").await;
     server.objects().await.get(get("Pod", "default", "user")).await.expect("the pod stays");
 }
 
@@ -385,7 +385,7 @@ async fn a_claim_without_finalizers_still_waits_for_its_data_cleanup() {
     // The node has no agent that could remove the data, so the claim must stay.
     assert_eq!(read(server, "data").await.expect("it is still there").node(), Some("a"));
     server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
-    until_gone(server, "PersistentVolumeClaim", "default", "data").await;
+    until_deleted(server, "PersistentVolumeClaim", "default", "data").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -450,5 +450,5 @@ async fn a_reserved_volume_is_bound_and_stays_until_its_claim_is_gone() {
     let deleted = server.objects().await.delete(delete("PersistentVolume", "", "nas")).await.expect("marked");
     assert!(!deleted.into_inner().gone);
     server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
-    until_gone(server, "PersistentVolume", "", "nas").await;
+    until_deleted(server, "PersistentVolume", "", "nas").await;
 }

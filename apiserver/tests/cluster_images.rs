@@ -281,7 +281,7 @@ async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
     assert_eq!(read(server, 'f').await.expect_err("a blob of no image").code(), Code::NotFound);
 
     server.objects().await.delete(delete("Node", "", "old")).await.expect("deleted");
-    until_gone(server, "Node", "", "old").await;
+    until_deleted(server, "Node", "", "old").await;
     let mut images = ImagesClient::new(server.channel().await);
     images.remove(ImageRemoveRequest { nodes: vec!["a".into()], images: vec!["web:1".into()] }).await.expect("removed");
     assert_eq!(stored(server).await.expect("a removal on one node leaves the image"), before);

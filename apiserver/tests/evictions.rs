@@ -168,7 +168,7 @@ async fn a_budget_counts_the_replicas_of_a_deployment() {
     objects.evict(evict("a")).await.expect("one may go");
     let at_once = DeleteRequest { grace_period_seconds: Some(0), ..delete("Pod", "default", "a") };
     objects.delete(at_once).await.expect("deleted");
-    until_gone(server, "Pod", "default", "a").await;
+    until_deleted(server, "Pod", "default", "a").await;
     let refused = objects.evict(evict("b")).await.expect_err("the first one is not replaced yet");
     assert!(refused.message().contains("needs 2 healthy pods and has 2 currently"), "{}", refused.message());
 }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::support::{
-    Cluster, Server, config, create, create_pod, delete, eventually, get, list, node, pod, register, until_gone,
+    Cluster, Server, config, create, create_pod, delete, eventually, get, list, node, pod, register, until_deleted,
 };
 
 /// The table that an agent has received.
@@ -122,7 +122,7 @@ pub async fn patch(server: &Server, kind: &str, key: &str, change: Json) {
 pub async fn remove(server: &Server, kind: &str, key: &str) {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     server.objects().await.delete(delete(kind, namespace, name)).await.expect("the object is deleted");
-    until_gone(server, kind, namespace, name).await;
+    until_deleted(server, kind, namespace, name).await;
 }
 
 /// Waits until the field at a JSON pointer has a value.

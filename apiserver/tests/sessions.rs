@@ -144,7 +144,7 @@ impl Agent {
     }
 
     /// Waits until the server has reported that a pod is gone. This message may have arrived before an acknowledgement.
-    async fn until_pod_gone(&mut self, name: &str) {
+    async fn until_pod_deleted(&mut self, name: &str) {
         while !self.gone.iter().any(|gone| gone == name) {
             if let server_message::Message::PodGone(gone) = self.next_message().await {
                 self.gone.push(gone.name);
@@ -277,7 +277,7 @@ async fn a_session_carries_the_full_pod_lifecycle() {
     assert_eq!(stored_pod(server, "late").await.expect("there").status().phase, "Failed", "an ended pod stays so");
     assert_eq!(agent.report(&late, "Failed", 4, true).await, "");
     assert_eq!(stored_pod(server, "late").await.expect_err("gone"), Grpc::NotFound);
-    agent.until_pod_gone("late").await;
+    agent.until_pod_deleted("late").await;
     assert_eq!(used_pods(&cluster, "n1").await, 1, "nothing is given back twice");
 
     // After a forced deletion, the server informs the agent and refuses later reports about the pod.
@@ -285,7 +285,7 @@ async fn a_session_carries_the_full_pod_lifecycle() {
     force.grace_period_seconds = Some(0);
     assert!(server.objects().await.delete(force).await.expect("deleted").into_inner().gone);
     assert_eq!(used_pods(&cluster, "n1").await, 0);
-    agent.until_pod_gone("early").await;
+    agent.until_pod_deleted("early").await;
     let refused = agent.report(&early, "Running", 1, false).await;
     assert!(refused.contains("does not exist"), "{refused}");
 }

@@ -187,7 +187,7 @@ async fn a_volume_for_one_node_goes_to_the_next_only_when_it_is_detached() {
     let taint = json!({"key": node_loss::OUT_OF_SERVICE, "effect": "NoExecute"});
     patch(server, "Node", "b", json!({"spec": {"taints": [taint]}})).await.unwrap();
     until(server, 0, ATTACHMENT, r#""nodeName":"b""#).await;
-    until_gone(server, "Pod", "default", "new").await;
+    until_deleted(server, "Pod", "default", "new").await;
     server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
     until(server, 0, ATTACHMENT, "").await;
 }

@@ -21,7 +21,7 @@ pub struct ProblemSnapshot<'a> {
     /// The most severe first.
     pub problems: &'a [Problem],
     /// The ids of problems that are not in the list, but may still exist.
-    pub undecided: &'a [String],
+    pub unconfirmed: &'a [String],
     /// Whether the list is complete, so that all other problems are resolved.
     pub is_certain: bool,
     /// A problem as the team of a namespace sees it, if it concerns that team.
@@ -57,14 +57,14 @@ impl TargetProblems {
     pub fn new(target: &AlarmTarget, list: ProblemSnapshot<'_>) -> TargetProblems {
         let mut findings = TargetProblems { is_certain: list.is_certain, ..TargetProblems::default() };
         let namespaces = &target.spec.namespaces;
-        for id in list.undecided {
-            findings.lasting.insert(alarm_id(id, ""));
-            findings.lasting.extend(namespaces.iter().map(|namespace| alarm_id(id, namespace)));
+        for id in list.unconfirmed {
+            findings.lasting.insert(alert_id(id, ""));
+            findings.lasting.extend(namespaces.iter().map(|namespace| alert_id(id, namespace)));
         }
 
         for problem in list.problems {
-            findings.lasting.insert(alarm_id(&problem.id, ""));
-            findings.lasting.extend(problem.affected_pods.keys().map(|namespace| alarm_id(&problem.id, namespace)));
+            findings.lasting.insert(alert_id(&problem.id, ""));
+            findings.lasting.extend(problem.affected_pods.keys().map(|namespace| alert_id(&problem.id, namespace)));
 
             // A target could only be notified of its own failure once that is over.
             if problem.object_kind == Kind::AlarmTarget.name() && problem.name == target.metadata.name {
@@ -72,11 +72,11 @@ impl TargetProblems {
             }
 
             if namespaces.is_empty() || namespaces.contains(&problem.namespace) {
-                findings.add(target, alarm_id(&problem.id, ""), problem);
+                findings.add(target, alert_id(&problem.id, ""), problem);
             } else if problem.namespace.is_empty() {
                 for namespace in namespaces {
                     if let Some(seen) = (list.in_namespace)(problem, namespace) {
-                        findings.add(target, alarm_id(&problem.id, namespace), &seen);
+                        findings.add(target, alert_id(&problem.id, namespace), &seen);
                     }
                 }
             }
@@ -116,6 +116,6 @@ impl TargetProblems {
 }
 
 /// `team` is the namespace that is notified of a cluster-level problem, and is otherwise empty.
-fn alarm_id(problem_id: &str, team: &str) -> String {
+fn alert_id(problem_id: &str, team: &str) -> String {
     format!("{:016x}", fnv1a(problem_id.bytes().chain([0]).chain(team.bytes())))
 }

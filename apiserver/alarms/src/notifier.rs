@@ -44,9 +44,9 @@ pub struct NotifierInputs<'a> {
     /// Whether the datastore refuses new objects.
     pub is_store_full: bool,
     /// The age of the summary of the server that the target names as its sender; `None` if there is no summary.
-    pub sender_summary: Option<Duration>,
+    pub sender_heartbeat_age: Option<Duration>,
     /// The same for this server. The servers of a cluster without nodes write no summaries.
-    pub own_summary: Option<Duration>,
+    pub own_heartbeat_age: Option<Duration>,
 }
 
 /// The thing to do next.
@@ -251,15 +251,16 @@ impl Notifier {
         let alarms = self.tracker.alarms.clone();
         let status = AlarmTargetStatus { sender, alarms, ..self.status.clone() };
         // Without summaries, the servers would take an idle target from each other again and again.
-        let claims = status != self.stored || inputs.own_summary.is_some() || self.tracker.due(self.unit()).is_some();
+        let claims =
+            status != self.stored || inputs.own_heartbeat_age.is_some() || self.tracker.due(self.unit()).is_some();
         if claims { AlarmTargetStatus { sender: self.id.clone(), ..status } } else { status }
     }
 
     fn has_other_sender(&self, inputs: &NotifierInputs<'_>) -> bool {
         let sender = &self.stored.sender;
-        let lags = |age: Duration| age.saturating_sub(inputs.own_summary.unwrap_or_default()) > self.grace;
+        let lags = |age: Duration| age.saturating_sub(inputs.own_heartbeat_age.unwrap_or_default()) > self.grace;
         let is_alive =
-            inputs.sender_summary.is_some_and(|age| age < FULL_STORE_SENDER_GRACE.max(self.grace) && !lags(age));
+            inputs.sender_heartbeat_age.is_some_and(|age| age < FULL_STORE_SENDER_GRACE.max(self.grace) && !lags(age));
         !sender.is_empty() && *sender != self.id && (is_alive || inputs.now.running < self.defers_until)
     }
 

@@ -43,10 +43,10 @@ fn our_requests() -> Vec<AlertRequest> {
     let mut requests = Vec::new();
     for second in 0..900_u32 {
         let problems = &problems[second as usize / 300..];
-        let list = ProblemSnapshot { problems, undecided: &[], is_certain: true, in_namespace: |_, _| None };
+        let list = ProblemSnapshot { problems, unconfirmed: &[], is_certain: true, in_namespace: |_, _| None };
         let now = at(second);
         let findings = TargetProblems::new(&target, list);
-        let (lacks_store, is_store_full, sender_summary, own_summary) = Default::default();
+        let (lacks_store, is_store_full, sender_heartbeat_age, own_heartbeat_age) = Default::default();
         let target = &mut target;
         let findings = &findings;
         let secret = Ok(1);
@@ -58,8 +58,8 @@ fn our_requests() -> Vec<AlertRequest> {
             secret,
             lacks_store,
             is_store_full,
-            sender_summary,
-            own_summary,
+            sender_heartbeat_age,
+            own_heartbeat_age,
         }) {
             NotifierStep::Wait(_) => {}
             NotifierStep::Save(status) => {

@@ -107,7 +107,7 @@ impl<'a> CertificatePlanner<'a> {
     /// The CA that an API server may ask for a host's certificate.
     #[must_use]
     pub fn usable_acme(&self, host: &str) -> Option<&'a AcmeSettings> {
-        self.settings.acme_for(host).filter(|acme| self.obstacle(acme, host).is_none())
+        self.settings.acme_for(host).filter(|acme| self.blocker(acme, host).is_none())
     }
 
     /// The record with a new certificate, from the cluster's CA or self-signed.
@@ -211,7 +211,7 @@ impl<'a> CertificatePlanner<'a> {
     }
 
     /// The reason why an order would fail or do harm.
-    fn obstacle(&self, acme: &AcmeSettings, host: &str) -> Option<String> {
+    fn blocker(&self, acme: &AcmeSettings, host: &str) -> Option<String> {
         if !self.settings.problems.is_empty() {
             return Some(format!(
                 "nothing is ordered while the ConfigMap {SETTINGS} has an invalid value; see its events"
@@ -261,7 +261,7 @@ impl<'a> CertificatePlanner<'a> {
 
     fn problem(&self, record: &CertificateRecord) -> Option<String> {
         let acme = self.settings.acme_for(&record.host)?;
-        if let Some(blocker) = self.obstacle(acme, &record.host) {
+        if let Some(blocker) = self.blocker(acme, &record.host) {
             return Some(blocker);
         }
 

@@ -233,7 +233,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
         Some(format!("no automatic failover: only {heard} of {} nodes are heard", nodes.len()))
     } else if !is_reachable(cluster.cache(), &copy.node) {
         Some(format!("no automatic failover: node {}, which has the copy, is not heard", copy.node))
-    } else if let Some(why) = ClaimGroup::moving(cluster.cache(), claim).host_path_obstacle(&copy.node) {
+    } else if let Some(why) = ClaimGroup::moving(cluster.cache(), claim).host_path_blocker(&copy.node) {
         Some(format!("no automatic failover: {why}"))
     } else {
         let oldest = idle::oldest_copy(cluster, &group.claims, &copy.node).await?;

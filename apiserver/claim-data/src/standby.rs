@@ -221,7 +221,7 @@ pub async fn round_with(
     let mut round = Round { cluster, source, target, scope, progress, members };
     let snapshot = cluster.while_reachable(&[source, target], round.copy()).await?;
 
-    let no_failover = failover_obstacle(cluster, &ClaimGroup::of(cluster.cache(), group.claims.clone()));
+    let no_failover = failover_blocker(cluster, &ClaimGroup::of(cluster.cache(), group.claims.clone()));
     let copy = Standby { node: target.to_owned(), snapshot, time: now.into() };
     cluster
         .change_claims(&group.claims, &[], |position, claim| {
@@ -231,7 +231,7 @@ pub async fn round_with(
 }
 
 /// Why the group's PVCs must not fail over; empty if they may.
-fn failover_obstacle(cluster: &Cluster, group: &ClaimGroup) -> String {
+fn failover_blocker(cluster: &Cluster, group: &ClaimGroup) -> String {
     let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let node = cluster.node_state(source).node;
 
@@ -245,7 +245,7 @@ pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> JobResult<bool> {
     let data = claim.data();
     let nodes: BTreeSet<String> = group.claims.iter().filter_map(|member| Some(member.data().standby?.node)).collect();
 
-    Ok(nodes.len() == 1 && (!data.fails_over() || data.no_failover == failover_obstacle(cluster, &group)))
+    Ok(nodes.len() == 1 && (!data.fails_over() || data.no_failover == failover_blocker(cluster, &group)))
 }
 
 /// See [`Work::Snapshot`]. Returns the snapshot number that they share.

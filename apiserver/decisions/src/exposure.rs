@@ -301,7 +301,7 @@ fn named_address(service: &Object, spec: &ServiceSpec) -> String {
 /// Whether a Service may be exposed on the nodes or at an external IP. This is much faster than making its
 /// [`Exposure`].
 #[must_use]
-pub fn may_have_places(service: &Service) -> bool {
+pub fn may_be_exposed(service: &Service) -> bool {
     service.spec.may_have_external_addresses()
 }
 

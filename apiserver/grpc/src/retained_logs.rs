@@ -8,19 +8,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 /// The `KeptLogs` gRPC service.
-pub struct KeptLogsApi(pub DeletedPodLogs);
+pub struct RetainedLogsApi(pub DeletedPodLogs);
 
 type LogsStream = ReceiverStream<Result<LogChunk, Status>>;
 
 grpc_service! {
-    impl KeptLogs for KeptLogsApi {
+    impl KeptLogs for RetainedLogsApi {
         type LogsStream;
         fn find(FindGonePodsRequest) -> GonePodList;
         fn logs(GonePodLogsRequest) -> LogsStream;
     }
 }
 
-impl KeptLogsApi {
+impl RetainedLogsApi {
     async fn find(&self, request: Request<FindGonePodsRequest>) -> Result<Response<GonePodList>, Status> {
         let user = Caller::of(&request).user;
         Ok(Response::new(self.0.find(&user, request.into_inner()).await?))

@@ -53,7 +53,7 @@ pub struct Settings {
     /// The header `Strict-Transport-Security` of the hosts that ask for HTTPS.
     pub hsts: Hsts,
     /// `NAMESPACE/NAME` of the Services that all namespaces may use as their external auth server.
-    pub login_servers: BTreeSet<String>,
+    pub auth_servers: BTreeSet<String>,
     /// The list of the namespaces whose backends may have `hostNetwork`.
     pub host_network_namespaces: String,
     /// The nodes that run a gateway.
@@ -175,7 +175,7 @@ impl Settings {
                 "outside-backends" if value == "allow" => settings.allows_outside_backends = true,
                 "outside-backends" if !value.is_empty() => refuse("allow, or remove the key"),
                 "shared-gateways" => settings.shared_gateways = keys(value, "Gateway", &mut refuse),
-                "login-servers" => settings.login_servers = keys(value, "Service", &mut refuse),
+                "login-servers" => settings.auth_servers = keys(value, "Service", &mut refuse),
                 "host-network-backends" if text::items(value).all(|item| item == "*" || text::is_name(item)) => {
                     value.clone_into(&mut settings.host_network_namespaces);
                 }

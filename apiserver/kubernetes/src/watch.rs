@@ -195,7 +195,7 @@ impl Watch {
             };
             if let Some((kind, mut object)) = event.filter(|_| self.known_revision.take() != Some(revision)) {
                 if kind == Type::Deleted {
-                    self.mark_if_gone(&mut object);
+                    self.mark_if_deleted(&mut object);
                 }
 
                 out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());
@@ -215,7 +215,7 @@ impl Watch {
 
     /// Kubernetes marks every pod for deletion before it removes the pod. minipod saves that write if it can remove the
     /// pod at once. A pod that has only left the selector stays as it is.
-    fn mark_if_gone(&self, object: &mut Object) {
+    fn mark_if_deleted(&self, object: &mut Object) {
         if object.as_pod().is_none() || object.meta().deletion_timestamp.is_some() {
             return;
         }

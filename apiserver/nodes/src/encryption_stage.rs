@@ -95,7 +95,7 @@ impl StageStep {
         // Nothing depends on the WireGuard interfaces before the nodes send through them.
         if self.wanted != EncryptionStage::Off {
             let counted = nodes.iter().filter(|node| !(self.ignores_absent_nodes && is_absent(node)));
-            let obstacles: Vec<String> = counted.filter_map(|node| self.obstacle(node, is_upwards)).collect();
+            let obstacles: Vec<String> = counted.filter_map(|node| self.blocker(node, is_upwards)).collect();
             let more = obstacles.len().saturating_sub(MAX_NAMED);
             reasons.extend(obstacles.into_iter().take(MAX_NAMED));
             reasons.extend((more > 0).then(|| format!("further nodes that are not ready for this step: {more}")));
@@ -105,7 +105,7 @@ impl StageStep {
     }
 
     /// Why this node keeps the cluster from taking the step.
-    fn obstacle(self, node: &Node, is_upwards: bool) -> Option<String> {
+    fn blocker(self, node: &Node, is_upwards: bool) -> Option<String> {
         let name = node.name();
         let reached = node.encryption_stage();
         let is_too_old = is_upwards && !node.can_encrypt();

@@ -20,7 +20,7 @@ use minipod_proto::{
 const KEY_PREFIX: &str = "/minipod/lastlines/";
 const LINES: i64 = 20;
 /// Longer output is truncated to its last bytes.
-const KEPT_BYTES: usize = 8 << 10;
+const MAX_SAVED_BYTES: usize = 8 << 10;
 const READ_BYTES: i64 = 1 << 20;
 /// The rollback waits for the node, so a hung node must not block it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,7 +126,7 @@ async fn of_run(tunnels: &Tunnels, pod: &Pod, container: &str, previous: bool) -
     while let Some(frame) = tunnel.next().await.ok()? {
         if let Frame::Data(data) = frame {
             lines.extend_from_slice(&data);
-            lines.drain(..lines.len().saturating_sub(KEPT_BYTES));
+            lines.drain(..lines.len().saturating_sub(MAX_SAVED_BYTES));
         }
     }
 

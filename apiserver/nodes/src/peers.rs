@@ -91,15 +91,15 @@ fn for_others(address: &str) -> Option<IpAddr> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical()).filter(|address| ip::is_routable(*address))
 }
 
-/// Fills in the API server's fields of a node that registers from the address `source`. `known` is the stored node.
+/// Fills in the API server's fields of a node that registers from the address `source`. `stored` is the stored node.
 pub(crate) fn record_registration(
     submitted: &mut Node,
-    known: Option<&Node>,
+    stored: Option<&Node>,
     source: Option<IpAddr>,
     servers: &[String],
 ) {
     let is_local = source.is_some_and(ip::routes_to_this_host);
-    let has_api_server = known.and_then(Node::network).is_some_and(|network| network.has_api_server)
+    let has_api_server = stored.and_then(Node::network).is_some_and(|network| network.has_api_server)
         || (is_local && control_plane::names_this_machine(submitted, servers));
     let registered_from = source.map(|source| source.to_string()).unwrap_or_default();
     // A connection from this machine may have come through a proxy, so its address says nothing about the node.

@@ -31,7 +31,7 @@ pub struct PolicyTables {
     /// The current table.
     pub table: watch::Receiver<PolicyTable>,
     /// Says how many changes of policies the cache has seen.
-    pub follower: Arc<ChangeListener>,
+    pub change_listener: Arc<ChangeListener>,
 }
 
 /// The policies and their last changes.
@@ -138,7 +138,7 @@ impl AgentPolicies {
     /// The messages that must go before the pods that the session has received from the cache. They have all policies
     /// that the cache has seen by now. This waits only if a policy has changed a moment ago.
     pub(super) async fn before_pods(&mut self) -> Vec<Bytes> {
-        let wanted = self.tables.follower.policy_changes();
+        let wanted = self.tables.change_listener.policy_changes();
         // The sender is dropped only when the server shuts down.
         if self.tables.table.wait_for(|table| table.policy_changes >= wanted).await.is_err() {
             std::future::pending::<()>().await;

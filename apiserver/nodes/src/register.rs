@@ -77,14 +77,14 @@ impl Registrar {
         request: RegisterRequest,
         source: Option<IpAddr>,
     ) -> Result<RegisterResponse, ApiError> {
-        let given = request.node.as_ref().ok_or_else(|| ApiError::Invalid("node: missing".into()))?;
-        let name = given.meta().name.clone();
+        let submitted = request.node.as_ref().ok_or_else(|| ApiError::Invalid("node: missing".into()))?;
+        let name = submitted.meta().name.clone();
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
         let stage = encryption_stage::read(&self.registry.storage).await?.stage;
 
-        if stage.sends_encrypted() && given.network().is_none() {
+        if stage.sends_encrypted() && submitted.network().is_none() {
             return Err(ApiError::Precondition(format!(
                 "this cluster encrypts the network between its nodes, and the agent of node {name} is too old for \
                  that: upgrade minipod on that machine, or run `minictl network decrypt`"
@@ -98,7 +98,7 @@ impl Registrar {
 
         // A restored datastore may predate network encryption. A node's report must not raise the cluster's encryption
         // stage.
-        if stage == EncryptionStage::Off && given.encryption_stage().sends_encrypted() && !is_of_other_cluster {
+        if stage == EncryptionStage::Off && submitted.encryption_stage().sends_encrypted() && !is_of_other_cluster {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
             self.chain.recorder.of_node(node.meta(), ("Warning", "EncryptionOff", message.to_owned()));
@@ -131,33 +131,33 @@ impl Registrar {
         let previous_index = cidr.index(&request.pod_cidr);
         for _ in 0..ATTEMPTS {
             let existing = self.registry.read(Kind::Node, name).await?;
-            let known = existing.as_ref().and_then(|entry| entry.object.as_node());
-            if let Some(known) = known
-                && let Some(refusal) = duplicates::rejection_reason(known, request, self.agent_contact(name))
+            let stored = existing.as_ref().and_then(|entry| entry.object.as_node());
+            if let Some(stored) = stored
+                && let Some(refusal) = duplicates::rejection_reason(stored, request, self.agent_contact(name))
             {
-                self.chain.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
+                self.chain.recorder.of_node(stored.meta(), ("Warning", "NameTaken", refusal.clone()));
                 return Err(ApiError::Precondition(refusal));
             }
 
             if let Some(claimed) = request.node.as_ref().and_then(Node::network) {
                 let table = self.routes.borrow().clone();
-                peers::check(name, claimed, known.and_then(Node::network), table.as_deref())?;
+                peers::check(name, claimed, stored.and_then(Node::network), table.as_deref())?;
             }
 
             self.sessions.record_contact(name);
-            let is_other = is_of_other_cluster(cluster, known, request);
-            let mut given = node_from_request(request, is_other, self.registry.now());
-            peers::record_registration(&mut given, known, source, &self.sessions.running_servers());
-            if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
-                return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
+            let is_other = is_of_other_cluster(cluster, stored, request);
+            let mut submitted = node_from_request(request, is_other, self.registry.now());
+            peers::record_registration(&mut submitted, stored, source, &self.sessions.running_servers());
+            if let Some(node) = stored.filter(|node| !node.spec().pod_cidr.is_empty()) {
+                return Ok((self.refresh(name, &submitted, &node.spec().pod_cidr).await?, is_other));
             }
 
             let (range, claim) = self.range(cidr, name, previous_index).await?;
             if existing.is_some() {
-                return Ok((self.refresh(name, &given, &range).await?, is_other));
+                return Ok((self.refresh(name, &submitted, &range).await?, is_other));
             }
 
-            match self.create(&given, &range, claim).await {
+            match self.create(&submitted, &range, claim).await {
                 // Another call has created the node first, or another node has taken over the range because this node
                 // did not exist yet.
                 Err(ApiError::Exists { .. } | ApiError::Stale { .. }) => self.ranges.forget(),
@@ -178,8 +178,8 @@ impl Registrar {
     }
 
     /// Creates the Node object. The guard `claim` makes the write fail if another node has taken over the range.
-    async fn create(&self, given: &Node, range: &str, claim: Guard) -> Result<Object, ApiError> {
-        let mut node = given.clone();
+    async fn create(&self, submitted: &Node, range: &str, claim: Guard) -> Result<Object, ApiError> {
+        let mut node = submitted.clone();
         let meta = node.metadata.get_or_insert_default();
         meta.resource_version.clear();
         // With a finalizer, a node could keep its certificate after its deletion.
@@ -194,7 +194,7 @@ impl Registrar {
         control_plane::labelled(&node, &self.sessions.running_servers(), &self.registry.cache).unwrap_or(node)
     }
 
-    async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
+    async fn refresh(&self, name: &str, submitted: &Node, range: &str) -> Result<Object, ApiError> {
         let now = self.registry.now();
         let mut outage_seconds = None;
         let mut was_shut_down = false;
@@ -206,15 +206,15 @@ impl Registrar {
 
             // Labels and annotations that users have added stay.
             let meta = node.metadata.get_or_insert_default();
-            meta.labels.extend(given.meta().labels.clone());
-            meta.annotations.extend(given.meta().annotations.clone());
+            meta.labels.extend(submitted.meta().labels.clone());
+            meta.annotations.extend(submitted.meta().annotations.clone());
             if node.spec().pod_cidr.is_empty() {
                 node.spec_mut().pod_cidr = range.to_owned();
                 node.spec_mut().pod_cidrs = vec![range.to_owned()];
             }
 
             mark_if_outside(&mut node, self.registry.settings.get().pods);
-            let status = crate::extended_resources::with_added(given.status().clone(), old_node);
+            let status = crate::extended_resources::with_added(submitted.status().clone(), old_node);
             node.status = Some(connected_status(status, Some(old_node.status()), now));
             minipod_proto::node_loss::clear_unreachable(&mut node);
             sync_pressure_taints(&mut node, now);
@@ -310,16 +310,16 @@ impl Registrar {
     /// Reads all ranges with an owner.
     async fn allocated_ranges(&self) -> Result<RangeOwners, ApiError> {
         let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
-        let mut given = RangeOwners::new();
+        let mut submitted = RangeOwners::new();
         for item in items {
             if let keys::ParsedKey::PodCidr(index) = keys::parse(&item.key)
                 && let Ok(index) = index.parse::<u32>()
             {
-                given.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));
+                submitted.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));
             }
         }
 
-        Ok(given)
+        Ok(submitted)
     }
 }
 
@@ -355,8 +355,8 @@ fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> No
 pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeStatus>, now: Time) -> NodeStatus {
     if !reported.conditions.iter().any(|condition| condition.r#type == "Ready") {
         // Keeps the transition time of the stored condition.
-        let known = before.and_then(|status| status.conditions.iter().find(|condition| condition.r#type == "Ready"));
-        reported.conditions.extend(known.cloned());
+        let stored = before.and_then(|status| status.conditions.iter().find(|condition| condition.r#type == "Ready"));
+        reported.conditions.extend(stored.cloned());
         reported.set_condition("Ready", "True", outage::CONNECTED_REASON, outage::CONNECTED_MESSAGE, now);
     }
 

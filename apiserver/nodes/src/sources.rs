@@ -118,7 +118,7 @@ impl Sources {
 
         let mut gone = std::mem::take(&mut self.released);
         gone.retain(|source| self.sent_revision.remove(source).is_some());
-        gone.into_iter().map(|(kind, key)| gone_message(kind, &key)).collect()
+        gone.into_iter().map(|(kind, key)| deletion_message(kind, &key)).collect()
     }
 
     /// Waits for the next changes of needed objects. Cancel safe, as [`Subscription::next`] is.
@@ -153,7 +153,7 @@ impl Sources {
             }
 
             self.sent_revision.remove(&source)?;
-            return Some(gone_message(kind, &entry.key));
+            return Some(deletion_message(kind, &entry.key));
         }
 
         self.message_if_newer(kind, &entry)
@@ -207,7 +207,7 @@ fn namespace_of(key: &str) -> &str {
     key.split_once('/').map_or("", |(namespace, _)| namespace)
 }
 
-fn gone_message(kind: Kind, key: &str) -> EncodedMessage {
+fn deletion_message(kind: Kind, key: &str) -> EncodedMessage {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     let gone = SourceGone { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
     plain(server_message::Message::SourceGone(gone))

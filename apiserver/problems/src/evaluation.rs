@@ -73,7 +73,7 @@ pub(crate) struct Evaluation<'a> {
     pub before: &'a BTreeMap<ProblemId, Observation>,
     pub found: BTreeMap<ProblemId, Observation>,
     /// The failures that are too recent to be problems, from [`Evaluation::report_early`].
-    pub young: BTreeMap<ProblemId, Problem>,
+    pub early_reports: BTreeMap<ProblemId, Problem>,
     /// The earliest time at which a rule would decide otherwise.
     pub next_ms: Option<i64>,
 }
@@ -110,7 +110,7 @@ impl Evaluation<'_> {
     /// problem list.
     pub fn report_early(&mut self, problem: &Problem) {
         if problem.id.kind.is_reported_early() {
-            self.young.insert(problem.id.clone(), problem.clone());
+            self.early_reports.insert(problem.id.clone(), problem.clone());
         }
     }
 

@@ -29,10 +29,10 @@ pub struct ProblemReport {
     pub problems: Vec<Problem>,
     /// Early reports: failures of certain kinds that are too recent to be problems, for objects without a problem.
     /// Their `since` is not set.
-    pub young: Vec<Problem>,
+    pub early_reports: Vec<Problem>,
     /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a state
     /// was a problem before, perhaps at another API server, then that problem is not resolved. The list is sorted.
-    pub undecided: Vec<ProblemId>,
+    pub unconfirmed: Vec<ProblemId>,
     /// The undecided states that were there at the tracker's first evaluation, and whose start no object records. They
     /// may have lasted for weeks.
     pub unproven: Vec<ProblemId>,
@@ -137,7 +137,7 @@ impl ProblemTracker {
         let found = BTreeMap::new();
         let holds_back = false;
         let next_ms = None;
-        let young = BTreeMap::new();
+        let early_reports = BTreeMap::new();
         let mut evaluation = Evaluation {
             view,
             facts,
@@ -149,7 +149,7 @@ impl ProblemTracker {
             holds_back,
             before,
             found,
-            young,
+            early_reports,
             next_ms,
         };
         cases::find(&self.suspects, view, &mut evaluation);
@@ -161,21 +161,22 @@ impl ProblemTracker {
         let is_settled = evaluation.has_come_ms(timers.steady_since_ms + time_scale.ms(SETTLE_S));
         let holds_back = evaluation.holds_back;
         let reevaluate_at = evaluation.next_ms.map(Time::from_unix_ms);
-        let early = evaluation.young;
+        let early = evaluation.early_reports;
         self.observations = evaluation.found;
 
         let mut problems: Vec<Problem> = self.observations.values().filter_map(|found| found.listed.clone()).collect();
         problems.sort_by_key(|problem| (problem.severity, problem.since.unix_ms()));
         let listed = BTreeSet::from_iter(problems.iter().map(|problem| &problem.id.object));
-        let young = early.into_values().filter(|fault| !listed.contains(&fault.id.object)).collect();
-        let undecided = self.observations.iter().filter(|(_, found)| found.listed.is_none()).map(|(id, _)| id.clone());
+        let early_reports = early.into_values().filter(|fault| !listed.contains(&fault.id.object)).collect();
+        let unconfirmed =
+            self.observations.iter().filter(|(_, found)| found.listed.is_none()).map(|(id, _)| id.clone());
         let undated = self.observations.iter().filter(|(_, found)| found.delay == Delay::Undated && !found.has_begun);
         let unproven =
             undated.filter(|(_, found)| found.since_ms <= self.first_evaluation_ms).map(|(id, _)| id.clone());
         ProblemReport {
             problems,
-            young,
-            undecided: undecided.collect(),
+            early_reports,
+            unconfirmed: unconfirmed.collect(),
             unproven: unproven.collect(),
             is_settled,
             holds_back,

@@ -67,9 +67,9 @@ impl Warnings {
     /// A warning stays while it can be counted again. That of a suspect pod outlives its event, because a node repeats
     /// it less and less often.
     pub fn forget_old(&mut self, timers: Timers, is_suspect: impl Fn(&ProblemObject) -> bool) {
-        const KEPT_MS: i64 = 3_600_000;
+        const RETENTION_MS: i64 = 3_600_000;
         self.0.retain(|_, warning| match warning.is_refusal {
-            true => !timers.is_ahead(warning.last_ms) && timers.now_ms < warning.last_ms.saturating_add(KEPT_MS),
+            true => !timers.is_ahead(warning.last_ms) && timers.now_ms < warning.last_ms.saturating_add(RETENTION_MS),
             false => is_suspect(&warning.object),
         });
     }

@@ -95,10 +95,10 @@ impl Controllers {
         }
 
         changes.truncate(CHANGES_PER_PLAN);
-        let mut failed = self.change_helpers(trials, true).await;
+        let mut failed = self.change_sidecars(trials, true).await;
         failed.retain(|(_, failure)| failure.blames_revision);
         if failed.is_empty() {
-            failed = self.change_helpers(changes, false).await;
+            failed = self.change_sidecars(changes, false).await;
         }
 
         memory.failed_updates.extend(failed);
@@ -120,7 +120,7 @@ impl Controllers {
     }
 
     /// Returns the failures, each with the uid of its pod.
-    async fn change_helpers(
+    async fn change_sidecars(
         &self,
         changes: Vec<(ObjectRef, SidecarChange)>,
         dry_run: bool,

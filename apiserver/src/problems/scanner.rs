@@ -39,11 +39,11 @@ const BOOT_WINDOW: Duration = Duration::from_secs(600);
 pub struct FoundProblems {
     /// All problems. The most severe come first, and then the oldest.
     pub problems: Vec<Problem>,
-    /// See [`ProblemReport::young`]. Only `minictl check` shows them.
-    pub young: Vec<Problem>,
+    /// See [`ProblemReport::early_reports`]. Only `minictl check` shows them.
+    pub early_reports: Vec<Problem>,
     /// The sorted ids of the states that have not lasted long enough, or that another problem hides. If such a state
     /// was a problem before, then that problem is not resolved.
-    pub undecided: Vec<String>,
+    pub unconfirmed: Vec<String>,
     /// The `undecided` states that predate the scanner and have no stored start time. They may have lasted for days.
     pub unproven: Vec<ProblemId>,
     /// Reasons why the list may be incomplete or outdated.
@@ -78,16 +78,16 @@ impl FoundProblems {
         let mut problems: Vec<Problem> = report.problems.iter().map(|problem| problem.to_message()).collect();
         // A cache that has not synced yet may hold stale objects.
         problems.retain(|problem| inputs.is_filled || Kind::from_name(&problem.object_kind).is_none());
-        let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
-        undecided.sort_unstable();
+        let mut unconfirmed: Vec<String> = report.unconfirmed.iter().map(ToString::to_string).collect();
+        unconfirmed.sort_unstable();
 
         let doubts = uncertainty.into_iter().map(str::to_owned).collect();
-        let young = report.young.iter().filter(|_| inputs.is_filled);
-        let young = young.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
+        let early_reports = report.early_reports.iter().filter(|_| inputs.is_filled);
+        let early_reports = early_reports.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
         FoundProblems {
             problems,
-            young,
-            undecided,
+            early_reports,
+            unconfirmed,
             unproven: report.unproven.clone(),
             doubts,
             is_settled: report.is_settled,

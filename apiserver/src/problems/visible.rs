@@ -56,7 +56,7 @@ impl Viewer<'_> {
     }
 
     /// A caveat about the states that are visible to the user and may turn out to be problems.
-    pub fn doubt_about(&self, unproven: &[ProblemId]) -> Option<String> {
+    pub fn caveat_about(&self, unproven: &[ProblemId]) -> Option<String> {
         let mut visible = unproven.iter().filter(|id| self.gets(&id.object.kind, &id.object.namespace));
         let ProblemId { object, kind } = visible.next()?;
         let others = match visible.count() {
@@ -178,7 +178,7 @@ mod tests {
     fn a_state_of_unknown_age_makes_only_the_list_of_its_tenant_uncertain() {
         let ids =
             ["b/db", "a/web"].map(|key| ProblemId::parse(&format!("NoReadyPod/Deployment/{key}")).expect("an id"));
-        let uncertainty = |user: &str| with_viewer(user, "", |viewer| viewer.doubt_about(&ids)).unwrap_or_default();
+        let uncertainty = |user: &str| with_viewer(user, "", |viewer| viewer.caveat_about(&ids)).unwrap_or_default();
         assert!(uncertainty("admin").contains("b/db may have the problem NoReadyPod, as may 1 more;"));
         assert!(uncertainty("team").contains("a/web may have the problem NoReadyPod;"));
         assert_eq!(uncertainty("stranger"), "");

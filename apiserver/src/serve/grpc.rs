@@ -21,7 +21,7 @@ use minipod_apiserver_grpc::{
     nodes::{NodeAccessApi, NodesApi},
     objects::ObjectsApi,
     pod_access::PodAccessApi,
-    retained_logs::KeptLogsApi,
+    retained_logs::RetainedLogsApi,
     scheduling::SchedulingApi,
     stores::StoresApi,
     timelines::TimelinesApi,
@@ -59,7 +59,7 @@ use tonic_health::{
 use tower::Layer;
 
 use super::{Components, Config, StartError, StoreBackend, upgrades};
-use crate::{problems::ProblemsApi, tasks::alerts::AlarmsApi};
+use crate::{problems::ProblemsApi, tasks::alerts::AlertsApi};
 
 /// The keepalive ping interval. If a client does not respond within [`PING_TIMEOUT`], its connection is closed along
 /// with its sessions and watches. The timer wakes even a connection that needs no ping; at this interval, once every
@@ -143,7 +143,8 @@ pub fn services(
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(KeptLogsServer::new(KeptLogsApi(DeletedPodLogs { registry: registry(), tunnels: tunnels() })));
+    services
+        .add_service(KeptLogsServer::new(RetainedLogsApi(DeletedPodLogs { registry: registry(), tunnels: tunnels() })));
     services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&components.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
@@ -154,7 +155,7 @@ pub fn services(
     let problems =
         ProblemsApi { finder: Arc::clone(&components.problems), access: Arc::clone(&components.chain.access) };
     services.add_service(ProblemsServer::new(problems));
-    services.add_service(AlarmsServer::new(AlarmsApi(registry())));
+    services.add_service(AlarmsServer::new(AlertsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));

@@ -19,14 +19,14 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts the task that keeps the table up to date.
 pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
-    let follower = registry.cache.follow(|kind, has_policies| match kind {
+    let change_listener = registry.cache.follow(|kind, has_policies| match kind {
         Kind::NetworkPolicy | Kind::Deployment | Kind::StatefulSet => true,
         Kind::Pod | Kind::Node | Kind::Namespace => has_policies,
         _ => false,
     });
     let (sender, table) = watch::channel(PolicyTable::default());
-    super::spawn(run(registry, Arc::clone(&follower), sender), shutdown);
-    PolicyTables { table, follower }
+    super::spawn(run(registry, Arc::clone(&change_listener), sender), shutdown);
+    PolicyTables { table, change_listener }
 }
 
 async fn run(registry: Arc<Registry>, change_listener: Arc<ChangeListener>, table: watch::Sender<PolicyTable>) {

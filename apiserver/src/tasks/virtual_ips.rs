@@ -62,7 +62,7 @@ impl Controller for VirtualIpController {
         let spares = |state: Option<&Arc<CachedObject>>| state.is_some_and(|node| is_last_resort(node));
         let is_concerned = match change.kind {
             Kind::ConfigMap => change.last.key == exposure::pool_key(),
-            Kind::Service => states.any(|service| service.typed().is_some_and(exposure::may_have_places)),
+            Kind::Service => states.any(|service| service.typed().is_some_and(exposure::may_be_exposed)),
             Kind::Node => spares(change.before) != spares(change.after),
             _ => change.last.key == exposure::SWITCH_NAMESPACE,
         };

@@ -325,7 +325,7 @@ async fn both_transports_store_and_refuse_the_same() {
         grpc.write_by_grpc(Verb::Patch, &release).await.expect("the finalizer goes");
         https.write_by_http(Verb::Patch, &release).await.expect("the finalizer goes");
         for secure in &clusters {
-            support::until_gone(&secure.cluster.server, kind.name(), grpc.namespace(), grpc.name()).await;
+            support::until_deleted(&secure.cluster.server, kind.name(), grpc.namespace(), grpc.name()).await;
         }
     }
 }

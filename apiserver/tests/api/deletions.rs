@@ -95,7 +95,7 @@ async fn the_pods_of_a_namespace_go_first_and_its_status_names_what_is_left() {
     )
     .await;
     release(server, "ConfigMap", "m").await;
-    until_gone(server, "Namespace", "", "team").await;
+    until_deleted(server, "Namespace", "", "team").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +111,7 @@ async fn a_definition_outlasts_the_dependents_of_its_objects_across_a_restart() 
     server.stop().await;
 
     let server = Server::start(config(&etcd)).await;
-    until_gone(&server, KIND, "", NAME).await;
+    until_deleted(&server, KIND, "", NAME).await;
     let request = ListRequest { label_selector: "of=shop".into(), ..list("ConfigMap") };
     let left = server.objects().await.list(request).await.expect("listed").into_inner();
     assert_eq!(left.items.len(), 0);
@@ -129,6 +129,6 @@ async fn a_definition_waits_for_no_dependents_in_a_cluster_without_controllers()
 
     let without_flags = Server::start(Config { settings: Default::default(), ..config(&etcd) }).await;
     without_flags.objects().await.delete(delete(KIND, "", NAME)).await.expect("marked");
-    until_gone(&without_flags, KIND, "", NAME).await;
+    until_deleted(&without_flags, KIND, "", NAME).await;
     assert_eq!(read(&without_flags, "ConfigMap", "default", "m").await["metadata"]["deletionTimestamp"], Json::Null);
 }

@@ -32,7 +32,7 @@ pub struct InvariantChecker {
 
 impl InvariantChecker {
     /// Exempts the PVCs with this key prefix, because a user or a bad disk destroyed their backups.
-    pub fn excuse(&mut self, prefix: &str) {
+    pub fn exempt(&mut self, prefix: &str) {
         self.newest.retain(|key, _| !key.starts_with(prefix));
         self.excused_at.retain(|key, _| !key.starts_with(prefix));
     }

@@ -120,7 +120,7 @@ impl History {
         let all = self.world.backups(namespace).await.unwrap();
         if let Some(backup) = all.get(number % all.len().max(1)) {
             protect::delete(&*self.world, namespace, backup).await.unwrap();
-            self.checker.excuse(namespace);
+            self.checker.exempt(namespace);
         }
     }
 

@@ -278,7 +278,7 @@ pub async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &str, mu
 }
 
 /// Waits until the object no longer exists.
-pub async fn until_gone(server: &Server, kind: &str, namespace: &str, name: &str) {
+pub async fn until_deleted(server: &Server, kind: &str, namespace: &str, name: &str) {
     eventually(&format!("{kind} {namespace}/{name} is gone"), || async {
         match server.objects().await.get(get(kind, namespace, name)).await {
             Err(status) if status.code() == tonic::Code::NotFound => Ok(()),

@@ -22,7 +22,7 @@ const LOGS: usize = 3;
 const LOG_LINES: usize = 5;
 const LOG_LINE_BYTES: usize = 160;
 /// The sender asks for the logs of at most this many containers. Some of them have no output.
-const ASKED_LOGS: usize = 30;
+const MAX_LOG_REQUESTS: usize = 30;
 /// ntfy turns a body of 4,096 bytes or more into an attachment.
 const NTFY_BYTES: usize = 4_000;
 /// Slack advises at most 4,000 characters. Some other receivers of its format refuse more than 2,000.
@@ -70,7 +70,7 @@ impl AlertMessage {
         let new =
             text::changes_in_order(&message).into_iter().filter(|alert| !alert.announced && target.spec.with_logs);
         let logs = new.filter_map(|alert| Some((alert.id.clone(), findings.logs.get(&alert.id)?.clone())));
-        let wanted_logs = logs.take(ASKED_LOGS).collect();
+        let wanted_logs = logs.take(MAX_LOG_REQUESTS).collect();
         AlertMessage { is_standalone: false, wanted_logs, ..message }
     }
 
@@ -91,13 +91,13 @@ impl AlertMessage {
     }
 
     /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). The first ones with output stay.
-    pub fn add_log(&mut self, alarm_id: &str, log: &[u8]) {
+    pub fn add_log(&mut self, alert_id: &str, log: &[u8]) {
         let log = String::from_utf8_lossy(log);
         let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);
         let shown = |line: &str| clipped(&log_line::escape(&line.replace('\t', "  ")), LOG_LINE_BYTES);
         let mut lines: Vec<String> = last.map(shown).collect();
         lines.reverse();
-        self.logs.extend((!lines.is_empty() && self.logs.len() < LOGS).then(|| (alarm_id.to_owned(), lines)));
+        self.logs.extend((!lines.is_empty() && self.logs.len() < LOGS).then(|| (alert_id.to_owned(), lines)));
     }
 
     /// The request in the target's format.

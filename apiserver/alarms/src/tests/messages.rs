@@ -90,10 +90,10 @@ fn no_alert_resolves_while_the_problem_list_may_be_incomplete() {
 
     world.is_certain = true;
     assert_eq!(world.run(50), SILENCE, "the wait for the end begins again");
-    world.undecided = vec![a.id];
+    world.unconfirmed = vec![a.id];
     assert_eq!(world.run(600), SILENCE);
 
-    world.undecided.clear();
+    world.unconfirmed.clear();
     assert_eq!(world.run(80), ["-a"]);
 }
 
@@ -108,7 +108,7 @@ fn a_target_gets_only_alerts_of_its_namespaces_and_severity() {
     assert_eq!(world.target.status.alarms[0].cause, "for the team");
     let text = world.received[0].1.request().body.expect("a body");
     assert!(text.contains("node/harmful (affects shop), ") && text.contains("deployment/own in shop, "), "{text}");
-    world.undecided = vec![harmful.id];
+    world.unconfirmed = vec![harmful.id];
     world.problems.remove(2);
     assert_eq!(world.run(200), SILENCE);
     world.target.spec.namespaces = vec!["bank".to_owned()];

@@ -87,7 +87,7 @@ struct World {
     servers: Vec<Server>,
     started: usize,
     problems: Vec<Problem>,
-    undecided: Vec<String>,
+    unconfirmed: Vec<String>,
     is_certain: bool,
     findings: TargetProblems,
     lists: u64,
@@ -118,7 +118,7 @@ impl World {
             servers: Vec::new(),
             started: 0,
             problems: Vec::new(),
-            undecided: Vec::new(),
+            unconfirmed: Vec::new(),
             is_certain: true,
             findings: TargetProblems::default(),
             lists: 0,
@@ -175,10 +175,10 @@ impl World {
 
     fn run(&mut self, seconds: u64) -> Vec<String> {
         let problems = &self.problems;
-        let undecided = &self.undecided;
+        let unconfirmed = &self.unconfirmed;
         let is_certain = self.is_certain;
         self.findings =
-            TargetProblems::new(&self.target, ProblemSnapshot { problems, undecided, is_certain, in_namespace });
+            TargetProblems::new(&self.target, ProblemSnapshot { problems, unconfirmed, is_certain, in_namespace });
         self.lists += 1;
 
         let before = self.received.len();
@@ -214,8 +214,8 @@ impl World {
             };
 
             let Server { id, cached, .. } = &self.servers[index];
-            let sender_summary = age(&cached.status.sender);
-            let own_summary = age(id);
+            let sender_heartbeat_age = age(&cached.status.sender);
+            let own_heartbeat_age = age(id);
             let server = &mut self.servers[index];
             let step = server.notifier.next(&NotifierInputs {
                 now,
@@ -224,8 +224,8 @@ impl World {
                 secret: self.secret,
                 lacks_store: server.is_cut_off,
                 is_store_full: self.is_full,
-                sender_summary,
-                own_summary,
+                sender_heartbeat_age,
+                own_heartbeat_age,
             });
 
             server.wakes_at = Duration::ZERO;

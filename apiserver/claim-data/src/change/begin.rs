@@ -258,7 +258,7 @@ impl ChangePlanner<'_> {
         if !spec.node.is_empty() && spec.node != copy.node {
             return Err(JobError::Fail(format!("spec.node: the standby copy is on node {}", copy.node)));
         }
-        if let Some(why) = ClaimGroup::moving(cluster.cache(), &self.first).host_path_obstacle(&copy.node) {
+        if let Some(why) = ClaimGroup::moving(cluster.cache(), &self.first).host_path_blocker(&copy.node) {
             return Err(JobError::Fail(why));
         }
 

@@ -86,7 +86,7 @@ impl ClaimGroup {
 
     /// Why host paths keep the group from being promoted on this node. A promotion leaves PVCs without a standby copy
     /// behind, and the pods would then wait for the PVC that pins them to the old node forever.
-    pub fn host_path_obstacle(&self, node: &str) -> Option<String> {
+    pub fn host_path_blocker(&self, node: &str) -> Option<String> {
         let anchor = self.anchor()?;
         if self.claims.iter().all(has_standby) {
             return (!anchor.allows(node)).then(|| anchor.explanation());

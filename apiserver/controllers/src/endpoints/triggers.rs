@@ -24,7 +24,7 @@ pub(crate) fn after(
     let mut keys = Vec::new();
     match kind {
         Kind::Service if before.zip(after).is_none_or(|(old, new)| has_new_spec(old, new)) => {
-            for state in states().filter(|state| exposure::may_have_places(&Service::of(state))) {
+            for state in states().filter(|state| exposure::may_be_exposed(&Service::of(state))) {
                 keys.extend(
                     exposure::competing_services(view, &Exposure::of(state)).into_iter().map(|rival| rival.key),
                 );

@@ -96,7 +96,7 @@ pub fn plan(
             if versions::droppable(pod, &source).next().is_some() {
                 out.changes.push((ObjectRef::of(&object), SidecarChange::DropTerminated { source: source.clone() }));
             }
-        } else if selected_pod::node_obstacle(pod, context.view).is_some() {
+        } else if selected_pod::node_blocker(pod, context.view).is_some() {
             out.plan.wake_at(context.now.plus_seconds(RECHECK_S));
         } else {
             out.changes.push((ObjectRef::of(&object), SidecarChange::Remove { source: source.clone() }));

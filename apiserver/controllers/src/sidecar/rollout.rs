@@ -240,16 +240,16 @@ impl<'a> RolloutPlanner<'a> {
     fn find_refusal(&self) -> Option<String> {
         let refusal = self.members.iter().find_map(|member| match &member.state {
             UpdateState::UpdateFailed(failed_update) if failed_update.blames_revision => {
-                Some(format!("admission refuses pod {} with it: {}", member.pod.key(), failed_update.obstacle.message))
+                Some(format!("admission refuses pod {} with it: {}", member.pod.key(), failed_update.blocker.message))
             }
             _ => None,
         });
         refusal.or_else(|| {
             let mut with_sidecar = self.members.iter().filter(|member| member.current.is_some()).peekable();
             let first = *with_sidecar.peek()?;
-            let message = &first.obstacle()?.message;
+            let message = &first.blocker()?.message;
             with_sidecar
-                .all(|member| member.obstacle().is_some_and(|blocker| !blocker.reason.is_temporary()))
+                .all(|member| member.blocker().is_some_and(|blocker| !blocker.reason.is_temporary()))
                 .then(|| format!("no pod can get it; pod {}: {message}", first.pod.key()))
         })
     }

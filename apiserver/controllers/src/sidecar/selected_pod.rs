@@ -71,7 +71,7 @@ impl<'a> SelectedPod<'a> {
         let mut known = std::mem::take(failed_updates);
         let member = |pod: &'a Pod| {
             let current = pod.spec().helper_from(&source, Role::Current);
-            let of_node = node_obstacle(pod, context.view);
+            let of_node = node_blocker(pod, context.view);
             let is_reachable = of_node.is_none();
             let revision = wanted.as_ref().map_or(0, |wanted| wanted.revision);
             let failed_update =
@@ -99,10 +99,10 @@ impl<'a> SelectedPod<'a> {
         pods.iter().copied().map(member).collect()
     }
 
-    pub fn obstacle(&self) -> Option<&InjectionBlocker> {
+    pub fn blocker(&self) -> Option<&InjectionBlocker> {
         match &self.state {
-            UpdateState::UpdateFailed(FailedSidecarChange { obstacle, .. }) | UpdateState::Blocked(obstacle) => {
-                Some(obstacle)
+            UpdateState::UpdateFailed(FailedSidecarChange { blocker, .. }) | UpdateState::Blocked(blocker) => {
+                Some(blocker)
             }
             UpdateState::Updated | UpdateState::Outdated | UpdateState::LeftOut => None,
         }
@@ -171,7 +171,7 @@ impl<'a> SelectedPod<'a> {
         let is_in_line = match &self.state {
             UpdateState::Updated | UpdateState::Outdated => true,
             UpdateState::UpdateFailed(_) | UpdateState::Blocked(_) => {
-                self.obstacle().is_some_and(|it| it.reason.is_temporary())
+                self.blocker().is_some_and(|it| it.reason.is_temporary())
             }
             UpdateState::LeftOut => false,
         };
@@ -182,7 +182,7 @@ impl<'a> SelectedPod<'a> {
     pub fn must_change(&self) -> bool {
         match &self.state {
             UpdateState::Outdated => true,
-            UpdateState::UpdateFailed(FailedSidecarChange { obstacle: InjectionBlocker { reason, .. }, .. }) => {
+            UpdateState::UpdateFailed(FailedSidecarChange { blocker: InjectionBlocker { reason, .. }, .. }) => {
                 *reason == BlockerReason::DisruptionBudget || (reason.is_temporary() && self.current.is_some())
             }
             UpdateState::Updated | UpdateState::Blocked(_) | UpdateState::LeftOut => false,
@@ -194,7 +194,7 @@ impl<'a> SelectedPod<'a> {
         let UpdateState::UpdateFailed(failed_update) = &self.state else {
             return matches!(self.state, UpdateState::Outdated);
         };
-        let pause_s = if failed_update.obstacle.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
+        let pause_s = if failed_update.blocker.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
         !(failed_update.at.unix_ms()..failed_update.at.plus_seconds(pause_s).unix_ms()).contains(&now.unix_ms())
     }
 
@@ -213,7 +213,7 @@ impl<'a> SelectedPod<'a> {
         // Brief downtime is better than a rollback that waits for capacity.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &=
-            !(goes_back && self.obstacle().is_some_and(|blocker| blocker.reason == BlockerReason::NoRoom));
+            !(goes_back && self.blocker().is_some_and(|blocker| blocker.reason == BlockerReason::NoRoom));
         let predecessor = self.pod.spec().helper_from(&source, Role::Predecessor);
         if predecessor.is_some_and(|old| is_wanted_version(self.pod, old, &version)) {
             return (target, SidecarChange::RollBack { source, on_trial });
@@ -251,7 +251,7 @@ fn is_wanted_version(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool
 }
 
 /// Why the node of a pod cannot change its injected sidecars now.
-pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<InjectionBlocker> {
+pub(super) fn node_blocker(pod: &Pod, view: &dyn ClusterView) -> Option<InjectionBlocker> {
     let name = pod.node_name()?;
     let object = view.get(Kind::Node, name);
     let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {

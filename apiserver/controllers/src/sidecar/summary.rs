@@ -30,7 +30,7 @@ pub(super) fn fill(
     now: Time,
 ) {
     let count = |counts: &dyn Fn(&SelectedPod) -> bool| members.iter().filter(|member| counts(member)).count();
-    let is_temporary = |member: &SelectedPod| Some(obstacle(member, choice)?.reason.is_temporary());
+    let is_temporary = |member: &SelectedPod| Some(blocker(member, choice)?.reason.is_temporary());
     let waits = |member: &SelectedPod| is_temporary(member) == Some(true);
 
     // After the rollback of a first revision no pod is meant to have a sidecar.
@@ -52,8 +52,8 @@ pub(super) fn fill(
     status.conditions = conditions(status, now);
 }
 
-fn obstacle<'a>(member: &'a SelectedPod, choice: &'a PodBatch) -> Option<&'a InjectionBlocker> {
-    choice.budgeted.get(member.pod.uid()).or(member.obstacle())
+fn blocker<'a>(member: &'a SelectedPod, choice: &'a PodBatch) -> Option<&'a InjectionBlocker> {
+    choice.budgeted.get(member.pod.uid()).or(member.blocker())
 }
 
 /// The pods' problems, taken round-robin by reason so that a frequent reason hides no other.
@@ -63,8 +63,8 @@ fn problems(members: &[SelectedPod], choice: &PodBatch, has_sidecar: bool) -> Ve
     for member in members {
         let unready = member.report().filter(|report| !report.ready && report.reason != POD_INITIALIZING);
         let watch = member.report().filter(|_| member.evidence.is_some()).and_then(|report| report.watch.as_ref());
-        let (reason, message) = match (obstacle(member, choice), unready, watch) {
-            (Some(obstacle), ..) => (format!("{:?}", obstacle.reason), obstacle.message.as_str()),
+        let (reason, message) = match (blocker(member, choice), unready, watch) {
+            (Some(blocker), ..) => (format!("{:?}", blocker.reason), blocker.message.as_str()),
             (_, Some(report), _) => (report.reason.clone(), report.message.as_str()),
             (.., Some(watch)) if !watch.failing.is_empty() => ("ProbeFailing".to_owned(), watch.failing.as_str()),
             _ if has_sidecar && matches!(member.state, UpdateState::LeftOut) => ("LeftOut".to_owned(), LEFT_OUT),

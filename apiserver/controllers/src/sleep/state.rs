@@ -66,7 +66,7 @@ pub(crate) fn next_status(
     let has_come_up = was_down && !state.is_down();
     SleepStatus {
         sleeping: Some(Sleeping { state, since: same.map_or(context.now, |stored| stored.since), message }),
-        cannot_wake: facts.next_obstacle(state).filter(|_| !has_come_up),
+        cannot_wake: facts.next_blocker(state).filter(|_| !has_come_up),
         // The pods' startup time does not count against a hold.
         hold: facts.hold.map(|old| if has_come_up { Hold { since: context.now, ..old } } else { old }),
     }
@@ -152,7 +152,7 @@ impl SleepInputs<'_> {
     }
 
     /// Handles only a failed wake. `wake_check` sets and clears all other causes.
-    fn next_obstacle(&self, state: State) -> Option<CannotWake> {
+    fn next_blocker(&self, state: State) -> Option<CannotWake> {
         let failed =
             || CannotWake { cause: Obstacle::NoReadyPod, since: self.context.now, message: self.no_ready_pod() };
         match state {

@@ -22,7 +22,7 @@ pub(crate) fn after(
     let states = || before.into_iter().chain(after);
     let Some(object) = states().next() else { return Vec::new() };
     let gateway_of = |node: Option<&Object>| address_of_gateway(node?.as_node()?);
-    let neighbours = || sleepers_in(&object.meta().namespace, view).iter().map(task_of).collect();
+    let neighbours = || sleep_enabled_in(&object.meta().namespace, view).iter().map(task_of).collect();
     let mut tasks = Vec::new();
 
     match kind {
@@ -45,13 +45,13 @@ pub(crate) fn after(
                 let Sidecar { status, .. } = Sidecar::read(state?.as_document()?)?;
                 Some((status.revision, status.stable_revision, status.phase, status.step, status.revisions))
             };
-            let sleep_enabled = sleepers_in(&object.meta().namespace, view);
+            let sleep_enabled = sleep_enabled_in(&object.meta().namespace, view);
             if !sleep_enabled.is_empty() && (has_new_spec || release(before) != release(after)) {
                 tasks = with_replica_sets(sleep_enabled, view);
             }
         }
         // A ClusterSidecar selects namespaces by their labels.
-        Kind::Namespace => tasks = with_replica_sets(sleepers_in(&object.meta().name, view), view),
+        Kind::Namespace => tasks = with_replica_sets(sleep_enabled_in(&object.meta().name, view), view),
         Kind::NetworkPolicy if object.meta().namespace == NAMESPACE => tasks = ignoring_services("", view),
         Kind::NetworkPolicy => tasks = ignoring_services(&object.meta().namespace, view),
         Kind::Node if gateway_of(before) != gateway_of(after) => tasks = ignoring_services("", view),
@@ -99,6 +99,6 @@ fn with_replica_sets(workloads: Vec<StoredDocument>, view: &dyn ClusterView) -> 
     workloads.iter().map(task_of).chain(workloads.iter().flat_map(|workload| replica_sets(workload, view))).collect()
 }
 
-fn sleepers_in(namespace: &str, view: &dyn ClusterView) -> Vec<StoredDocument> {
+fn sleep_enabled_in(namespace: &str, view: &dyn ClusterView) -> Vec<StoredDocument> {
     KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, namespace)).filter_map(StoredDocument::of).collect()
 }

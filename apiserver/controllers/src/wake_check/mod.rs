@@ -102,7 +102,7 @@ impl CheckedWorkload {
                     has_capacity,
                 };
                 let missing = needed_config::missing(&essential, view).map(|message| (Obstacle::Config, message));
-                missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.obstacle())
+                missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.blocker())
             })
         })
     }

@@ -59,7 +59,7 @@ impl UnfitReason {
 }
 
 impl NodeSearch<'_> {
-    pub fn obstacle(&self) -> Option<WakeFinding> {
+    pub fn blocker(&self) -> Option<WakeFinding> {
         let get = |name: &str| self.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", self.pod.namespace()));
         let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
         let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();

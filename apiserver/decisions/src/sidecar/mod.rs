@@ -23,7 +23,7 @@ pub struct FailedSidecarChange {
     /// The revision that the pod was to get.
     pub revision: i64,
     /// The cause.
-    pub obstacle: InjectionBlocker,
+    pub blocker: InjectionBlocker,
     /// Whether admission refuses the pod only with this revision.
     pub blames_revision: bool,
     /// The time of the attempt.

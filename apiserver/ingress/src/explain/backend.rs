@@ -155,8 +155,8 @@ fn policy(
     let pods = facts.view.list(Kind::Pod, namespace);
     let by_address: HashMap<Ipv4Addr, _> =
         pods.iter().filter_map(|pod| pod.as_pod()).filter_map(|pod| Some((address_of(pod)?, pod))).collect();
-    let mut kept_out = PolicyDenials::default();
-    let mut kept_in = PolicyDenials::default();
+    let mut ingress_denials = PolicyDenials::default();
+    let mut egress_denials = PolicyDenials::default();
 
     for endpoint in endpoints.iter().take(MAX_ENDPOINTS) {
         let SocketAddr::V4(place) = endpoint else { continue };
@@ -168,20 +168,20 @@ fn policy(
 
         for from in &senders {
             let connection = Connection { from, to: &to, port: place.port() };
-            kept_in.add(of_senders.blocking_egress(connection), *endpoint);
+            egress_denials.add(of_senders.blocking_egress(connection), *endpoint);
             if pod.is_some() {
-                kept_out.add(of_receivers.blocking_ingress(connection), *endpoint);
+                ingress_denials.add(of_receivers.blocking_ingress(connection), *endpoint);
             }
         }
     }
 
-    if kept_in.endpoints.is_empty() && kept_out.endpoints.is_empty() {
+    if egress_denials.endpoints.is_empty() && ingress_denials.endpoints.is_empty() {
         return steps.passes("policy", "no NetworkPolicy keeps the gateway from these endpoints");
     }
 
     let to = format!("to: [{{{}}}]", in_namespace(namespace));
-    kept_in.tell(facts, &format!("does not let the gateway leave {NAMESPACE} for"), "spec.egress", &to, steps);
-    kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from_gateway(), steps);
+    egress_denials.tell(facts, &format!("does not let the gateway leave {NAMESPACE} for"), "spec.egress", &to, steps);
+    ingress_denials.tell(facts, "keeps the gateway from", "spec.ingress", &from_gateway(), steps);
 }
 
 /// A workload that is scaled to zero has no endpoints, so this evaluates the policies as a waking request would.

@@ -129,7 +129,7 @@ fn server_behind<'a>(
     let found = found.filter(|it| match &it.rule.target {
         _ if it.rule.path.rank == Rank::DefaultBackend => false,
         // Any namespace can take a free host name, and must not become the auth server by that alone.
-        Target::Service(server) if context.inputs.settings.login_servers.contains(&server.service) => true,
+        Target::Service(server) if context.inputs.settings.auth_servers.contains(&server.service) => true,
         _ => it.ingress.namespace == requester.namespace,
     });
 

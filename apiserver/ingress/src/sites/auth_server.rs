@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub(super) fn is_granted(context: &mut SiteContext<'_>, server: &BackendRef, namespace: &str) -> bool {
-    context.inputs.settings.login_servers.contains(&server.service)
+    context.inputs.settings.auth_servers.contains(&server.service)
         || context
             .objects
             .service(&server.service)
@@ -68,7 +68,7 @@ pub(super) fn is_guest(
                 it.service == server.service && is_granted(context, server, &owner.namespace)
             }
             // The owner has named no Service, so any namespace could offer its own.
-            Some(AuthServer::SameHost) => context.inputs.settings.login_servers.contains(&server.service),
+            Some(AuthServer::SameHost) => context.inputs.settings.auth_servers.contains(&server.service),
             Some(AuthServer::Host(_)) | None => false,
         }
     })

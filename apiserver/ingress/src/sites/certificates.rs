@@ -57,13 +57,13 @@ pub(super) fn of_cluster(
             // A host keeps a signed certificate until a CA has signed the wildcard. A host without one gets no ACME
             // order, because a CA would publish its name.
             if is_signed(context, default) || !is_signed(context, host) {
-                return kept_for(context, default, host, &owners);
+                return managed_certificate_for(context, default, host, &owners);
             }
             ask_for(context, default, &owners);
         }
     }
 
-    if is_broad(host) { None } else { kept_for(context, host, host, &owners) }
+    if is_broad(host) { None } else { managed_certificate_for(context, host, host, &owners) }
 }
 
 /// The name of the certificate for all other hosts: the first default certificate, else a self-signed one.
@@ -119,7 +119,7 @@ fn ask_for(context: &mut SiteContext<'_>, name: &str, owners: &[String]) {
 }
 
 /// Asks for the cluster's certificate for `name`, which is the host or its wildcard, and serves it if it exists.
-fn kept_for(context: &mut SiteContext<'_>, name: &str, host: &str, owners: &[String]) -> Option<String> {
+fn managed_certificate_for(context: &mut SiteContext<'_>, name: &str, host: &str, owners: &[String]) -> Option<String> {
     ask_for(context, name, owners);
     let issued = context.objects.cluster_certificate(name)?;
     context.decision.rows.extend(issued.challenge.clone());

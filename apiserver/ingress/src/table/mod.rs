@@ -31,7 +31,7 @@ pub use publish::TableUpdate;
 use crate::note::Note;
 
 /// How many row changes a table remembers. A node's session that is further behind sends the whole table.
-const KEPT_CHANGES: usize = 10_000;
+const CHANGE_HISTORY_LEN: usize = 10_000;
 
 /// All that this API server has decided about the Ingresses and Gateways.
 #[derive(Clone, Default)]
@@ -69,7 +69,7 @@ impl GatewayTable {
             Some(json) => self.rows.insert(Arc::clone(&key), json.clone()),
             None => self.rows.remove(&key),
         };
-        if self.history.keys.len() == KEPT_CHANGES {
+        if self.history.keys.len() == CHANGE_HISTORY_LEN {
             self.history.keys.pop_front();
         }
 

@@ -45,7 +45,7 @@ impl KeyManager {
     /// When this server cannot get the files now.
     pub async fn agree(&self) -> Result<SharedFiles, ApiError> {
         loop {
-            let stored = self.stored_authority().await?;
+            let stored = self.stored_ca().await?;
             let (step, own) = self.step(stored)?;
             if stored.is_some() {
                 self.introduce().await;
@@ -69,19 +69,19 @@ impl KeyManager {
     }
 
     /// Whether the cluster has a CA whose key is neither in this server's files nor on any other server that responds.
-    pub(super) async fn is_authority_lost(&self) -> Result<bool, ApiError> {
-        let stored = self.stored_authority().await?;
-        Ok(self.step(stored)?.0 == Step::Fetch && self.files_of_authority(stored).await.is_none())
+    pub(super) async fn is_ca_lost(&self) -> Result<bool, ApiError> {
+        let stored = self.stored_ca().await?;
+        Ok(self.step(stored)?.0 == Step::Fetch && self.ca_files(stored).await.is_none())
     }
 
     /// The fingerprint of the CA in the datastore.
-    async fn stored_authority(&self) -> Result<Option<[u8; 32]>, ApiError> {
+    async fn stored_ca(&self) -> Result<Option<[u8; 32]>, ApiError> {
         let (stored, _) = self.storage.get(keys::ca_certificate()).await?;
         let read = stored.map(|item| fingerprint(&String::from_utf8_lossy(&item.value))).transpose();
         read.map_err(|error| ApiError::Precondition(format!("the CA in the store cannot be read: {error}")))
     }
 
-    pub(super) fn no_authority(&self) -> ApiError {
+    pub(super) fn missing_ca_error(&self) -> ApiError {
         ApiError::Unavailable(format!(
             "{} lacks the CA of this cluster: {RESTORE_KEYS_ADVICE}",
             self.settings.dir.display()
@@ -128,7 +128,7 @@ impl KeyManager {
         if !own.token_key.is_empty() {
             return Ok(own);
         }
-        let (key, (stored, _)) = (key_of_authority(&own)?, self.storage.get(keys::token_key()).await?);
+        let (key, (stored, _)) = (key_of_ca(&own)?, self.storage.get(keys::token_key()).await?);
         let token_key = stored.and_then(|item| String::from_utf8(key.decrypt(&item.key, &item.value)?).ok());
         let missing = || ApiError::Precondition("--token-key: name the file tokens.key of another API server".into());
         Ok(SharedFiles { token_key: token_key.ok_or_else(missing)?, ..own })
@@ -141,28 +141,28 @@ impl KeyManager {
                 --ca-key and --secrets-key away";
             return Err(ApiError::Precondition(text.into()));
         }
-        let files = self.files_of_authority(wanted).await.ok_or_else(|| self.no_authority())?;
+        let files = self.ca_files(wanted).await.ok_or_else(|| self.missing_ca_error())?;
         warn_unsaved(self.directory().write(&files));
         self.use_keys(&keys_of(&files)?);
         Ok(files)
     }
 
     /// The files of another API server that has the CA with this fingerprint.
-    async fn files_of_authority(&self, wanted: Option<[u8; 32]>) -> Option<SharedFiles> {
+    async fn ca_files(&self, wanted: Option<[u8; 32]>) -> Option<SharedFiles> {
         self.files_of_peers().await.into_iter().find(|files| fingerprint(&files.authority_certificate).ok() == wanted)
     }
 }
 
 /// Derives an encryption key from the CA's private key. The token key in the datastore is encrypted with the derived
 /// key. So servers that get the same CA by flags can read the token key without reaching each other.
-fn key_of_authority(files: &SharedFiles) -> Result<Key, PkiError> {
+fn key_of_ca(files: &SharedFiles) -> Result<Key, PkiError> {
     Ok(Key::derive(&CertificateAuthority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
 }
 
 fn encrypted_token_key(files: &SharedFiles) -> Result<Vec<u8>, PkiError> {
     let text = if files.token_key.is_empty() { TokenKey::generate()? } else { files.token_key.clone() };
     TokenKey::from_pem(&text)?;
-    Ok(key_of_authority(files)?.encrypt(&keys::token_key(), text.as_bytes())?)
+    Ok(key_of_ca(files)?.encrypt(&keys::token_key(), text.as_bytes())?)
 }
 
 #[cfg(test)]

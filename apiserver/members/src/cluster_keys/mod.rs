@@ -149,7 +149,7 @@ impl KeyManager {
     /// When this server lacks the CA, or the key of a Secret.
     pub fn export(&self) -> Result<SharedFiles, ApiError> {
         self.check_keys(&Encryption::default())?;
-        self.slot.get().ok_or_else(|| self.no_authority())?;
+        self.slot.get().ok_or_else(|| self.missing_ca_error())?;
         Ok(self.slot.shared())
     }
 }

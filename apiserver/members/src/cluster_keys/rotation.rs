@@ -135,7 +135,7 @@ impl KeyManager {
             }
         }
 
-        if self.slot.get().is_none() && self.is_authority_lost().await? {
+        if self.slot.get().is_none() && self.is_ca_lost().await? {
             self.storage.put(vec![KeyWrite::Delete(keys::ca_certificate())]).await?;
             done.warnings.push(NEW_AUTHORITY.to_owned());
         }

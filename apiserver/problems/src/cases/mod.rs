@@ -54,7 +54,7 @@ struct Case<'a> {
 
 /// The problem that keeps a pod from starting.
 #[derive(Clone)]
-enum Obstacle {
+enum Blocker {
     Node(String),
     LostClaim,
 }
@@ -272,7 +272,7 @@ impl<'a> Case<'a> {
             if read < MAX_READ_PODS {
                 read += 1;
                 let stored = evaluation.view.get(Kind::Pod, waiting.key);
-                blocker = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, evaluation.view));
+                blocker = stored.and_then(|stored| self.blocker(subject, stored.as_pod()?, nodes, evaluation.view));
             }
 
             match &blocker {
@@ -292,42 +292,42 @@ impl<'a> Case<'a> {
         if cannot_wake
             && !self.is_explained
             && let Some(stand_in) = subject.get(view).and_then(|stored| consumers::first_pod_of(&stored, view))
-            && let Some(blocker) = self.obstacle(subject, &stand_in, nodes, view)
+            && let Some(blocker) = self.blocker(subject, &stand_in, nodes, view)
         {
             blocker.add_impact(subject, nodes);
             self.is_explained = true;
         }
     }
 
-    fn obstacle(
+    fn blocker(
         &self,
         subject: &ProblemObject,
         pod: &Pod,
         nodes: &SuspectNodes,
         view: &dyn ClusterView,
-    ) -> Option<Obstacle> {
+    ) -> Option<Blocker> {
         let needs_node = pod.node_name().is_none();
         for name in claims::all_of_pod(pod) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
             let Some(claim) = stored.as_ref().and_then(|stored| stored.as_claim()) else { continue };
             if claim.is_lost() {
-                return Some(Obstacle::LostClaim);
+                return Some(Blocker::LostClaim);
             }
             if let Some(node) = claim.node().filter(|node| needs_node && nodes.is_out_of_service(node)) {
-                return Some(Obstacle::Node(node.to_owned()));
+                return Some(Blocker::Node(node.to_owned()));
             }
         }
 
         // The pod replaces one of an unready node, and the other nodes have no capacity for it.
         let replaced =
             self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_out_of_service(node));
-        needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Obstacle::Node)
+        needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Blocker::Node)
     }
 }
 
-impl Obstacle {
+impl Blocker {
     fn add_impact(&self, workload: &ProblemObject, nodes: &mut SuspectNodes) {
-        if let Obstacle::Node(node) = self {
+        if let Blocker::Node(node) = self {
             nodes.add_impact(node, workload);
         }
     }

@@ -67,21 +67,21 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
 
 /// The certificate's problem, and its start.
 fn evaluate(evaluation: &mut Evaluation, certificate: &CertificateFacts) -> Option<(Time, Problem)> {
-    let CertificateFacts { role, life, failure } = certificate;
+    let CertificateFacts { role, validity, failure } = certificate;
     let (object, command) = object_and_command(evaluation, role);
     let subject = subject(role);
-    let Some(life) = life.filter(|life| !life.is_self_signed || failure.is_none()) else {
+    let Some(validity) = validity.filter(|validity| !validity.is_self_signed || failure.is_none()) else {
         let OngoingFailure { since, reason } = failure.as_ref()?;
         let cause = format!("the cluster cannot get {subject}: {reason}");
         return Some((*since, Problem::new(ProblemKind::CertificateNotIssued, object, &cause, command)));
     };
 
-    let since = Time::from_unix(life.end_s.saturating_sub(notice_s(certificate, life)), 0);
+    let since = Time::from_unix(validity.end_s.saturating_sub(notice_s(certificate, validity)), 0);
     if !evaluation.has_come(since) {
         return None;
     }
 
-    let end = Time::from_unix(life.end_s, 0);
+    let end = Time::from_unix(validity.end_s, 0);
     let (severity, verb) =
         if evaluation.has_come(end) { (Severity::Critical, "has expired") } else { (Severity::Warning, "expires") };
     let advice = match (role, failure) {

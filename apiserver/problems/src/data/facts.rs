@@ -94,7 +94,7 @@ pub struct CertificateFacts {
     /// Its purpose.
     pub role: CertificateRole,
     /// The validity period; `None` if a gateway host has no certificate.
-    pub life: Option<CertificateValidity>,
+    pub validity: Option<CertificateValidity>,
     /// Why the cluster cannot get a new certificate for a gateway host.
     pub failure: Option<OngoingFailure>,
 }

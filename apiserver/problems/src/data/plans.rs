@@ -22,7 +22,7 @@ pub(super) fn find(evaluation: &mut Evaluation, plans: &[BackupPlan], destinatio
         find_missing_claims(evaluation, plan);
         if is_scheduled && plan.spec.suspend {
             find_suspension(evaluation, plan);
-        } else if let Some(why) = is_scheduled.then(|| obstacle(evaluation, plan, destinations)).flatten() {
+        } else if let Some(why) = is_scheduled.then(|| blocker(evaluation, plan, destinations)).flatten() {
             let cause = format!("the plan cannot make its next backup, because {why}");
             report(evaluation, plan.metadata.creation_timestamp, problem(ProblemKind::BackupBlocked, plan, &cause));
         } else if is_failing(plan) {
@@ -138,7 +138,7 @@ fn longest_gap_days(schedule: &str) -> i64 {
 }
 
 /// Why a schedule has no next time, or cannot use its destination or a PVC that it lists.
-fn obstacle(evaluation: &Evaluation, plan: &BackupPlan, destinations: &[BackupDestination]) -> Option<String> {
+fn blocker(evaluation: &Evaluation, plan: &BackupPlan, destinations: &[BackupDestination]) -> Option<String> {
     let BackupPlan { metadata, spec, status } = plan;
     let is_too_late =
         |due: &Time| due.seconds > evaluation.now.seconds + longest_gap_days(&spec.schedule) * DAY_S + WAIT_S;

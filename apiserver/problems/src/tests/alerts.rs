@@ -27,8 +27,8 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
 
     for (index, (start_ms, list)) in lists.iter().enumerate() {
         let problems = &Vec::from_iter(list.problems.iter().map(Problem::to_message));
-        let undecided = &Vec::from_iter(list.undecided.iter().map(ProblemId::to_string));
-        let found = ProblemSnapshot { problems, undecided, is_certain: list.is_settled, in_namespace: |_, _| None };
+        let unconfirmed = &Vec::from_iter(list.unconfirmed.iter().map(ProblemId::to_string));
+        let found = ProblemSnapshot { problems, unconfirmed, is_certain: list.is_settled, in_namespace: |_, _| None };
         let findings = &TargetProblems::new(&target, found);
         let mut now_ms = *start_ms;
         let end_ms = lists.get(index + 1).map_or(start_ms + LAST_LIST_MS, |next| next.0);
@@ -42,8 +42,8 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
                 secret: Ok(1),
                 lacks_store: false,
                 is_store_full: false,
-                sender_summary: None,
-                own_summary: None,
+                sender_heartbeat_age: None,
+                own_heartbeat_age: None,
             }) {
                 // The steps grow, so that a day takes few of them.
                 NotifierStep::Wait(time) => now_ms += (time.as_millis() as i64).max((now_ms - start_ms) / 2),

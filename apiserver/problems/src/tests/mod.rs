@@ -74,16 +74,16 @@ fn a_sleeping_workload_and_a_sidecar_are_named_at_once_and_not_beside_their_prob
     ] {
         let mut scenario = Scenario::new();
         scenario.play(&steps);
-        let causes = String::from_iter(scenario.report.young.iter().map(|fault| fault.cause.as_str()));
+        let causes = String::from_iter(scenario.report.early_reports.iter().map(|fault| fault.cause.as_str()));
         assert!(causes.contains(want) && causes.is_empty() == want.is_empty(), "{steps}: {causes}");
         scenario.play("=");
         scenario.play("+1h");
-        assert_eq!(scenario.report.young, [], "{steps}");
+        assert_eq!(scenario.report.early_reports, [], "{steps}");
     }
 
     let mut scenario = Scenario::new();
     scenario.play(&format!("{}; +1h; news 0", sidecar("Progressing", "NodeNotReady")));
-    assert_eq!(scenario.report.young.len(), 1);
+    assert_eq!(scenario.report.early_reports.len(), 1);
 }
 
 /// Counts the pods that the rules read.

@@ -74,7 +74,7 @@ fn text_of(problem: &Problem) -> String {
     format!("{} {} {} x{count}: {cause} > {command}", id.kind.name(), id.object, severity.name())
 }
 
-fn has_pieces(mut text: &str, fragments: &str) -> bool {
+fn has_fragments(mut text: &str, fragments: &str) -> bool {
     fragments.split('…').all(|piece| text.split_once(piece.trim()).map(|(_, rest)| text = rest).is_some())
 }
 
@@ -179,8 +179,8 @@ impl Scenario {
         let before = self.report.clone();
         self.evaluate();
         assert_eq!(
-            (&before.problems, &before.undecided),
-            (&self.report.problems, &self.report.undecided),
+            (&before.problems, &before.unconfirmed),
+            (&self.report.problems, &self.report.unconfirmed),
             "a missed look"
         );
     }
@@ -197,7 +197,7 @@ impl Scenario {
             self.lists.push((self.timers.now_ms, self.report.clone()));
         }
 
-        let ProblemReport { problems, undecided, is_settled, .. } = &self.report;
+        let ProblemReport { problems, unconfirmed, is_settled, .. } = &self.report;
         for problem in problems {
             assert!(!format!("{problem:?}").contains(SECRET), "{problem:?}");
             assert!(problem.since.unix_ms() <= self.timers.now_ms, "{problem:?}");
@@ -206,7 +206,7 @@ impl Scenario {
         }
 
         let lasts =
-            |id: &ProblemId| !is_settled || undecided.contains(id) || problems.iter().any(|found| found.id == *id);
+            |id: &ProblemId| !is_settled || unconfirmed.contains(id) || problems.iter().any(|found| found.id == *id);
         self.news.extend(self.open.extract_if(.., |id| !lasts(id)).map(|id| format!("end of {id}")));
     }
 
@@ -214,12 +214,12 @@ impl Scenario {
         let found: Vec<String> = self.report.problems.iter().map(text_of).collect();
         let expected: Vec<&str> = expected.split(" // ").filter(|fragments| !fragments.is_empty()).collect();
         let agrees = found.len() == expected.len()
-            && found.iter().zip(&expected).all(|(text, fragments)| has_pieces(text, fragments));
+            && found.iter().zip(&expected).all(|(text, fragments)| has_fragments(text, fragments));
         assert!(agrees, "found {found:#?}");
 
         let other = self.new_tracker().evaluate(&self.objects, &self.facts, self.timers);
         for Problem { id, .. } in &self.report.problems {
-            let is_known = other.undecided.contains(id) || other.problems.iter().any(|problem| problem.id == *id);
+            let is_known = other.unconfirmed.contains(id) || other.problems.iter().any(|problem| problem.id == *id);
             assert!(is_known, "a new leader would end {id}: {other:#?}");
         }
     }

@@ -16,7 +16,7 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{Kind, data_kinds::SECRETS_NAMESPACE, v1::object};
 use tokio::{sync::watch, task::JoinSet};
 
-pub(crate) use self::service::AlarmsApi;
+pub(crate) use self::service::AlertsApi;
 use crate::problems::ProblemFinder;
 
 /// The parts that the tasks of all targets share.

@@ -16,15 +16,15 @@ use tonic::{Request, Response, Status};
 use super::read_receiver;
 
 /// The `Alarms` gRPC service.
-pub(crate) struct AlarmsApi(pub Arc<Registry>);
+pub(crate) struct AlertsApi(pub Arc<Registry>);
 
 grpc_service! {
-    impl Alarms for AlarmsApi {
+    impl Alarms for AlertsApi {
         fn test(AlarmTestRequest) -> AlarmTestResult;
     }
 }
 
-impl AlarmsApi {
+impl AlertsApi {
     async fn test(&self, request: Request<AlarmTestRequest>) -> Result<Response<AlarmTestResult>, Status> {
         let AlarmTestRequest { name, target, secret } = request.into_inner();
         let key = keys::object_key(Kind::AlarmTarget, "", &name)?;

@@ -53,9 +53,9 @@ impl TargetView {
         if found.as_ref().map(Arc::as_ptr) != self.found.as_ref().map(Arc::as_ptr) {
             self.findings = found.as_ref().map_or_else(TargetProblems::default, |found| {
                 let problems = &found.problems[..];
-                let undecided = &found.undecided[..];
+                let unconfirmed = &found.unconfirmed[..];
                 let is_certain = found.is_certain();
-                TargetProblems::new(&self.target, ProblemSnapshot { problems, undecided, is_certain, in_namespace })
+                TargetProblems::new(&self.target, ProblemSnapshot { problems, unconfirmed, is_certain, in_namespace })
             });
             self.found = found;
         }
@@ -83,7 +83,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
     // The address of the plaintext port is loopback on every server.
     let address = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let mut view = TargetView::default();
-    let mut kept_courier = None;
+    let mut cached_courier = None;
     let mut logged = String::new();
     let mut outage = OutageFile::read(&task.dir, &uid).await;
 
@@ -96,7 +96,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
 
         view.follow_list();
         let target = &view.target;
-        let courier = kept_courier.get_or_insert_with(|| {
+        let courier = cached_courier.get_or_insert_with(|| {
             Notifier::new(&identity.id, address, *grace, target, now()).with_outage(outage.alarms.clone())
         });
         outage.keep(courier.outage()).await;
@@ -111,8 +111,8 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
             secret: receiver.as_ref().map(|(_, revision)| *revision).map_err(String::as_str),
             lacks_store: cache.unhealthy_reason().is_some(),
             is_store_full: registry.space.unhealthy_reason().is_some(),
-            sender_summary: age_of(&target.status.sender),
-            own_summary: age_of(&identity.id),
+            sender_heartbeat_age: age_of(&target.status.sender),
+            own_heartbeat_age: age_of(&identity.id),
         });
 
         match (step, receiver) {

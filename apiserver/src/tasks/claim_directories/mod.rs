@@ -68,7 +68,7 @@ pub(crate) enum DirectoryTask {
 struct NodeState {
     /// Changes with every start of an agent, and so with every new disk.
     agent: Option<String>,
-    is_silent: bool,
+    is_unreachable: bool,
     lists_directories: bool,
 }
 
@@ -78,7 +78,7 @@ impl NodeState {
         let node = object.as_node()?;
         Some(NodeState {
             agent: node.meta().annotations.get(AGENT).cloned(),
-            is_silent: is_marked_silent(node),
+            is_unreachable: is_marked_silent(node),
             lists_directories: node.declares(features::CLAIM_DIRECTORIES),
         })
     }
@@ -135,7 +135,7 @@ impl Controller for DirectoryController {
         let reach = match facts {
             _ if claims.is_empty() => return Ok(TaskOutcome::DONE),
             None => NodeAvailability::Gone,
-            Some(facts) if facts.is_silent => NodeAvailability::CannotTell,
+            Some(facts) if facts.is_unreachable => NodeAvailability::CannotTell,
             Some(_) if !is_here => return Ok(TaskOutcome::DONE),
             Some(facts) if facts.lists_directories => NodeAvailability::Ask,
             Some(_) => NodeAvailability::CannotTell,

@@ -24,7 +24,7 @@ pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<Ce
             std::fs::read(file).ok().and_then(|pem| parse_validity(&pem)),
         )
     });
-    ca.into_iter().chain(member).map(|(role, life)| CertificateFacts { role, life, failure: None }).collect()
+    ca.into_iter().chain(member).map(|(role, validity)| CertificateFacts { role, validity, failure: None }).collect()
 }
 
 fn parse_validity(chain: &[u8]) -> Option<CertificateValidity> {
@@ -48,7 +48,7 @@ struct ReadSecret {
     revision: i64,
     /// Whether the cluster is responsible for issuing the certificate.
     is_of_site: bool,
-    life: Option<CertificateValidity>,
+    validity: Option<CertificateValidity>,
     failure: Option<OngoingFailure>,
 }
 
@@ -76,13 +76,13 @@ impl SecretReader {
             let read = match before.remove(&key) {
                 Some(known) if (known.revision, known.is_of_site) == (revision, is_of_site) => known,
                 known => {
-                    let (life, reason) =
+                    let (validity, reason) =
                         read_secret(&key, entry.as_ref().map(|entry| entry.object.peek()).as_deref(), is_of_site);
                     let failure = OngoingFailure::after(known.and_then(|known| known.failure).as_ref(), reason, now);
-                    ReadSecret { revision, is_of_site, life, failure }
+                    ReadSecret { revision, is_of_site, validity, failure }
                 }
             };
-            all.push(CertificateFacts { role, life: read.life, failure: read.failure.clone() });
+            all.push(CertificateFacts { role, validity: read.validity, failure: read.failure.clone() });
             self.known.insert(key, read);
         }
 

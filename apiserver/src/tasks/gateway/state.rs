@@ -185,7 +185,7 @@ impl GatewayState {
             Kind::ConfigMap => self.stale.settings |= is_named(pool::CONFIG_MAP),
             Kind::Service => {
                 self.stale.hosts |=
-                    awaits_port && states().any(|service| service.typed().is_some_and(exposure::may_have_places));
+                    awaits_port && states().any(|service| service.typed().is_some_and(exposure::may_be_exposed));
             }
             Kind::EndpointSlice => {
                 let services = states().filter_map(|slice| service_of(&slice.object.peek()));

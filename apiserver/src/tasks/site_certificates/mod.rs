@@ -170,10 +170,10 @@ impl CertificateManager {
             };
         }
 
-        let writes = plan.writes.into_iter().take(WRITES_AT_ONCE).map(|(site, own, step)| {
+        let writes = plan.writes.into_iter().take(WRITES_AT_ONCE).map(|(site, managed, step)| {
             let chain = &chain;
             let inputs = inputs.as_deref();
-            async move { (write(chain, inputs, &site, own.as_deref(), step).await, site) }
+            async move { (write(chain, inputs, &site, managed.as_deref(), step).await, site) }
         });
         for (written, site) in join_all(writes.collect::<Vec<_>>()).await {
             let Err(error) = written else { continue };
@@ -204,8 +204,8 @@ impl CertificateManager {
         let unused = self.secrets.hosts().filter(|host| !required.hosts.contains_key(*host));
         for host in required.hosts.keys().map(String::as_str).chain(unused) {
             let ingresses = required.hosts.get(host);
-            let own = match self.secrets.find(host) {
-                Ok(own) => own,
+            let managed = match self.secrets.find(host) {
+                Ok(managed) => managed,
                 Err(message) => {
                     let kind = Kind::Ingress;
                     let reason = secrets::FAILED;
@@ -219,19 +219,19 @@ impl CertificateManager {
                 continue;
             }
 
-            let step = match (inputs.filter(|_| ingresses.is_some()), &own) {
-                (Some(inputs), _) => inputs.planner(now).decide(own.as_ref().map(|own| &own.record)),
-                (None, Some(own)) => retire(&own.record, minipod_clock::Timers::now()),
+            let step = match (inputs.filter(|_| ingresses.is_some()), &managed) {
+                (Some(inputs), _) => inputs.planner(now).decide(managed.as_ref().map(|managed| &managed.record)),
+                (None, Some(managed)) => retire(&managed.record, minipod_clock::Timers::now()),
                 (None, None) => continue,
             };
 
             let site = || Site { host: host.to_owned(), ingresses: ingresses.cloned().unwrap_or_default() };
-            match (step, own) {
+            match (step, managed) {
                 (CertificateStep::Wait(time), _) => plan.wake = Some(time.min(plan.wake.unwrap_or(time))),
-                (step @ (CertificateStep::Order | CertificateStep::FetchRenewalInfo), Some(own)) => {
-                    plan.orders.push((site(), own, step))
+                (step @ (CertificateStep::Order | CertificateStep::FetchRenewalInfo), Some(managed)) => {
+                    plan.orders.push((site(), managed, step))
                 }
-                (step, own) => plan.writes.push((site(), own, step)),
+                (step, managed) => plan.writes.push((site(), managed, step)),
             }
         }
 
@@ -244,19 +244,20 @@ async fn write(
     chain: &WriteChain,
     inputs: Option<&PlanInputs>,
     site: &Site,
-    own: Option<&ManagedSecret>,
+    managed: Option<&ManagedSecret>,
     step: CertificateStep,
 ) -> Result<(), ApiError> {
-    let record = match (step, inputs, own) {
-        (CertificateStep::Delete, _, Some(own)) => return secrets::delete(chain, own).await,
+    let record = match (step, inputs, managed) {
+        (CertificateStep::Delete, _, Some(managed)) => return secrets::delete(chain, managed).await,
         (CertificateStep::Store(record), ..) => *record,
         (CertificateStep::Issue, Some(inputs), _) => {
-            let issued = inputs.planner(chain.registry.now().seconds).issue(&site.host, own.map(|own| &own.record));
+            let issued =
+                inputs.planner(chain.registry.now().seconds).issue(&site.host, managed.map(|managed| &managed.record));
             issued.map_err(|error| ApiError::Invalid(error.to_string()))?
         }
         _ => return Ok(()),
     };
-    site.store(chain, own, record).await.map(drop)
+    site.store(chain, managed, record).await.map(drop)
 }
 
 /// Whether a write fails until an administrator acts, because of a quota, a policy or an immutable object.

@@ -51,18 +51,18 @@ impl WriteChain {
             if let SidecarChange::Install(version) = &mut change {
                 match self.admit_version(pod, version).await {
                     Ok(admitted) => **version = admitted,
-                    Err(obstacle) => {
+                    Err(blocker) => {
                         // The pod may predate the rule that rejects it. The revision is to blame only if the pod is
                         // admitted without it.
                         let blames_revision =
-                            obstacle.reason == BlockerReason::Refused && self.trial(as_new(pod), "").await.is_ok();
-                        return Err(FailedSidecarChange { revision, obstacle, blames_revision, at: registry.now() });
+                            blocker.reason == BlockerReason::Refused && self.trial(as_new(pod), "").await.is_ok();
+                        return Err(FailedSidecarChange { revision, blocker, blames_revision, at: registry.now() });
                     }
                 }
 
-                if let Err(obstacle) = self.charge_change(pod, &change, dry_run).await {
-                    let blames_revision = obstacle.reason == BlockerReason::Refused;
-                    return Err(FailedSidecarChange { revision, obstacle, blames_revision, at: registry.now() });
+                if let Err(blocker) = self.charge_change(pod, &change, dry_run).await {
+                    let blames_revision = blocker.reason == BlockerReason::Refused;
+                    return Err(FailedSidecarChange { revision, blocker, blames_revision, at: registry.now() });
                 }
             }
 
@@ -80,7 +80,7 @@ impl WriteChain {
 
             ignore_not_found(written).map_err(|error| FailedSidecarChange {
                 revision,
-                obstacle: blocker_of(&error),
+                blocker: blocker_of(&error),
                 blames_revision: false,
                 at: registry.now(),
             })

@@ -11,12 +11,15 @@ use super::Registry;
 /// The index, and the changes that it lacks.
 pub(super) struct FollowedIndex {
     index: Mutex<StorageIndex>,
-    follower: Arc<ChangeListener>,
+    change_listener: Arc<ChangeListener>,
 }
 
 impl FollowedIndex {
     pub(super) fn new(cache: &Cache) -> FollowedIndex {
-        FollowedIndex { index: Mutex::default(), follower: cache.follow(|kind, _| StorageIndex::KINDS.contains(&kind)) }
+        FollowedIndex {
+            index: Mutex::default(),
+            change_listener: cache.follow(|kind, _| StorageIndex::KINDS.contains(&kind)),
+        }
     }
 }
 
@@ -24,7 +27,7 @@ impl Registry {
     /// Locks the index. It has all changes that the cache has shown before this call.
     pub fn storage_index(&self) -> MutexGuard<'_, StorageIndex> {
         let mut index = self.storage_index.index.lock().unwrap_or_else(PoisonError::into_inner);
-        let changes = self.storage_index.follower.take().unwrap_or_else(|| {
+        let changes = self.storage_index.change_listener.take().unwrap_or_else(|| {
             *index = StorageIndex::default();
             let all = StorageIndex::KINDS.into_iter().flat_map(|kind| self.cache.all(kind));
             all.map(|entry| (None, Some(entry))).collect()
@@ -46,7 +49,7 @@ impl Registry {
     /// Applies the changes as they come, so that they do not pile up while nobody reads the index. Runs forever.
     pub async fn keep_storage_index(self: Arc<Self>) {
         loop {
-            self.storage_index.follower.changed().await;
+            self.storage_index.change_listener.changed().await;
             drop(self.storage_index());
         }
     }

@@ -145,10 +145,10 @@ impl World {
         for (target, change) in &changes {
             let pod = self.pods.iter_mut().find(|pod| pod.key() == target.key).expect("a pod");
             if self.lacking_capacity.contains(&pod.name()) {
-                let obstacle = BlockerReason::NoRoom.because("full");
+                let blocker = BlockerReason::NoRoom.because("full");
                 let failed_update = FailedSidecarChange {
                     revision: change.revision(pod),
-                    obstacle,
+                    blocker,
                     blames_revision: false,
                     at: self.now,
                 };

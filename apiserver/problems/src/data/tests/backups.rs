@@ -54,7 +54,7 @@ fn a_plan_that_fails_or_is_overdue_has_one_problem() {
 fn a_backup_gets_a_grace_period_after_cluster_downtime() {
     let mut fixture = with_plan("", "dueAt: @900000");
     fixture.timers.steady_since_ms = fixture.timers.now_ms;
-    assert_eq!(fixture.lists("").report().undecided.iter().filter(|id| id.object.kind == "BackupPlan").count(), 1);
+    assert_eq!(fixture.lists("").report().unconfirmed.iter().filter(|id| id.object.kind == "BackupPlan").count(), 1);
     fixture.pass(3_599).lists("").pass(1).lists("BackupOverdue");
 }
 

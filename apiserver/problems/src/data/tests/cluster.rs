@@ -132,7 +132,7 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
 
     let own = || CertificateRole::OfUser("shop/tls".into());
     // The total and the remaining lifetime are in days.
-    for (role, life, is_self_signed, failure, want) in [
+    for (role, validity, is_self_signed, failure, want) in [
         (own(), Some((365, 15)), false, None, ""),
         (own(), Some((365, 13)), true, None, "warning CertificateExpiring/Secret/shop/tls*expires at 2026-01-23"),
         (own(), Some((6, 2)), false, None, ""),
@@ -151,14 +151,14 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
         (CertificateRole::ClusterCa, Some((3_650, 89)), true, None, "the cluster's CA expires"),
         (CertificateRole::Member("/peer.crt".into()), Some((365, 13)), false, None, "in /peer.crt expires"),
     ] {
-        let life = life.map(|(life, rest)| CertificateValidity {
-            start_s: NOW_S + (rest - life) * DAY_S,
+        let validity = validity.map(|(validity, rest)| CertificateValidity {
+            start_s: NOW_S + (rest - validity) * DAY_S,
             end_s: NOW_S + rest * DAY_S,
             is_self_signed,
         });
 
         // Two hosts of an Ingress share their problem.
-        let certificates = vec![CertificateFacts { role, life, failure }; 2];
+        let certificates = vec![CertificateFacts { role, validity, failure }; 2];
         let mut fixture = Fixture::with_facts(DataFacts { certificates, ..DataFacts::default() });
         fixture.lists(want).facts.certificates.clear();
         fixture.lists("");

@@ -44,7 +44,7 @@ fn a_first_evaluation_reports_a_failure_that_is_still_pending() {
         let mut fixture = Fixture::new([object, destination("", &CareRecord::default())]);
         // After an API server start, overdue work gets its full time limit again.
         fixture.timers.steady_since_ms = fixture.timers.now_ms;
-        let causes = Vec::from_iter(fixture.report().young.into_iter().map(|fault| fault.cause));
+        let causes = Vec::from_iter(fixture.report().early_reports.into_iter().map(|fault| fault.cause));
         assert_eq!(causes.len(), usize::from(!want.is_empty()), "want {want:?}: {causes:?}");
         assert!(causes.iter().all(|cause| cause.contains(want)), "want {want:?}: {causes:?}");
     }
