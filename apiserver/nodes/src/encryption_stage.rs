@@ -95,9 +95,9 @@ impl StageStep {
         // Nothing depends on the WireGuard interfaces before the nodes send through them.
         if self.wanted != EncryptionStage::Off {
             let counted = nodes.iter().filter(|node| !(self.ignores_absent_nodes && is_absent(node)));
-            let obstacles: Vec<String> = counted.filter_map(|node| self.blocker(node, is_upwards)).collect();
-            let more = obstacles.len().saturating_sub(MAX_NAMED);
-            reasons.extend(obstacles.into_iter().take(MAX_NAMED));
+            let blockers: Vec<String> = counted.filter_map(|node| self.blocker(node, is_upwards)).collect();
+            let more = blockers.len().saturating_sub(MAX_NAMED);
+            reasons.extend(blockers.into_iter().take(MAX_NAMED));
             reasons.extend((more > 0).then(|| format!("further nodes that are not ready for this step: {more}")));
         }
 

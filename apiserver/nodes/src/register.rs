@@ -152,7 +152,7 @@ impl Registrar {
                 return Ok((self.refresh(name, &submitted, &node.spec().pod_cidr).await?, is_other));
             }
 
-            let (range, claim) = self.range(cidr, name, previous_index).await?;
+            let (range, claim) = self.claim_range(cidr, name, previous_index).await?;
             if existing.is_some() {
                 return Ok((self.refresh(name, &submitted, &range).await?, is_other));
             }
@@ -232,7 +232,7 @@ impl Registrar {
     /// Claims a range for the node, and returns the range with a guard on its key. The key is written only if the range
     /// has no owner, or if the owner no longer exists. The transaction itself checks that the owner is gone, because
     /// the cache may not show a new node yet.
-    async fn range(
+    async fn claim_range(
         &self,
         cidr: ClusterCidr,
         name: &str,
@@ -310,16 +310,16 @@ impl Registrar {
     /// Reads all ranges with an owner.
     async fn allocated_ranges(&self) -> Result<RangeOwners, ApiError> {
         let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
-        let mut submitted = RangeOwners::new();
+        let mut owners = RangeOwners::new();
         for item in items {
             if let keys::ParsedKey::PodCidr(index) = keys::parse(&item.key)
                 && let Ok(index) = index.parse::<u32>()
             {
-                submitted.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));
+                owners.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));
             }
         }
 
-        Ok(submitted)
+        Ok(owners)
     }
 }
 

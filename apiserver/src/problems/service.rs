@@ -53,7 +53,7 @@ impl ProblemsApi {
             doubts: found.doubts.iter().cloned().chain(viewer.caveat_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
             lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
-            young: viewer.select(&found.young).problems,
+            young: viewer.select(&found.early_reports).problems,
             ..list
         }))
     }

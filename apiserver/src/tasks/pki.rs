@@ -20,7 +20,7 @@ const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(2);
 /// The server's certificate is valid for a year, and is renewed after this time.
 const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 
-/// Obtains the CA, publishes it through the server's `PkiSlot`, and then renews certificates forever. `own_hosts`
+/// Obtains the CA, publishes it through the server's `SharedPki`, and then renews certificates forever. `own_hosts`
 /// returns the server's current names and addresses. `moving` may add a virtual IP. `url` is the server's address for
 /// users; `None` without a TLS port.
 pub async fn run(
