@@ -1,5 +1,5 @@
-//! Waits for changes of the machine's links, addresses, routes and routing rules. The kernel reports them on a netlink
-//! socket (rtnetlink(7)).
+//! Watches the machine's links, addresses, routes and routing rules, so that the node agent can repair its routes. The
+//! kernel reports changes on a netlink socket (rtnetlink(7)).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -29,15 +29,15 @@ pub struct NetworkChanges {
 }
 
 impl NetworkChanges {
-    /// Starts to receive changes.
+    /// Subscribes to changes.
     ///
     /// # Errors
-    /// When the system refuses the socket.
+    /// When the socket cannot be opened.
     pub fn listen() -> io::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, GROUPS))?;
-        // `AsyncFd::new` is deprecated because some types can return another descriptor than the one they own. OwnedFd
+        // `AsyncFd::new` is deprecated because some types can return a descriptor other than the one they own. OwnedFd
         // cannot.
         #[allow(deprecated)]
         let socket = AsyncFd::new(socket)?;
@@ -78,7 +78,7 @@ impl NetworkChanges {
         }
     }
 
-    /// Drops all waiting changes. A caller that reads the current links and routes afterwards misses nothing.
+    /// Discards all queued notifications. A caller that reads the current links and routes afterwards misses nothing.
     pub fn skip(&mut self) {
         while receive(self.socket.get_ref(), &mut self.datagram).is_ok() {}
     }
@@ -103,7 +103,7 @@ fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
 }
 
 /// Whether a link is a port of a bridge, as the links of pods are. Routes use the bridge, never its ports. The last
-/// messages about a pod's link name no bridge, because the link has left it already.
+/// messages about a pod's link do not mention the bridge, because the link has left it already.
 fn is_bridge_port(link: &LinkMessage) -> bool {
     link.attributes.iter().any(|attribute| match attribute {
         LinkAttribute::Controller(bridge) => *bridge != 0,

@@ -54,7 +54,7 @@ impl Cidr {
         Ipv4Addr::from_bits(self.base.to_bits().wrapping_add(n))
     }
 
-    /// The first usable address. The bridge has it.
+    /// The first usable address, which is assigned to the bridge.
     #[must_use]
     pub fn gateway(self) -> Ipv4Addr {
         self.nth(1)
@@ -113,7 +113,7 @@ fn host_bits(prefix: u8) -> u32 {
 }
 
 /// The MAC address of a pod or the bridge: `0a:58` and the four bytes of its IPv4 address. The same IPv4 address always
-/// has the same MAC address, so ARP caches stay right when the IPv4 address moves to another pod. `0a` marks a locally
+/// has the same MAC address, so ARP caches stay valid when the IPv4 address moves to another pod. `0a` marks a locally
 /// administered address.
 #[must_use]
 pub fn mac_of(ip: Ipv4Addr) -> [u8; 6] {

@@ -1,11 +1,11 @@
-//! Deletes entries of the kernel's connection tracking (conntrack). This is needed when a port of the node (`hostPort`)
-//! or of a Service moves to another pod, because the kernel decides only once for each connection where its packets go.
+//! Deletes entries of the kernel's connection tracking (conntrack). This is needed when a `hostPort` or a Service port
+//! moves to another pod, because the kernel decides only once for each connection where its packets go.
 //!
 //! A UDP connection is never closed: a process that keeps sending from the same port would still reach the old pod, or
 //! nothing. An SCTP connection can be closed, but applications often use a fixed port on both sides. So the kernel
 //! would mistake a new connection for the old one, and send its packets to the old pod.
 //!
-//! It also finds the pods that have open connections, which must not sleep.
+//! It also finds pods with open connections, which must not be paused or scaled to zero as idle.
 //!
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
@@ -64,7 +64,7 @@ pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Resu
     delete_where(|entry| parse_entry(entry).filter(|(connection, _)| is_stale(connection)).map(|(_, tuple)| tuple))
 }
 
-/// Deletes the entries of all protocols in which one of these addresses sends or answers.
+/// Deletes the entries of all protocols that have one of these addresses as the source in either direction.
 ///
 /// # Errors
 /// An error from netlink.
@@ -116,7 +116,7 @@ fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> 
 }
 
 /// Reads the entry of a connection. Also returns the attribute that identifies the connection in a request. `None` for
-/// other protocols than UDP and SCTP.
+/// protocols other than UDP and SCTP.
 fn parse_entry(entry: &[u8]) -> Option<(Connection, &[u8])> {
     let (tuple, with_header) = attribute(entry, CTA_TUPLE_ORIG)?;
     let first = Tuple::parse(tuple)?;

@@ -1,5 +1,5 @@
-//! Probes other nodes with ICMP echo requests (RFC 792). The kernels of the other nodes answer, so the version of the
-//! agent there does not matter.
+//! Probes other nodes with ICMP echo requests (RFC 792). Their kernels reply, so their node agent version does not
+//! matter.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -22,10 +22,9 @@ use super::routes::NodeRoute;
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
 const IP_HEADER_BYTES: usize = 20;
-/// The data of the agent's requests, repeated to the wanted size. This data distinguishes them from requests of other
-/// processes.
+/// The echo payload, repeated to fill the packet. It distinguishes the agent's requests from those of other processes.
 const PAYLOAD_PATTERN: &[u8; 7] = b"minipod";
-/// Number of requests to each node. The first packet may be lost while the kernel looks for the node's MAC address.
+/// Number of requests to each node. The first packet may be lost while the kernel resolves the node's MAC address.
 const ATTEMPTS: u32 = 3;
 /// Enough for one round of MTU probes to 64 nodes. The kernel allocates memory only for queued packets.
 const BUFFER_BYTES: usize = 2 << 20;
@@ -67,7 +66,7 @@ impl EchoSocket {
         }
     }
 
-    /// The sender and the size of the next reply that has come, if there is one.
+    /// The sender and size of the next queued reply, if any.
     pub(super) fn receive(&self) -> io::Result<Option<(Ipv4Addr, u32)>> {
         // The kernel truncates a longer packet, but its header still has the original size.
         let mut packet = [0; 256];
@@ -91,7 +90,7 @@ impl AsFd for EchoSocket {
 }
 
 /// Probes each node at its address in the pod network, which is the gateway address of its pods. A node that does not
-/// answer there is probed at its ordinary address too. `from` is this node's address in the pod network.
+/// reply there is probed at its node address too. `from` is this node's address in the pod network.
 ///
 /// # Errors
 /// As [`EchoSocket::open`].
@@ -108,13 +107,13 @@ pub(super) fn probe(from: Ipv4Addr, nodes: &[NodeRoute]) -> io::Result<Vec<(Node
     Ok(nodes.iter().map(|node| (*node, response(node))).collect())
 }
 
-/// Sends small requests from the address `from` to all addresses in `to`, and returns those that have answered.
+/// Sends small requests from the address `from` to all addresses in `to`, and returns those that replied.
 fn answering_addresses(from: Ipv4Addr, to: &HashSet<Ipv4Addr>) -> io::Result<HashSet<Ipv4Addr>> {
     Ok(answered_sizes(from, &to.iter().map(|ip| (*ip, vec![SMALL_BYTES])).collect())?.into_keys().collect())
 }
 
 /// Sends requests of these sizes from the address `from`, and returns the sizes of the replies. An address without any
-/// reply is left out. Blocks until all replies have come, at most for [`TIMEOUT`].
+/// reply is left out. Blocks until all replies have arrived, for at most [`TIMEOUT`].
 ///
 /// # Errors
 /// As [`EchoSocket::open`].
@@ -145,7 +144,7 @@ pub(super) fn answered_sizes(from: Ipv4Addr, to: &EchoSizes) -> io::Result<EchoS
     Ok(answered)
 }
 
-/// Waits until one of the file descriptors can be read, at most for `timeout`. It may return earlier.
+/// Waits until one of the file descriptors is readable, for at most `timeout`. It may return earlier.
 pub(super) fn wait_for_input<const N: usize>(files: [BorrowedFd<'_>; N], timeout: Option<Duration>) -> io::Result<()> {
     // `poll` counts whole milliseconds. Rounding down would make the caller spin.
     let timeout =
@@ -166,7 +165,7 @@ fn request(size: u32) -> Vec<u8> {
     packet
 }
 
-/// Whether a packet, with its IPv4 header, answers one of the agent's requests.
+/// Whether a packet, with its IPv4 header, is a reply to one of the agent's requests.
 fn is_our_reply(packet: &[u8]) -> bool {
     let header = packet.first().map_or(0, |first| usize::from(first & 0xf) * 4);
     let Some([kind, _, _, _, _, _, _, _, data @ ..]) = packet.get(header..) else { return false };

@@ -18,7 +18,7 @@ pub enum NetError {
         #[source]
         source: io::Error,
     },
-    /// The kernel does not know a kind of link. The field is the name of its module.
+    /// The kernel does not support a link type. The field is the name of the missing module.
     #[error(
         "the kernel lacks the module {0}: install it (linux-modules-extra-raspi has it for Ubuntu on a Raspberry Pi), \
          or reboot if the kernel was upgraded"

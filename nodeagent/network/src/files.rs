@@ -15,8 +15,8 @@ const MAX_UTS_BYTES: usize = 64;
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
-/// The lines of /etc/hosts for the machine itself and for the fixed addresses of IPv6. Programs tell by the first line
-/// that they run in a pod.
+/// The lines of /etc/hosts for the machine itself and for the well-known IPv6 addresses. Applications use the first
+/// line to detect that they run in a pod.
 const LOCAL_HOSTS: &str = "# Kubernetes-managed hosts file.\n\
     127.0.0.1\tlocalhost\n\
     ::1\tlocalhost ip6-localhost ip6-loopback\n\

@@ -34,10 +34,11 @@ const IPV6: &str = "/proc/net/if_inet6";
 /// The nameserver in the pods' resolv.conf. No interface has this link-local address: a NAT rule redirects its queries
 /// to [`DNS_PORT`].
 pub const NAMESERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 76, 53);
-/// The port of the node's DNS server, at the bridge's address. The port is not 53, because another process of the
+/// The port of the node's DNS server, at the bridge's address. The port is not 53, because another process on the
 /// machine may listen on port 53 there.
 pub const DNS_PORT: u16 = 7653;
-/// The suffixes of the names of the nftables tables for Services, NetworkPolicies and sleep.
+/// The name suffixes of the nftables tables for Services, NetworkPolicies and sleep (pausing idle workloads or scaling
+/// them to zero).
 pub(super) const SERVICES: &str = "_services";
 pub(super) const POLICIES: &str = "_policies";
 pub(super) const SLEEP: &str = "_sleep";
@@ -47,7 +48,7 @@ pub(super) const SLEEP: &str = "_sleep";
 pub struct ApiForward {
     /// The address that pods call.
     pub service: SocketAddrV4,
-    /// The secure port of the API server.
+    /// The API server's TLS address.
     pub server: SocketAddrV4,
     /// Whether the agent itself connects to that address. If so, the API calls of pods can bypass WireGuard.
     pub is_used_by_agent: bool,
@@ -68,7 +69,7 @@ pub(super) struct RuleInputs {
 /// Makes the machine forward the packets of pods and Services, and checks that its nft is new enough.
 ///
 /// # Errors
-/// The first thing that the machine lacks. The other steps are still done.
+/// The first missing prerequisite. The remaining steps still run.
 pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::Result<()> {
     if let Err(error) = sysctls::tune_conntrack() {
         tracing::warn!(%error, "connections through Services may break under load");
@@ -87,7 +88,7 @@ pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::R
     usable.and(forwarding).and(accepted)
 }
 
-/// Lets nft and the kernel check [`SAMPLE_RULES`]. That changes nothing.
+/// Has nft and the kernel check [`SAMPLE_RULES`] in a dry run.
 fn try_sample() -> io::Result<()> {
     run_nft(&["--check", "-f", "-"], SAMPLE_RULES).map(drop)
 }
@@ -106,16 +107,17 @@ fn check_nft(version: io::Result<String>, try_sample: impl FnOnce() -> io::Resul
     try_sample().map_err(|error| lacks(format!("version {number} refuses the rules of Services: {error}")))
 }
 
-/// Replaces the agent's firewall rules by those for `wanted`.
+/// Replaces the agent's firewall rules with those for `wanted`.
 ///
 /// # Errors
-/// An error from nft. The old rules stay then.
+/// An error from nft. The old rules then remain in effect.
 pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     let table = table_name(&config.bridge);
     let has_ipv6 = Path::new(IPV6).exists();
     let rules = rules(config, wanted, has_ipv6);
 
-    // A chain of another release may have another hook, which only a new table can change.
+    // A chain created by another minipod version may use a different hook, which can be changed only by recreating the
+    // table.
     nft(&rules).or_else(|_| nft(&(delete_table(&table) + &delete_ipv6_table(&table, has_ipv6) + &rules)))?;
 
     // The rules must exist first: without their chain `guard`, `route_localnet` would open the node's 127.0.0.1 to
@@ -125,14 +127,14 @@ pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a table of the agent exists. The table can vanish, because a firewall service deletes the rules of all
-/// programs when it reloads its own.
+/// Whether a table of the agent exists. The table can vanish, because a firewall service flushes the whole ruleset when
+/// it reloads.
 ///
-/// The agent asks the kernel itself. For `nft list tables`, nft 1.0.6 reads every element of every map, which takes
-/// seconds with 5,000 Services.
+/// The agent queries the kernel directly. For `nft list tables`, nft 1.0.6 reads every element of every map, which
+/// takes seconds with 5,000 Services.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn table_exists(table: &str) -> io::Result<bool> {
     let request = nfnetlink::message(NFT_MSG_GETTABLE, NLM_F_ACK, &nfnetlink::text(NFTA_TABLE_NAME, table));
     match nfnetlink::request(&request) {
@@ -182,15 +184,14 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// The agent's rules, as input for nft. One transaction replaces them all. Their chains stay, because the removal of a
 /// hook drops the packets that wait for a workload that is scaled to zero.
 ///
-/// Chain `ports`: forwards the ports of the node, for packets from any sender. The pod must send its replies back
-/// through the node, which restores the original addresses. So connections from the node's own 127.0.0.1, and from a
-/// pod to a port of its own node, get the bridge's address as their source (chain `postrouting`).
+/// Chain `ports`: forwards the `hostPort`s, for packets from any sender. The pod must send its replies back through the
+/// node, which restores the original addresses. So connections from the node's own 127.0.0.1, and from a pod to a port
+/// of its own node, get the bridge's address as their source (chain `postrouting`).
 ///
 /// Chain `guard`: keeps pods away from processes that listen only on the node's 127.0.0.1.
 ///
-/// Chain `segments`: lowers the segment size that a pod announces in TCP's first packet. A pod knows only the MTU of
-/// its own link, and the machine's link may have a smaller one, as in many clouds. Larger packets would be lost without
-/// notice (RFC 2923).
+/// Chain `segments`: lowers the MSS that a pod announces in a TCP SYN. A pod knows only the MTU of its own link, and
+/// the machine's link may have a smaller one, as in many clouds. Larger packets would be silently lost (RFC 2923).
 ///
 /// Chain `to_backends`: marks the connections of Services, so that the machine's own rules can accept them
 /// ([`host_firewall`]).
@@ -200,8 +201,8 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 ///
 /// Chains `dns_*`: pass the queries of pods to the node's DNS server, and block other machines from using that server.
 ///
-/// Chain `tunnel`: accepts packets to the tunnel's port only from nodes. Any other sender could send packets into the
-/// pod network under a false address.
+/// Chain `tunnel`: accepts packets to the VXLAN port only from nodes. Any other sender could send packets into the pod
+/// network with a spoofed source.
 fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
     let RuleInputs { cluster, forwards, nodes, api } = wanted;
     let api = api.map(|api| api_chains(api, &config.bridge)).unwrap_or_default();

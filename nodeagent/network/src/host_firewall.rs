@@ -8,17 +8,17 @@ use std::io;
 
 use crate::programs::{find_program, run};
 
-/// The bit of the packet mark with which the Services table marks the first packet of a connection to a backend. The
-/// agent copies it to the connection's mark, which all later packets of both directions have too.
+/// The packet mark bit with which the nftables table for Services marks the first packet of a connection to a backend.
+/// The agent copies it to the connection's mark, which all later packets of both directions have too.
 pub(super) const SERVICE_MARK: u32 = 0x4000;
 /// The UDP port on which node agents negotiate WireGuard paths (see `encryption/paths/hello.rs`). Only root may send
 /// from a port below 1024, and the C library assigns those from 512 upwards at random.
 pub(super) const HELLO_PORT: u16 = 276;
 
-/// Rules for the chains of the machine, each as `iptables -S` prints it after the chain's name.
+/// Rules for the host's chains, each as `iptables -S` prints it after the chain's name.
 pub(super) type HostRules = [(&'static str, Vec<String>); 2];
 
-/// The rules for the WireGuard device. A relay passes packets on, and the nodes probe their paths.
+/// The rules for the WireGuard device. A relay node forwards packets for other nodes, and the nodes probe their paths.
 pub(super) fn for_encryption() -> HostRules {
     let hellos = format!("-i mpw+ -p udp -m udp --dport {HELLO_PORT} -j ACCEPT");
     let echoes = "-i mpw+ -p icmp -j ACCEPT".to_owned();
@@ -40,8 +40,8 @@ pub(super) fn for_pods(bridge: &str, dns_port: u16) -> HostRules {
 /// Adds the missing rules to each chain that drops packets by default.
 ///
 /// # Errors
-/// When such a chain rejects a rule. A chain that iptables cannot read is no error: nft's own syntax was used to create
-/// it.
+/// When such a chain rejects a rule. A chain that iptables cannot read is not an error: nft's own syntax was used to
+/// create it.
 pub(super) fn add(rules: HostRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     for (name, rules) in rules {
@@ -71,7 +71,7 @@ pub(super) fn remove(rules: HostRules) -> io::Result<()> {
     Ok(())
 }
 
-/// The path of the binary `iptables`.
+/// The path to the `iptables` binary.
 struct Iptables(String);
 
 impl Iptables {
@@ -90,7 +90,7 @@ impl Iptables {
     }
 }
 
-/// A chain of the machine, as iptables prints it.
+/// A host chain, as iptables prints it.
 struct Chain {
     name: &'static str,
     text: String,

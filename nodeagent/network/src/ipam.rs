@@ -63,7 +63,7 @@ impl Ipam {
         self.reserve_except(uid, &BTreeSet::new())
     }
 
-    /// As [`Ipam::reserve`], but a new address is none of `avoided`.
+    /// As [`Ipam::reserve`], but never allocates an address in `avoided`.
     pub(super) fn reserve_except(&mut self, uid: &str, avoided: &BTreeSet<Ipv4Addr>) -> Result<Ipv4Addr, NetError> {
         check_uid(uid)?;
         if let Some(ip) = self.get(uid) {

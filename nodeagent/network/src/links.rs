@@ -105,12 +105,12 @@ pub(super) fn set_up(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(link)
 }
 
-/// Asks for one link.
+/// Requests one link.
 pub(super) fn link_named(name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(named(name, []))
 }
 
-/// Asks for all links.
+/// Requests all links.
 pub(super) fn all_links() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(LinkMessage::default())
 }
@@ -147,7 +147,7 @@ pub(super) fn route_to_neighbour(neighbour: Ipv4Addr, index: u32) -> RouteMessag
     message
 }
 
-/// Asks for all IPv4 addresses.
+/// Requests all IPv4 addresses.
 pub(super) fn all_addresses() -> RouteNetlinkMessage {
     let mut message = AddressMessage::default();
     message.header.family = AddressFamily::Inet;
@@ -202,7 +202,7 @@ pub(super) fn agent_route(destination: Cidr) -> RouteMessage {
     message
 }
 
-/// Asks how the kernel would send a packet to `ip`.
+/// Looks up the route to `ip`.
 pub(super) fn look_up_route(ip: impl Into<IpAddr>) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetRoute(match ip.into() {
         IpAddr::V4(ip) => route_to(Some(Cidr::around(ip, 32))),
@@ -215,7 +215,7 @@ pub(super) fn look_up_route(ip: impl Into<IpAddr>) -> RouteNetlinkMessage {
     })
 }
 
-/// Asks how the kernel would send a packet from one of the machine's addresses to `ip`.
+/// Looks up the route from a local address to `ip`.
 pub(super) fn look_up_route_from(source: Ipv4Addr, ip: Ipv4Addr) -> RouteNetlinkMessage {
     let mut message = route_to(Some(Cidr::around(ip, 32)));
     message.header.source_prefix_length = 32;
@@ -223,12 +223,12 @@ pub(super) fn look_up_route_from(source: Ipv4Addr, ip: Ipv4Addr) -> RouteNetlink
     RouteNetlinkMessage::GetRoute(message)
 }
 
-/// Asks for all IPv4 routes.
+/// Requests all IPv4 routes.
 pub(super) fn all_routes() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetRoute(route_to(None))
 }
 
-/// The next hop on the way to an address.
+/// The next hop towards an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Hop {
     /// The link's index.
@@ -242,7 +242,7 @@ pub(super) struct Hop {
 }
 
 impl Hop {
-    /// Reads the reply to [`look_up_route`]. `None` if it names no link.
+    /// Reads the reply to [`look_up_route`]. `None` if it has no output interface.
     pub(super) fn of(response: &RouteNetlinkMessage) -> Option<Self> {
         let RouteNetlinkMessage::NewRoute(route) = response else { return None };
         let mut link = None;

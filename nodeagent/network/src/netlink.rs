@@ -39,7 +39,7 @@ impl Netlink {
 
     fn connect(socket: Socket) -> io::Result<Self> {
         let socket = connect_to_kernel(socket)?;
-        // With this option, the kernel's error messages have no copy of the request.
+        // Omit the copy of the request from the kernel's error messages.
         socket.set_cap_ack(true)?;
         Ok(Self { socket, sequence: 0, receive_buffer: Vec::with_capacity(RECEIVE_BUFFER_BYTES) })
     }
@@ -82,7 +82,7 @@ impl Netlink {
         self.batch(vec![(message, flags)])?.pop().unwrap_or(Ok(()))
     }
 
-    /// Sends one request that is answered with one object.
+    /// Sends one request whose reply is a single object.
     pub(super) fn get(&mut self, message: RouteNetlinkMessage) -> io::Result<RouteNetlinkMessage> {
         self.query(message, 0)?.pop().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }

@@ -20,8 +20,8 @@ pub struct Netns {
 }
 
 impl Netns {
-    /// The network namespace of a process. The caller must be sure that the process still lives, for example because it
-    /// holds a pidfd.
+    /// The network namespace of a process. The caller must be sure that the process is still alive, for example because
+    /// it holds a pidfd.
     ///
     /// # Errors
     /// When there is no such process.
@@ -62,7 +62,7 @@ impl Netns {
     }
 
     /// Opens a netlink socket in the namespace now, so that the pod which gets the namespace starts faster. After an
-    /// error the pod opens the socket itself.
+    /// error the socket is opened on demand instead.
     #[must_use]
     pub fn open_socket_ahead(self) -> Self {
         Self { socket: Mutex::new(self.netlink_socket().ok()), ..self }
@@ -74,7 +74,7 @@ impl Netns {
         opened_ahead.map_or_else(|| self.run(|| Socket::new(NETLINK_ROUTE))?, Ok)
     }
 
-    /// Runs `work` in the namespace, on a new thread that ends afterwards. So no thread that also does other work ever
+    /// Runs `work` in the namespace, on a new thread that exits afterwards. So no thread that also does other work ever
     /// changes its namespace.
     ///
     /// # Errors

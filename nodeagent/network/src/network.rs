@@ -74,14 +74,14 @@ pub struct NetConfig {
     pub wireguard_port: u16,
     /// The MTU of the network between the nodes in bytes, if it is less than that of the machine's links.
     pub path_mtu: Option<u32>,
-    /// The cluster's stage of encryption. `None`: the saved stage stays.
+    /// How far the cluster has got in enabling WireGuard encryption. `None` keeps the saved stage.
     pub stage: Option<Stage>,
-    /// Notified when an encrypted path has changed. The agent then asks [`Network::needs_update`].
+    /// Notified when an encrypted path has changed. The agent then checks [`Network::needs_update`].
     pub paths_changed: Arc<Notify>,
 }
 
 impl NetConfig {
-    /// The largest packet of a pod, in bytes.
+    /// The MTU of pod interfaces, in bytes.
     pub(crate) fn pod_mtu(&self) -> u32 {
         self.mtu.unwrap_or(DEFAULT_POD_MTU)
     }
@@ -152,8 +152,8 @@ struct Shared {
     changed: Condvar,
 }
 
-/// One lock guards all that pods need. Several locks would not help much, because the kernel has a single lock for its
-/// links too.
+/// One lock guards all pod-related state. Several locks would not help much, because the kernel has a single lock for
+/// its links too.
 #[derive(Debug)]
 struct State {
     netlink: Netlink,
@@ -175,8 +175,8 @@ struct State {
 
 impl Network {
     /// Creates the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
-    /// ports. If forwarding or masquerade cannot be turned on, [`Network::rules_outcome`] says why. A node that has
-    /// encrypted before does so again, with the nodes that it knew then.
+    /// ports. If forwarding or masquerade cannot be turned on, [`Network::rules_outcome`] says why. If encryption was
+    /// enabled before, it is restored with the saved list of nodes.
     ///
     /// # Errors
     /// When the bridge cannot be created or the records cannot be read.
@@ -219,7 +219,7 @@ impl Network {
         Ok(Self { shared, reaper: Some(reaper) })
     }
 
-    /// Gives the pod an address before [`Network::attach`]. A new address is none of `avoided`.
+    /// Gives the pod an address before [`Network::attach`]. Never allocates an address in `avoided`.
     ///
     /// # Errors
     /// [`NetError::Exhausted`] when no address is free, or when the IPAM directory cannot be written.
@@ -356,7 +356,7 @@ impl Network {
         let mut netlink = Netlink::open().map_err(|e| netlink_error("open a netlink socket for", &config.bridge, e))?;
         let mut all: BTreeMap<String, Attachment> = BTreeMap::new();
         for link in self.shared.veths(&mut netlink)? {
-            // A veth without an alias belongs to no known pod, so its name stands for the uid.
+            // A veth without an alias belongs to no known pod, so its name is used instead of the uid.
             let uid = link.alias.strip_prefix(ALIAS).unwrap_or(&link.name).to_owned();
             all.entry(uid).or_default().veths.push(link.name);
         }
@@ -449,8 +449,8 @@ impl Network {
     }
 }
 
-/// Removes the firewall rules, the routes, the tunnel, the WireGuard device and the bridge of an agent that does not
-/// run. The links of its pods go away with the pods' namespaces.
+/// Removes the firewall rules, the routes, the tunnel, the WireGuard device and the bridge of a stopped agent. The
+/// links of its pods go away with the pods' namespaces.
 ///
 /// # Errors
 /// An error from netlink.
@@ -504,7 +504,7 @@ impl Shared {
         }
 
         // The rules are created again even if the ports are recorded already: an earlier call may have recorded them
-        // and then failed to make the rules.
+        // and then failed to install the rules.
         firewall::apply(&self.config, &state.rules()).map_err(NetError::Ports)?;
         if !ports.is_empty() {
             delete_connections(|opened| ports.contains(&(opened.protocol, opened.port)));
@@ -587,7 +587,8 @@ impl Shared {
         }
     }
 
-    /// Puts the veths of running pods into their groups. Agents before version 0.1.2 have created them without one.
+    /// Assigns the veths of running pods to their interface groups. Agents before version 0.1.2 created them without
+    /// one.
     fn group_veths(&self) -> Result<(), NetError> {
         let state = &mut *self.lock();
         for link in self.veths(&mut state.netlink)? {
@@ -642,7 +643,7 @@ pub(super) fn delete_connections(is_selected: impl Fn(&conntrack::Connection) ->
     }
 }
 
-/// The prefix of the names of the pods' veths on the node.
+/// The name prefix of host-side veths.
 const VETH: &str = "mp";
 
 /// The names that a pod's veth can have, the most likely first. Each has 14 bytes; the kernel allows 15.

@@ -14,7 +14,7 @@ const HEADERS: usize = 16 + 4;
 const AF_INET: u8 = 2;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-/// The upper byte of the kinds of messages about firewall rules.
+/// The upper byte of nftables message types.
 pub(crate) const NFNL_SUBSYS_NFTABLES: u16 = 10;
 /// The flag of an attribute whose value is a list of attributes.
 pub(crate) const NESTED: u16 = 1 << 15;
@@ -24,12 +24,12 @@ pub(crate) fn open() -> io::Result<Socket> {
     connect_to_kernel(Socket::new(NETLINK_NETFILTER)?)
 }
 
-/// A request about IPv4.
+/// Builds a request for the IPv4 family.
 pub(crate) fn message(kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
     message_about(0, kind, flags, attributes)
 }
 
-/// A request about a resource, such as the number of a queue.
+/// Builds a request with a resource id, such as a queue number.
 pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADERS + attributes.len());
     let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(u32::MAX);
@@ -45,7 +45,7 @@ pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[
     bytes
 }
 
-/// An attribute with its header and its padding. All values of the agent are short.
+/// Encodes an attribute with its header and padding. The agent only sends short values.
 pub(crate) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
     let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
@@ -86,7 +86,7 @@ pub(crate) fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io:
     }
 }
 
-/// Splits a datagram into its messages: the kind and the body of each.
+/// Splits a datagram into its messages: the type and body of each.
 pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::try_from(read_i32(bytes)).ok()?;
@@ -106,12 +106,12 @@ fn read_i32(bytes: &[u8]) -> i32 {
     bytes.first_chunk().map_or(0, |bytes| i32::from_ne_bytes(*bytes))
 }
 
-/// The value of the first attribute of the kind `wanted`, and the whole attribute with its header.
+/// The value of the first attribute of type `wanted`, and the whole attribute with its header.
 pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
     attributes(bytes).find(|(kind, ..)| *kind == wanted).map(|(_, value, with_header)| (value, with_header))
 }
 
-/// Splits a message into its attributes. For each: kind, value, and the whole attribute with its header.
+/// Splits a message into its attributes. For each: type, value, and the whole attribute with its header.
 fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));

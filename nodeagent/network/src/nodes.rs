@@ -1,5 +1,6 @@
 //! Maintains connectivity to the other nodes: their routes, encrypted or not, and their probe results. This state has
-//! its own lock, so a new pod never waits for it.
+//! its own lock, so a new pod never waits for it. The *stage* is how far the cluster has got in enabling WireGuard
+//! encryption.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -49,7 +50,7 @@ impl OtherNode {
 /// The inputs of the firewall rules that depend on the other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NodeRules {
-    /// The nodes that may send through the tunnel, the VXLAN device that carries packets of pods between nodes.
+    /// The nodes that may send through the tunnel, the VXLAN device that carries pod traffic between nodes.
     pub(crate) tunnel_peers: Vec<Ipv4Addr>,
     /// `None` on a node without encryption.
     pub(crate) encryption: Option<EncryptionRules>,
@@ -67,17 +68,18 @@ pub(crate) struct OtherNodes {
     has_rules: bool,
     probed: ProbedNodes,
     mtus: UnencryptedMtus,
-    /// The nodes, by pod CIDR, that answer at their own address while their encrypted path is broken.
+    /// The nodes, by pod CIDR, that respond at their node address while their encrypted path is broken.
     answering: BTreeSet<Cidr>,
-    /// The names of the nodes that the device lacks as peers.
+    /// The nodes that are not peers of the WireGuard device.
     without_peer: Vec<String>,
 }
 
 impl OtherNodes {
-    /// Reads the state that an earlier agent has left on the disk and in the kernel.
+    /// Reads the state that a previous agent run left on disk and in the kernel.
     pub(crate) fn open(config: &NetConfig) -> Result<Self, NetError> {
         let mut netlink = Netlink::open().map_err(|e| netlink_error("open a netlink socket for", &config.bridge, e))?;
-        // Removes a tunnel device with another port, because the firewall rules will guard only the configured port.
+        // Removes a tunnel device with a different port, because the firewall rules will protect only the configured
+        // port.
         routes::find_tunnel(&mut netlink, config)?;
         let existing = route_table::read(&mut netlink, RouteKey::is_of_pods)?;
         let (encryption, saved) = Encryption::open(&mut netlink, config);
@@ -143,7 +145,7 @@ impl OtherNodes {
         let guarded = if tunnel_peers.is_empty() { &self.rules.tunnel_peers } else { &tunnel_peers }.clone();
         let loaded = self.set_rules(NodeRules { tunnel_peers: guarded, encryption: encryption.clone() }, &load);
 
-        // The routes of encryption keep packets secret without nft, so they do not wait for it.
+        // The encryption routes prevent plaintext leaks without nft, so they are applied even if it failed.
         self.encryption.apply(&mut self.netlink, config, encrypted.as_ref(), &self.view, loaded.as_ref().err())?;
         loaded.map_err(NetError::Rules)?;
         let Some(plan) = plan else { return Ok(()) };
@@ -166,8 +168,8 @@ impl OtherNodes {
         loaded
     }
 
-    /// The nodes for the next small echoes. Encrypted paths have probes of their own. For a broken one, an echo at the
-    /// node's own address tells whether the node runs. Behind NAT, another machine may have that address.
+    /// The nodes to probe next with small ICMP echoes. Encrypted paths have probes of their own. For a broken one, an
+    /// echo at the node's own address shows whether the node is up. Behind NAT, another machine may have that address.
     pub(crate) fn next_to_probe(&mut self) -> Vec<NodeRoute> {
         if self.view.stage < Stage::Sending {
             return self.probed.next_to_probe();
@@ -285,7 +287,7 @@ fn with_ipv6_nodes(unreachable: Vec<String>, view: &ClusterView) -> Vec<String> 
     lost.map(|node| node.describe(reason)).chain(others).collect()
 }
 
-/// The pod CIDRs of the nodes that have given this reply.
+/// The pod CIDRs of the nodes with this probe result.
 fn nodes_with_result(results: &[(NodeRoute, ProbeResult)], wanted: ProbeResult) -> impl Iterator<Item = Cidr> {
     results.iter().filter(move |(_, result)| *result == wanted).map(|(node, _)| node.pod_cidr)
 }

@@ -37,8 +37,8 @@ enum Phase {
 }
 
 impl MtuSearch {
-    /// Begins with a path that should carry packets of `full` bytes. `known` is an earlier result, such as the MTU that
-    /// the route has after a restart of the agent.
+    /// Starts discovery on a path that should carry packets of `full` bytes. `known` is an earlier result, such as the
+    /// MTU that the route has after a restart of the agent.
     pub(crate) fn new(full: u32, known: Option<u32>) -> Self {
         Self { full, found: known.map_or(full, |known| known.min(full)), phase: Phase::Unconfirmed }
     }
@@ -73,7 +73,7 @@ impl MtuSearch {
         sizes
     }
 
-    /// Ends a round. `answered` has the sizes of the echoes that have come back.
+    /// Finishes a round. `answered` has the sizes of the echoes that have come back.
     pub(crate) fn record(&mut self, answered: &[u32]) {
         let sizes = self.sizes();
         let Some(largest) = sizes.iter().copied().rfind(|size| answered.contains(size)) else { return };
@@ -103,7 +103,7 @@ impl MtuSearch {
 mod tests {
     use super::*;
 
-    /// Runs rounds until the search is decided, and returns their number.
+    /// Runs rounds until the search has a result, and returns how many it took.
     fn run(search: &mut MtuSearch, mut passes: impl FnMut(u32) -> bool) -> usize {
         let decided = (1..100).find(|_| {
             search.record(&search.sizes().into_iter().filter(|size| passes(*size)).collect::<Vec<_>>());

@@ -78,7 +78,7 @@ pub struct PortForward {
 
 impl PortForward {
     /// The protocol's number and the node's port, for UDP and SCTP. When the forward changes, the agent must delete the
-    /// kernel's connection entries for this port (see `conntrack`). Returns `None` for TCP, which does not need that.
+    /// kernel's conntrack entries for this port (see `conntrack`). Returns `None` for TCP, which does not need that.
     pub(super) fn conntrack_key(&self) -> Option<(u8, u16)> {
         match self.mapping.protocol {
             Protocol::Tcp => None,

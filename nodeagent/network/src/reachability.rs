@@ -2,8 +2,8 @@
 //! networks silently drop packets with addresses that they do not know, such as those of pods.
 //!
 //! So each agent probes the other nodes: it sends an ICMP echo request over the pod network and, if no reply comes,
-//! another one to the node's own address. A node that answers only the second request shows that the network drops
-//! packets of pods.
+//! another one to the node's own address. A node that replies only to the second request shows that the network drops
+//! pod traffic.
 //!
 //! There are two *paths* to the pods of a node. The direct path sends packets unchanged. The *tunnel* wraps them in UDP
 //! between the nodes' own addresses (VXLAN). A probe *fails* if only the second request gets a reply.
@@ -14,7 +14,7 @@ use std::net::Ipv4Addr;
 use super::routes::{MAX_NAMED_NODES, NodeRoute, Tunnel};
 
 /// The direct path counts as broken after this many failed probes in a row. A node that has just joined or is starting
-/// needs some seconds before its pod network answers.
+/// needs a few seconds before its pod network responds.
 const MAX_FAILURES: u32 = 3;
 /// The tunnel may fail this many times as often as the direct path before it counts as broken. The tunnel works only
 /// while both nodes use it, and the nodes choose their paths independently. So each node must keep using the tunnel
@@ -23,15 +23,15 @@ const TUNNEL_FACTOR: u32 = 3;
 /// Maximum number of nodes that the agent probes at the same time.
 pub(super) const PROBES_AT_A_TIME: usize = 64;
 /// The agent probes more often while it does not know whether a node is reachable. After this many probes it returns to
-/// the normal interval, because the node may be down for long.
+/// the normal interval, because the node may be down for a long time.
 const MAX_FREQUENT_PROBES: u32 = 20;
 
 /// The reply of a node to a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProbeResult {
-    /// The node answered over the pod network.
+    /// The node replied over the pod network.
     PodNetwork,
-    /// The node answered only at its own address.
+    /// The node replied only at its own address.
     NodeOnly,
     /// No reply. The node may be down or may ignore echo requests, so this says nothing about the path to its pods.
     NoAnswer,
@@ -42,9 +42,9 @@ pub(super) enum ProbeResult {
 pub enum Reachability {
     /// No result yet.
     Unknown,
-    /// No node is known to be unreachable, and at least one has answered, or there is no other node.
+    /// No node is known to be unreachable, and at least one has replied, or there is no other node.
     Complete,
-    /// Pods of some nodes cannot be reached. The message gives the reason and names some of these nodes.
+    /// Pods of some nodes cannot be reached. The message gives the reason and lists some of these nodes.
     Broken(String),
 }
 
@@ -58,7 +58,7 @@ struct NodeState {
     has_worked: bool,
     /// Failed probes since the last reply over the pod network or the last change of the path.
     failures: u32,
-    /// Number of all probes of this node.
+    /// The total number of probes sent to this node.
     probes: u32,
     /// Whether the node's pods are reachable, according to the last probes; `None`: not known yet.
     is_reachable: Option<bool>,
@@ -146,7 +146,7 @@ impl ProbedNodes {
         self.known.iter().filter(|(_, (_, state))| state.uses_tunnel).map(|(via, _)| *via).collect()
     }
 
-    /// Whether the node at this address answers there, but not over the pod network.
+    /// Whether the node at this address responds there, but not over the pod network.
     pub(super) fn is_broken(&self, via: Ipv4Addr) -> bool {
         self.known.get(&via).is_some_and(|(_, state)| state.is_reachable == Some(false))
     }

@@ -1,4 +1,4 @@
-//! Netlink requests that several modules use. An error names the object of the request, such as a link.
+//! Netlink requests that several modules use. Errors include the object of the request, such as a link.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -19,7 +19,7 @@ pub(super) fn all_links(netlink: &mut Netlink) -> Result<Vec<Link>, NetError> {
     Ok(all.into_iter().filter_map(Link::of).collect())
 }
 
-/// The link of this name, if there is one.
+/// The link with this name, if there is one.
 pub(super) fn find_link(netlink: &mut Netlink, name: &str) -> Result<Option<Link>, NetError> {
     match netlink.get(links::link_named(name)) {
         Ok(message) => Ok(Link::of(message)),
@@ -28,14 +28,14 @@ pub(super) fn find_link(netlink: &mut Netlink, name: &str) -> Result<Option<Link
     }
 }
 
-/// The numbers of packets that have passed a link.
+/// A link's packet counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PacketCounts {
     pub(super) received: u64,
     pub(super) sent: u64,
 }
 
-/// The counters of the link of this name, if there is one.
+/// The counters of the link with this name, if there is one.
 pub(super) fn packet_counts(netlink: &mut Netlink, name: &str) -> Option<PacketCounts> {
     let Ok(RouteNetlinkMessage::NewLink(link)) = netlink.get(links::link_named(name)) else { return None };
     link.attributes.iter().find_map(|attribute| match attribute {
@@ -44,7 +44,7 @@ pub(super) fn packet_counts(netlink: &mut Netlink, name: &str) -> Option<PacketC
     })
 }
 
-/// Gives a link exactly these IPv4 addresses, each without a subnet. A link that has them stays untouched. The kernel
+/// Gives a link exactly these IPv4 addresses, each as a /32. A link that already has them is left untouched. The kernel
 /// removes a link's routes with its last address.
 pub(super) fn set_single_addresses(
     netlink: &mut Netlink,
@@ -69,28 +69,28 @@ pub(super) fn set_single_addresses(
     Ok(())
 }
 
-/// Removes a link. It is no error if the link is gone already.
+/// Removes a link. Succeeds if it is already gone.
 pub(super) fn delete_link(netlink: &mut Netlink, link: &Link) -> Result<(), NetError> {
     let deleted = netlink.call(links::delete_link(link.index), 0);
     ignore_errno(deleted, Errno::ENODEV).map_err(|e| netlink_error("remove link", &link.name, e))
 }
 
-/// Removes the link of this name, if there is one.
+/// Removes the link with this name, if there is one.
 pub(super) fn delete_link_named(netlink: &mut Netlink, name: &str) -> Result<(), NetError> {
     find_link(netlink, name)?.map_or(Ok(()), |link| delete_link(netlink, &link))
 }
 
-/// Whether an error has this number.
+/// Whether an error has this errno.
 pub(super) fn is_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno as i32)
 }
 
-/// Counts the error with this number as a success.
+/// Treats this errno as success.
 pub(super) fn ignore_errno(result: io::Result<()>, errno: Errno) -> io::Result<()> {
     result.or_else(|error| if is_errno(&error, errno) { Ok(()) } else { Err(error) })
 }
 
-/// Creates the error for a link that the kernel has not created. `module` is the driver of that kind of link.
+/// Creates the error for a link that the kernel failed to create. `module` is the driver for that link type.
 pub(super) fn creation_error(operation: &'static str, module: &'static str, name: &str, source: io::Error) -> NetError {
     if is_errno(&source, Errno::EOPNOTSUPP) {
         return NetError::MissingModule(module);
@@ -98,7 +98,7 @@ pub(super) fn creation_error(operation: &'static str, module: &'static str, name
     netlink_error(operation, name, source)
 }
 
-/// Creates a netlink error that names the operation and the object.
+/// Creates a netlink error that includes the operation and the object.
 pub(super) fn netlink_error(operation: &'static str, object: &str, source: io::Error) -> NetError {
     NetError::Netlink { operation, object: object.to_owned(), source }
 }

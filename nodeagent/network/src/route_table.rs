@@ -16,17 +16,17 @@ use crate::netlink::Netlink;
 use crate::requests::{ignore_errno, netlink_error};
 use crate::{Cidr, NetError, links};
 
-/// The id of the machine's ordinary table.
+/// The id of the main routing table.
 pub(crate) const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 /// The VXLAN network identifier of the agent's packets (the ASCII codes of "mp").
 const TUNNEL_ID: u64 = 0x6d70;
 
-/// The fields by which the kernel tells routes apart. A new route replaces one with the same key in one step.
+/// The fields by which the kernel tells routes apart. A new route replaces one with the same key atomically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RouteKey {
     pub(crate) table: u32,
     pub(crate) destination: Cidr,
-    /// Of two routes to one destination, the kernel uses that with the lower metric.
+    /// Of two routes to one destination, the kernel uses the one with the lower metric.
     pub(crate) metric: u32,
 }
 
@@ -42,7 +42,7 @@ impl RouteKey {
 }
 
 /// Where a route sends packets. `link` is the index of a link. `source` is this node's address in the pod network: the
-/// node's own packets get it as their sender, so that the replies come back the same way.
+/// node's own packets get it as their source address, so that the replies come back the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextHop {
     /// The node at this address, which is on the same link.
@@ -51,14 +51,15 @@ pub(crate) enum NextHop {
     Tunnel { link: u32, source: Ipv4Addr, to: Ipv4Addr, from: Option<Ipv4Addr> },
     /// The WireGuard device, or the bridge.
     Device { link: u32, source: Ipv4Addr },
-    /// The kernel drops the packets, and tells their sender. Such a route has no link with which it could vanish.
+    /// The kernel drops the packets, and notifies their sender. Such a route is not tied to a link, so it does not
+    /// vanish with one.
     Unreachable,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AgentRoute {
     pub(crate) next_hop: NextHop,
-    /// In bytes. `None`: that of the link.
+    /// In bytes. `None`: the link's MTU applies.
     pub(crate) mtu: Option<u32>,
 }
 
@@ -171,7 +172,7 @@ fn mtu_of(metric: &RouteMetric) -> Option<u32> {
     if let RouteMetric::Mtu(mtu) = metric { Some(*mtu) } else { None }
 }
 
-/// The receiver and the sender of the outer packets.
+/// The destination and source of the outer packets.
 fn tunnel_ends(options: &[RouteLwTunnelEncap]) -> Option<(Ipv4Addr, Option<Ipv4Addr>)> {
     let mut to = None;
     let mut from = None;

@@ -3,9 +3,9 @@
 //! A node on the same link (network segment) is the gateway of its own pods: packets go there unchanged. Packets to any
 //! other node go through the *tunnel*, a VXLAN device (RFC 7348) that wraps them in UDP.
 //!
-//! The routes are the tunnel's only state. The tunnel needs no forwarding table, because each route names the receiving
-//! node (the device's mode `external`). It needs no ARP entries, because it carries IPv4 packets without Ethernet
-//! headers (VXLAN's generic protocol extension).
+//! The routes are the tunnel's only state. The tunnel needs no forwarding table, because each route specifies the
+//! receiving node (the device's `external` mode). It needs no ARP entries, because it carries IPv4 packets without
+//! Ethernet headers (VXLAN's generic protocol extension).
 //!
 //! Two nodes do not tell each other which path they use. So each node must expect the other node's packets through the
 //! tunnel, even if it sends its own packets directly. For that it needs the tunnel device, and a firewall rule that
@@ -30,7 +30,7 @@ use super::{Cidr, NetConfig, NetError, sysctls};
 
 /// Bytes that the tunnel adds to a packet: 20 of IPv4, 8 of UDP, 8 of VXLAN.
 const OVERHEAD_BYTES: u32 = 36;
-/// Maximum number of nodes that an error names, if the pods of several nodes cannot be reached.
+/// The maximum number of unreachable nodes listed in an error.
 pub(super) const MAX_NAMED_NODES: usize = 5;
 
 /// A route to the pods of another node.
@@ -63,7 +63,7 @@ enum NodePath {
     Tunnel {
         /// The other node's address.
         to: Ipv4Addr,
-        /// This node's address, as the sender; `None`: the kernel chooses it.
+        /// This node's address, as the source; `None`: the kernel chooses it.
         from: Option<Ipv4Addr>,
     },
 }
@@ -121,7 +121,7 @@ pub(super) struct LocalNode {
     /// The address that other nodes use for this node. `None` if that address is not known yet, is an IPv6 or loopback
     /// address, or is not on this machine because a router translates it (NAT).
     ip: Option<Ipv4Addr>,
-    /// Nodes that share a link with this one but need the tunnel, because the network drops packets of pods.
+    /// Nodes that share a link with this one but need the tunnel, because the network drops pod traffic.
     tunnelled: BTreeSet<Ipv4Addr>,
 }
 
@@ -214,7 +214,7 @@ pub(super) type TunnelLink = Result<Link, String>;
 /// Creates or removes the tunnel device. The kernel removes the routes of the tunnel with it.
 ///
 /// # Errors
-/// When the device cannot be removed. Neighbours need no tunnel, so a missing one is only an error of some routes.
+/// When the device cannot be removed. Neighbours need no tunnel, so a missing one fails only the routes that use it.
 pub(super) fn make_tunnel(netlink: &mut Netlink, config: &NetConfig, plan: &RoutePlan) -> Result<TunnelLink, NetError> {
     let Some(link_mtu) = plan.link_mtu else {
         delete_link_named(netlink, &tunnel_name(&config.bridge))?;

@@ -1,5 +1,5 @@
-//! Sets the kernel's parameters that the pod network needs. It never lowers a limit, and it changes only the network
-//! namespace of the agent.
+//! Sets the sysctls that the pod network needs. It never lowers a limit, and it changes only the network namespace of
+//! the agent.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ const NET: &str = "/proc/sys/net";
 /// connections.
 const CONNECTIONS_PER_PROCESSOR: u64 = 32_768;
 const MIN_CONNECTIONS: u64 = 131_072;
-/// The hash table gets one bucket for so many connections. The kernel drops a connection whose bucket is too full.
+/// The hash table gets one bucket for this many connections. The kernel drops a connection whose bucket is too full.
 const CONNECTIONS_PER_BUCKET: u64 = 4;
 
 /// Makes the machine forward packets.
@@ -41,19 +41,19 @@ pub(super) fn loosen_reverse_path_filter() -> io::Result<()> {
     Ok(())
 }
 
-/// Prepares the tracking of connections for Services. The parameters exist only after the first NAT rule.
+/// Tunes conntrack for Services. The parameters exist only after the first NAT rule.
 pub(super) fn tune_conntrack() -> io::Result<()> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     tune_conntrack_in(Path::new(NET), processors as u64)
 }
 
 fn tune_conntrack_in(net: &Path, processors: u64) -> io::Result<()> {
-    // Otherwise a late TCP packet outside the window is invalid, and keeps its addresses. Its receiver knows no such
-    // connection and answers with a reset, which ends the real connection. A rule that drops invalid packets would also
-    // drop connections of which the machine forwards only one direction.
+    // Otherwise a late TCP packet outside the window is invalid, and is not translated. Its receiver knows no such
+    // connection and replies with a reset, which kills the real connection. A rule that drops invalid packets would
+    // also drop connections of which the machine forwards only one direction.
     raise(&net.join("netfilter/nf_conntrack_tcp_be_liberal"), 1)?;
 
-    // The limit is one for all namespaces. This name of it exists only in the machine's own namespace.
+    // The limit is shared by all namespaces. This alias for it exists only in the host's namespace.
     let limit = net.join("nf_conntrack_max");
     let wanted = MIN_CONNECTIONS.max(processors * CONNECTIONS_PER_PROCESSOR);
 

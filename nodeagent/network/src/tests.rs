@@ -437,7 +437,7 @@ fn nodes_that_share_no_link_reach_each_others_pods() {
         let pod_a = here.attach("uid-a", &a, &[]).expect("attach");
         let pod_b = there.attach("uid-b", &b, &[]).expect("attach over there");
         let to = |cidr: &str, via: [u8; 4]| NodeRoute { pod_cidr: range(cidr), via: via.into() };
-        // One unreachable node does not affect the others, and the error names it.
+        // One unreachable node does not affect the others, and the error identifies it.
         let lost = here.set_routes(&[to("10.99.5.0/24", [127, 0, 0, 1]), to("10.99.1.0/24", [192, 168, 2, 2])]);
         let lost = lost.expect_err("there is no way to this machine's own address").to_string();
         assert!(lost.starts_with("no way to the pods of 1 other nodes: 10.99.5.0/24 at 127.0.0.1: "), "{lost}");
@@ -461,7 +461,7 @@ fn nodes_that_share_no_link_reach_each_others_pods() {
         sender.join().expect("sent");
         assert_eq!(all.len(), 1 << 20);
 
-        // The router is not a node. It has a route into the tunnel, but the firewall rules drop its packets.
+        // The router is not a node. It has a route into the VXLAN tunnel, but the firewall rules drop its packets.
         let knock = || {
             let at = SocketAddr::new(IpAddr::V4(pod_a.ip), 8083);
             let _listener = a.run(|| TcpListener::bind(at)).expect("enter").expect("listen");
@@ -547,7 +547,7 @@ fn pods_reach_each_other_where_the_network_drops_their_packets() {
         assert_eq!(source_seen(&a, &b, pod_b.ip), IpAddr::V4(pod_a.ip));
         assert_eq!(source_seen(&b, &a, pod_a.ip), IpAddr::V4(pod_b.ip));
 
-        // A restarted agent stays in the tunnel, because the direct path would break open connections.
+        // A restarted agent keeps using the tunnel, because the direct path would break open connections.
         drop(here);
         let here = Network::open(config("a", "10.99.0.0/24")).expect("a network");
         here.set_routes(&to("10.99.1.0/24", [192, 168, 77, 2])).expect("routes");
@@ -575,7 +575,7 @@ fn a_node_with_two_addresses_reaches_others_pods() {
             })
             .expect("enter");
         other.run(|| ip(&["route", "add", "default", "via", "192.168.2.1"])).expect("enter");
-        // Packets that come through the router arrive on another link than the replies leave by.
+        // Packets that come through the router arrive on one link, and their replies leave by another.
         for link in ["all", "up0"] {
             std::fs::write(format!("/proc/sys/net/ipv4/conf/{link}/rp_filter"), "0").expect("sysctl");
         }
@@ -664,7 +664,7 @@ fn pod_traffic_passes_the_host_firewall() {
     });
 }
 
-/// The node has the rules that version 0.1.1 has left beside Docker. The backend stands for a pod of another node.
+/// The node has the rules that version 0.1.1 installed alongside Docker. The backend simulates a pod on another node.
 #[test]
 fn node_port_traffic_passes_the_host_firewall_to_other_nodes() {
     use minipod_proto::v1::ServiceRoute;

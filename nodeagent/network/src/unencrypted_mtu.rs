@@ -16,7 +16,7 @@ struct PathSearch {
     search: MtuSearch,
     /// The number of packets that this node's pods had sent at the last round that got a reply.
     pod_packets: Option<u64>,
-    /// Whether the last round got a reply and has left the search undecided.
+    /// Whether the last round got a reply and did not finish the search.
     is_under_way: bool,
 }
 
@@ -38,8 +38,8 @@ impl UnencryptedMtus {
         }
     }
 
-    /// The echoes of the next round. `reached` has the nodes that have just answered a small echo. `pod_packets` counts
-    /// the packets that this node's pods have sent.
+    /// The echoes of the next round. `reached` has the nodes that have just replied to a small echo. `pod_packets`
+    /// counts the packets that this node's pods have sent.
     pub(crate) fn next_round(&self, reached: impl Iterator<Item = Cidr>, pod_packets: u64) -> EchoSizes {
         let under_way = self.0.iter().filter(|(_, path)| path.is_under_way);
         let reached = reached.filter_map(|pods| self.0.get_key_value(&pods));
@@ -48,7 +48,7 @@ impl UnencryptedMtus {
         round.map(|(pods, path)| (pods.gateway(), path.search.sizes())).collect()
     }
 
-    /// Ends a round. Returns whether the MTU of a path has changed.
+    /// Finishes a round. Returns whether the MTU of a path has changed.
     pub(crate) fn record(&mut self, requested: &EchoSizes, answered: &EchoSizes, pod_packets: u64) -> bool {
         let mut has_changed = false;
         for (pods, path) in &mut self.0 {

@@ -12,7 +12,7 @@ use crate::netlink::Netlink;
 use crate::route_table::MAIN_TABLE;
 use crate::{Cidr, requests};
 
-/// A route of any program.
+/// A route, whoever added it.
 struct Route {
     table: u32,
     destination: Cidr,
@@ -45,8 +45,8 @@ impl Route {
         self.link.is_some_and(|link| links.contains(&link))
     }
 
-    /// wg-quick and Tailscale override the default route from another table, and OpenVPN with two halves. Others put a
-    /// default route into the main table, where only its link distinguishes it from the machine's own.
+    /// wg-quick and Tailscale override the default route from another table, and OpenVPN with two /1 routes. Others put
+    /// a default route into the main table, where only its link distinguishes it from the machine's own.
     fn is_full_tunnel(&self, vpn_links: &[u32]) -> bool {
         match self.destination.prefix {
             0 => self.table != MAIN_TABLE || self.leads_into(vpn_links),

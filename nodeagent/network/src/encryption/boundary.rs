@@ -1,7 +1,7 @@
 //! The boundary of an encrypted cluster: packets for pods and cluster IPs enter and leave a node only through minipod's
 //! own interfaces.
 //!
-//! This file decides which addresses are *protected* in that way, and writes the firewall rules. They look only at
+//! This file decides which addresses are *protected* in that way, and writes the firewall rules. They match only on
 //! interfaces, so they apply whatever other processes do to routes. `plan.rs` routes the same addresses.
 
 use std::collections::BTreeSet;
@@ -12,10 +12,10 @@ use super::firewall_rules::ARRIVED_MARK;
 use crate::Cidr;
 use crate::firewall::set_of;
 
-/// A bit of the packet mark: the sender may not use cluster IPs. The Services table acts on it, because only that table
-/// knows the cluster IPs outside the protected ranges, such as those of additional ServiceCIDRs.
+/// A packet mark bit: the sender may not use cluster IPs. The nftables table for Services acts on it, because only that
+/// table knows the cluster IPs outside the protected ranges, such as those of additional ServiceCIDRs.
 pub(crate) const OUTSIDER_MARK: u32 = 0x0400_0000;
-/// The only priority in the hook `prerouting` at which packets have [`OUTSIDER_MARK`]. It comes after connection
+/// The only priority in the `prerouting` hook at which packets have [`OUTSIDER_MARK`]. It comes after connection
 /// tracking, and before NAT changes the destination.
 pub(crate) const OUTSIDER_PRIORITY: i32 = -189;
 
@@ -32,7 +32,8 @@ pub(super) struct Boundary {
 }
 
 impl Boundary {
-    /// The chains for incoming packets. Published ports pass, because their destination is not translated yet.
+    /// The chains for incoming packets. Packets for published ports pass, because their destination is not translated
+    /// yet.
     pub(super) fn ingress_chains(&self) -> String {
         let Some(protected) = set_of(&self.protected) else { return String::new() };
         let outside = self.outside("iifname");
@@ -90,7 +91,7 @@ impl Boundary {
 /// The protected addresses, as sorted ranges that do not overlap.
 ///
 /// The cluster's `ranges` may contain `networks` of machines, such as the node's LAN. These stay usable, or the node
-/// would be cut off. But they take nothing from the ranges that are `in_use`, such as the pod CIDR of a node.
+/// would be cut off. But ranges that are `in_use`, such as a node's pod CIDR, always stay protected.
 pub(super) fn protected_ranges(ranges: &[Cidr], networks: &[Cidr], in_use: &[Cidr]) -> Vec<Cidr> {
     let mut protected = in_use.to_vec();
     for range in ranges {

@@ -26,7 +26,7 @@ impl From<PathReport> for NodePath {
     }
 }
 
-/// The paths that are broken, undecided, relayed or MTU-limited, in that order.
+/// The paths that are broken, undecided (still being probed), relayed or MTU-limited, in that order.
 pub(crate) fn notable(mut paths: Vec<NodePath>) -> Vec<NodePath> {
     let rank = |path: &NodePath| {
         let state = path.state();
@@ -53,7 +53,7 @@ pub(crate) fn broken_peers<'a>(
     peers.iter().filter_map(move |peer| Some((peer, *broken.get(peer.name.as_str())?)))
 }
 
-/// `answering` has the pod CIDRs of the nodes that answer at their own address. `port` is this node's for WireGuard.
+/// `answering` has the pod CIDRs of the nodes that respond at their node address. `port` is this node's WireGuard port.
 pub(crate) fn reachability(
     paths: &[PathReport],
     view: &ClusterView,
@@ -107,7 +107,7 @@ mod tests {
         PathReport { node: peer(number).name, state, relay: None, mtu: None }
     }
 
-    /// Each case has the paths to the nodes 1 and 2, a fact about the network, and a part of the expected result.
+    /// Each case has the paths to nodes 1 and 2, a network condition, and a part of the expected result.
     #[test]
     fn a_broken_path_counts_if_its_node_runs_or_no_path_works() {
         use PathState::{Broken, Conflict, Undecided, Works};

@@ -1,4 +1,5 @@
-//! Generates the nftables chains for WireGuard encryption between nodes. They are part of the agent's main table.
+//! Generates the nftables chains for WireGuard encryption between nodes. They are part of the node agent's main table,
+//! and depend on the *stage* that the cluster has reached in enabling encryption.
 //!
 //! The routes decide that a packet is encrypted, and these chains make the exceptions. So a node without the chains
 //! encrypts more packets, and never fewer. Only packets to the address of a node get a mark for routing.
@@ -16,16 +17,17 @@ use crate::{ApiForward, Cidr};
 /// A packet mark bit: the packet goes to a node's address unencrypted. Like the next two bits, it is not used by
 /// kube-proxy, Tailscale or the agent's probes.
 pub(super) const UNENCRYPTED_MARK: u32 = 0x1000_0000;
-/// A bit of the packet mark: the packet goes to a node's address through the device. In the mark of a connection: the
-/// connection has done so.
+/// A packet mark bit: the packet goes to a node's address through the WireGuard device. As a connection mark bit, it
+/// means that the connection has taken that route.
 pub(super) const DEVICE_MARK: u32 = 0x0200_0000;
-/// A bit of a connection's mark: the connection has come from the device.
+/// A connection mark bit: the connection arrived through the WireGuard device.
 pub(super) const ARRIVED_MARK: u32 = 0x0400_0000;
 
 /// The inputs of the chains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EncryptionRules {
-    /// Its firewall rules apply in encryption stage `On`. Before that, other nodes may still send unencrypted packets.
+    /// Confines pod and cluster IP traffic to minipod's interfaces. Its firewall rules apply in encryption stage `On`.
+    /// Before that, other nodes may still send unencrypted packets.
     pub(super) boundary: Option<Boundary>,
     pub(super) stage: Stage,
     pub(super) bridge: String,
@@ -44,8 +46,8 @@ pub(crate) struct EncryptionRules {
 }
 
 impl EncryptionRules {
-    /// The first rules of the chain that masquerades. Pods keep their addresses, and the machine's connections get
-    /// that of the bridge.
+    /// The first rules of the masquerading chain. Pods keep their addresses, and the machine's connections get the
+    /// bridge's address.
     pub(crate) fn source_rules(&self) -> String {
         let Self { device, pod_cidr, .. } = self;
         let gateway = pod_cidr.gateway();
@@ -58,9 +60,9 @@ impl EncryptionRules {
 
     /// The commands that add the chains to a table whose chains are empty.
     ///
-    /// Chain `wg_arriving`: monitoring addresses, and in encryption stage `On` the addresses of other nodes' pods, come
-    /// only from the device. For a machine behind 1:1 NAT, this chain and `wg_leaving` do the router's work on packets
-    /// that the router could not see.
+    /// Chain `wg_arriving`: the addresses used for path monitoring, and in encryption stage `On` the addresses of other
+    /// nodes' pods, come only from the device. For a machine behind 1:1 NAT, this chain and `wg_leaving` do the
+    /// router's work on packets that the router could not see.
     ///
     /// Chain `wg_choice`: the reply to a client of a node port returns on the route by which the request arrived. A TCP
     /// connection stays on the route on which it started, because its sender's address differs between the two routes.
@@ -68,7 +70,7 @@ impl EncryptionRules {
     ///
     /// Chain `wg_prerouting`: packets that only pass through the machine stay as they are.
     ///
-    /// Chain `wg_output`: the machine's own connections are encrypted if a Service has chosen their receiver.
+    /// Chain `wg_output`: the machine's own connections are encrypted if a Service has chosen their destination.
     ///
     /// In both chains, pods and Services open no connection to another machine while the nodes are unknown. And the API
     /// calls of pods, which use TLS, take the same route as the agent's, which needs no agent on the server's machine.
@@ -79,7 +81,7 @@ impl EncryptionRules {
     /// Chain `wg_leaving`: in encryption stage `On`, it drops the packets that deleted routing rules would let out.
     pub(crate) fn commands(&self, table: &str, api: Option<ApiForward>) -> String {
         let Self { stage, bridge, device, pod_cidr, cluster_cidr, .. } = self;
-        // A rule of a later stage becomes a comment.
+        // Rules for a later stage are commented out.
         let from = |first: Stage| if *stage >= first { "" } else { "# " };
         let sending = from(Stage::Sending);
         let on = from(Stage::On);

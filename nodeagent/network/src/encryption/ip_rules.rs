@@ -20,17 +20,19 @@ use crate::{Cidr, NetError};
 pub(super) const DEFAULT_PRIORITY: u32 = 1090;
 /// Only the kernel's rule for the machine's own addresses comes before this priority.
 pub(super) const EARLIEST_PRIORITY: u32 = 1;
-/// The number of consecutive priorities that the agent's rules take.
+/// The number of consecutive priorities that the agent's rules occupy.
 pub(super) const PRIORITIES: u32 = 10;
 /// The id of the kernel's table with the machine's own addresses.
 const LOCAL_TABLE: u32 = 255;
 
-/// The ids of an agent's own tables. They come from the name of its bridge, so two agents of a machine share nothing.
+/// The ids of an agent's own tables. They are derived from the name of its bridge, so two agents on one machine share
+/// nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RoutingTables {
     /// The table with the addresses of the other nodes.
     pub(super) nodes: u32,
-    /// The table with the addresses that exist only inside the cluster: pods, cluster IPs and monitoring addresses.
+    /// The table with the addresses that exist only inside the cluster: pods, cluster IPs and the addresses used for
+    /// WireGuard path monitoring.
     pub(super) internal: u32,
 }
 
@@ -41,8 +43,8 @@ impl RoutingTables {
         Self { nodes, internal: nodes + 1 }
     }
 
-    /// The metric of a route through the device, and the higher metric of the fallback route that remains when the
-    /// device is gone. They equal the table ids, so they also identify this agent's routes in the main table.
+    /// The metric of a route through the WireGuard device, and the higher metric of the fallback route that remains
+    /// when the device is gone. They equal the table ids, so they also identify this agent's routes in the main table.
     pub(super) fn metrics(self) -> [u32; 2] {
         [self.nodes, self.internal]
     }
@@ -52,7 +54,7 @@ impl RoutingTables {
     }
 }
 
-/// A routing rule. Rules without a lookup name a table too, which marks them as this agent's.
+/// A routing rule. Rules without a lookup specify a table too, which marks them as this agent's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct IpRule {
     pub(super) priority: u32,
@@ -60,7 +62,7 @@ pub(super) struct IpRule {
     pub(super) to: Option<Cidr>,
     /// The link on which the packet has arrived. `lo` represents the machine's own packets.
     pub(super) link: Option<String>,
-    /// A bit that the packet's mark has.
+    /// A bit that must be set in the packet mark.
     pub(super) mark: Option<u32>,
     /// Whether the rule is for the packets that do not meet the conditions.
     pub(super) is_inverted: bool,
@@ -71,8 +73,8 @@ pub(super) struct IpRule {
 }
 
 impl IpRule {
-    /// Whether this is another process's rule that could take the cluster's packets. The rules of other agents cannot,
-    /// and nor can the lookups in the local table and in that of a VRF, which names no table.
+    /// Whether this is another process's rule that could divert the cluster's packets. The rules of other agents
+    /// cannot, and nor can the lookups in the local table and in that of a VRF, which specifies no table.
     fn is_competing(&self) -> bool {
         let is_of_agent = self.table.to_be_bytes().starts_with(b"mp");
         let is_of_kernel = self.action == RuleAction::ToTable && [0, LOCAL_TABLE].contains(&self.table);
@@ -139,7 +141,8 @@ pub(super) fn first_priority(all: &[IpRule]) -> u32 {
     rounded.saturating_sub(PRIORITIES).clamp(EARLIEST_PRIORITY, DEFAULT_PRIORITY)
 }
 
-/// The rules of all programs. Empty if the kernel lacks CONFIG_IP_MULTIPLE_TABLES, which a plain network does not need.
+/// All rules, whoever added them. Empty if the kernel lacks CONFIG_IP_MULTIPLE_TABLES, which an unencrypted network
+/// does not need.
 pub(super) fn read_all(netlink: &mut Netlink) -> Result<Vec<IpRule>, NetError> {
     let mut request = RuleMessage::default();
     request.header.family = AddressFamily::Inet;
@@ -158,7 +161,7 @@ pub(super) fn read(netlink: &mut Netlink, tables: RoutingTables) -> Result<Vec<I
     Ok(rules)
 }
 
-/// Adds the missing rules in their order, and then removes the agent's other rules.
+/// Adds the missing rules in order, and then removes the agent's other rules.
 pub(super) fn set(netlink: &mut Netlink, tables: RoutingTables, wanted: &[IpRule]) -> Result<(), NetError> {
     let mut existing = read(netlink, tables)?;
     for rule in wanted.iter().filter(|rule| !existing.contains(rule)) {

@@ -1,4 +1,4 @@
-//! The node's key for WireGuard, and the public keys of other nodes.
+//! The node's WireGuard key pair, and the public keys of other nodes.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -72,7 +72,7 @@ impl NodeKey {
     pub fn load_or_create(data_dir: &Path) -> Result<Self, FileError> {
         let path = data_dir.join(Self::FILE);
         match fs::read(&path) {
-            // Many machines could get the same damage, such as a key of zeros. Such a key is not clamped.
+            // Corruption could leave many machines with the same key, such as all zeros. Such a key is not clamped.
             Ok(text) => match decode(text.trim_ascii()).filter(|secret| clamped(*secret) == *secret) {
                 Some(secret) => return Ok(Self::from_secret(secret)),
                 None => tracing::warn!(file = %path.display(), "the WireGuard key is damaged; the node gets a new one"),
@@ -120,7 +120,7 @@ fn decode(text: &[u8]) -> Option<[u8; 32]> {
 }
 
 /// Sets the five fixed bits of a private key (RFC 7748, section 5). The kernel stores a key in this form. It would
-/// treat any other form of the same key as a new key, and end all sessions.
+/// treat any other form of the same key as a new key, and drop all WireGuard sessions.
 fn clamped(mut secret: [u8; 32]) -> [u8; 32] {
     secret[0] &= 0b1111_1000;
     secret[31] = (secret[31] & 0b0111_1111) | 0b0100_0000;

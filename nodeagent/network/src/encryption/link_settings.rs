@@ -1,5 +1,5 @@
-//! Gives the link of the WireGuard device its addresses, its MTU and its kernel parameters. A link that has them stays
-//! untouched, because each change would wake the agent again.
+//! Configures the WireGuard device's addresses, MTU and sysctls. Settings that are already correct are not rewritten,
+//! because each change would wake the node agent again.
 
 use std::net::IpAddr;
 
@@ -19,9 +19,9 @@ const OVERHEAD_BYTES: u32 = 80;
 /// The MTU of Ethernet, in bytes.
 const USUAL_LINK_MTU: u32 = 1500;
 
-/// Gives the device exactly these addresses: the two monitoring addresses (see `peer.rs`), and the bridge's address.
-/// Masquerading picks an address of the outgoing link, but none with the scope `link`. So it picks one whose replies
-/// are encrypted.
+/// Gives the device exactly these addresses: the two addresses used for path monitoring (see `peer.rs`), and the
+/// bridge's address. Masquerading picks an address of the outgoing link, but none with the scope `link`. So it picks
+/// one whose replies are encrypted.
 pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Cidr) -> Result<(), NetError> {
     let addresses = vec![
         (pod_cidr.gateway(), AddressScope::Universe),
@@ -30,9 +30,10 @@ pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Ci
     ];
     requests::set_single_addresses(netlink, device.name(), device.index(), addresses)?;
 
-    // A reply may take a different route than its request while the stage changes, so the reverse path filter is loose.
-    // A relay sends packets back into the device, and a redirect would quote them in plaintext. The kernel sends
-    // redirects if `all` or the link asks for it. The kernel's own WireGuard clears both too.
+    // A reply may take a different route than its request while encryption is being turned on or off, so the reverse
+    // path filter is loose. A relay node forwards packets back into the device, and a redirect would quote them in
+    // plaintext. The kernel sends redirects if `all` or the link enables them. The kernel's own WireGuard clears both
+    // too.
     let name = device.name();
     for (link, parameter, value) in [(name, "rp_filter", 2), (name, "send_redirects", 0), ("all", "send_redirects", 0)]
     {
@@ -44,7 +45,8 @@ pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Ci
     Ok(())
 }
 
-/// Gives the device the MTU that fits the smallest link to the peers. It stays while no link leads to any peer.
+/// Gives the device the MTU that fits the smallest link to the peers. The MTU is left unchanged while no link leads to
+/// any peer.
 pub(super) fn set_mtu(
     netlink: &mut Netlink,
     device: &Device,
@@ -62,7 +64,7 @@ pub(super) fn set_mtu(
     netlink.call(links::set_mtu(device.index(), mtu), 0).map_err(|e| netlink_error("set the MTU of", device.name(), e))
 }
 
-/// How the kernel would send a packet of the machine to this address of another machine.
+/// How the kernel would route a locally generated packet to this remote address.
 pub(super) fn hop_to(netlink: &mut Netlink, address: IpAddr) -> Option<Hop> {
     Hop::of(&netlink.get(links::look_up_route(address)).ok()?).filter(|hop| !hop.is_local)
 }

@@ -30,7 +30,7 @@ use crate::netlink::Netlink;
 const PACKETS_AT_A_TIME: usize = 256;
 /// Enough for one hello from each of several thousand peers. The kernel allocates memory only for queued packets.
 const HELLO_BUFFER_BYTES: usize = 2 << 20;
-/// The delay after an error of the device or of a socket.
+/// The retry delay after a device or socket error.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The minimum interval between reports of such errors. Each report causes a repair, which may fail in the same way.
 const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Manages the device's peers and the paths to them. Dropping it stops the thread and leaves the device as it is.
 #[derive(Debug)]
 pub(crate) struct PathMonitor {
-    /// The thread exits when this sender is gone.
+    /// The thread exits when this sender is dropped.
     requests: Option<SyncSender<Request>>,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -61,8 +61,8 @@ struct Request {
 }
 
 impl PathMonitor {
-    /// Starts the thread in this thread's namespace. The device must have both monitoring addresses of `pod_cidr`. Its
-    /// peers stay untouched until [`PathMonitor::set_peers`].
+    /// Starts the thread in this thread's namespace. The device must have the two source addresses for hellos and
+    /// echoes, which are derived from `pod_cidr`. Its peers stay untouched until [`PathMonitor::set_peers`].
     ///
     /// The thread calls `changed` when the report has changed or the device has failed. `changed` must not block.
     pub(crate) fn start(device: Arc<Device>, pod_cidr: Cidr, changed: impl Fn() + Send + 'static) -> io::Result<Self> {
@@ -147,7 +147,8 @@ impl Worker {
     fn run(mut self, requests: &Receiver<Request>) {
         let mut next_failure_report = self.start;
         loop {
-            // This comes first, so that a later request wakes the thread again. An error means that nobody has called.
+            // This comes first, so that a later request wakes the thread again. An error means that no wake-up was
+            // pending.
             let _ = self.shared.wake.read();
             match requests.try_recv() {
                 Ok(request) => {

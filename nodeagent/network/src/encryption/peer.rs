@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::key::PublicKey;
 use crate::Cidr;
 
-/// The range of all monitoring addresses. It is reserved (RFC 1112, section 4), so no network of a user has it.
+/// The range of all monitoring addresses. It is reserved (RFC 1112, section 4), so no user network overlaps it.
 pub(crate) const MONITORING_RANGE: Cidr = Cidr { base: Ipv4Addr::new(240, 0, 0, 0), prefix: 4 };
 
 /// Another node, as the API server describes it.
@@ -33,7 +33,7 @@ pub struct Peer {
     pub is_relay: bool,
     /// Whether other nodes reach the node only while it keeps sending to them.
     pub is_behind_nat: bool,
-    /// The virtual IPs that the node owns. The plan of encryption fills this in.
+    /// The virtual IPs that the node owns. `plan.rs` fills this in.
     #[serde(skip)]
     pub virtual_ips: Vec<Ipv4Addr>,
 }
@@ -48,12 +48,12 @@ pub(crate) struct OwnNode {
     pub(crate) address: Option<IpAddr>,
 }
 
-/// The address between which the agents send hellos.
+/// The address on which the agents exchange path negotiation messages.
 pub(crate) fn link_address(pod_cidr: Cidr) -> Ipv4Addr {
     pod_cidr.base | MONITORING_RANGE.base
 }
 
-/// The address for echoes. They take the same path as the packets of pods.
+/// The address for ICMP probes, which take the same path as pod traffic.
 pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
     link_address(pod_cidr) | Ipv4Addr::new(0, 0, 0, 1)
 }

@@ -1,5 +1,6 @@
 //! Computes the routes and rules of a node with WireGuard encryption. They prevent plaintext leaks even without
-//! nftables and without the device: each route through the device has an `unreachable` fallback route.
+//! nftables and without the device: each route through the device has an `unreachable` fallback route. The plan depends
+//! on the *stage* that the cluster has reached in enabling encryption.
 //!
 //! The routes to pods and cluster IPs are in a routing table of the agent, which takes precedence over other software's
 //! tables. The main table has them too, in case the routing rules are deleted or overridden.
@@ -32,7 +33,7 @@ pub(super) struct DeviceInfo<'a> {
     pub(super) own: OwnNode,
 }
 
-/// All that the plan depends on.
+/// Everything that the plan depends on.
 pub(super) struct PlanInputs<'a> {
     pub(super) config: &'a NetConfig,
     pub(super) cluster_cidr: Option<Cidr>,
@@ -48,7 +49,7 @@ pub(super) struct PlanInputs<'a> {
     pub(super) private_address: Option<Ipv4Addr>,
     /// The addresses of nodes that have just left. Pods may still have connections to them.
     pub(super) departed: BTreeSet<Ipv4Addr>,
-    /// The MTUs of the paths with a reduced MTU in bytes, by the name of the node.
+    /// The reduced path MTUs in bytes, by node name.
     pub(super) mtus: BTreeMap<&'a str, u32>,
 }
 
@@ -64,13 +65,13 @@ pub(crate) struct EncryptionPlan {
     pub(super) own: Option<OwnNode>,
     pub(super) peers: Vec<Peer>,
     pub(crate) firewall_rules: EncryptionRules,
-    /// A message for each node whose pods cannot be reached with encryption, by the name of the node.
+    /// A message for each node whose pods cannot be reached with encryption, by node name.
     pub(crate) unreachable: BTreeMap<String, String>,
 }
 
 impl PlanInputs<'_> {
     /// Whether the node with these pods and this address is this machine too: another agent here, or an earlier
-    /// registration of this node. A link of another process may have the address of a node's bridge by chance.
+    /// registration of this node. A third-party interface may have the address of a node's bridge by chance.
     fn is_here(&self, pod_cidr: Cidr, address: Option<IpAddr>) -> bool {
         let has_bridge = self.addresses.contains_key(&pod_cidr.gateway());
         pod_cidr.overlaps(self.config.pod_cidr) || (has_bridge && address.is_none_or(|address| self.is_own(address)))
@@ -94,7 +95,7 @@ impl PlanInputs<'_> {
         vip_owners.filter(|(ip, _)| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
-    /// The machine's address that gets the packets for the InternalIP, if the peers send these through their devices.
+    /// The local address that receives packets for the InternalIP, if peers send those through WireGuard.
     fn called_address(&self) -> Option<Ipv4Addr> {
         let Some(IpAddr::V4(ip)) = self.view.address else { return None };
         let is_shared = self.view.peers.iter().any(|peer| peer.address == self.view.address);
@@ -119,7 +120,8 @@ impl PlanInputs<'_> {
         networks
     }
 
-    /// `None` while the node sends unencrypted packets.
+    /// The inputs of the rules that confine cluster traffic to minipod's interfaces. `None` while the node sends
+    /// unencrypted packets.
     fn boundary(&self) -> Option<Boundary> {
         let Self { config, view, .. } = *self;
         if view.stage < Stage::Sending {
@@ -129,7 +131,8 @@ impl PlanInputs<'_> {
         let mut ranges: Vec<Cidr> = self.cluster_cidr.into_iter().chain(view.service_cidr).collect();
         let mut allowed_sources = view.cluster_ip_sources.clone();
         if view.awaits_sources {
-            // Any network may turn out to be allowed, so the node protects only the addresses that no setting opens.
+            // Any network may turn out to be allowed, so the node protects only the addresses that no setting can
+            // expose.
             ranges.clear();
             allowed_sources = vec![Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: 0 }];
         }
@@ -186,7 +189,8 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
             routes.insert(RouteKey { table, destination, metric: better }, into_device);
         }
 
-        // A UDP server of the machine answers with the source of the route, and its client expects the called address.
+        // A UDP server on the host replies from the route's source address, and its client expects the address that it
+        // sent to.
         let source = inputs.called_address().unwrap_or(own.pod_cidr.gateway());
         let next_hop = NextHop::Device { link: index, source };
         for (peer, address) in peers.iter().zip(routable_node_addresses(&own, &peers)) {
@@ -263,7 +267,7 @@ fn unreachable(inputs: &PlanInputs<'_>, peers: &[Peer]) -> BTreeMap<String, Stri
     described.collect()
 }
 
-/// The exception for marked packets comes first, so that no new rule takes an open connection.
+/// The exception for marked packets comes first, so that no new rule reroutes an open connection.
 fn ip_rules(rules: &EncryptionRules, tables: RoutingTables, first_priority: u32) -> Vec<IpRule> {
     let last_priority = first_priority + PRIORITIES - 1;
     let rule = |offset: u32| IpRule {
@@ -298,7 +302,7 @@ fn ip_rules(rules: &EncryptionRules, tables: RoutingTables, first_priority: u32)
     all.push(IpRule { to: bridge_address, action: RuleAction::Goto, target: Some(last_priority), ..rule(0) });
     all.extend(protected.iter().map(|range| IpRule { to: Some(*range), table: tables.internal, ..rule(7) }));
 
-    // systemd-networkd deletes `unreachable` routes, but leaves these rules. They name a source, or the kernel would
+    // systemd-networkd deletes `unreachable` routes, but leaves these rules. They specify a source, or the kernel would
     // refuse the router of a LAN inside the ranges when that LAN comes up. While the nodes are unknown, only the main
     // table may have their routes.
     if rules.knows_nodes {

@@ -1,5 +1,6 @@
 //! Persists the node's view of the cluster network, so that a node that boots without an API server is still encrypted
-//! and connected. A node without encryption has no such file.
+//! and connected. A node without encryption has no such file. The view includes the *stage* that the cluster has
+//! reached in enabling encryption: `Off`, `Prepared`, `Sending` or `On`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,8 +23,8 @@ pub const VIEW_FILE: &str = "encryption.json";
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterView {
     pub(crate) stage: Stage,
-    /// Whether the node has been in encryption stage `Sending` since it got its device. Connections from that time may
-    /// need it.
+    /// Whether the node has been in encryption stage `Sending` since its WireGuard device was created. Connections from
+    /// that time may still need the device.
     pub(crate) has_sent: bool,
     /// The address that other nodes use for this node.
     pub(crate) address: Option<IpAddr>,
@@ -68,8 +69,8 @@ impl ClusterView {
         self.nodes.as_deref().unwrap_or_default()
     }
 
-    /// An API server sends no peers in encryption stage `Off`, and none if it does not know stages. The previous peers
-    /// stay then.
+    /// An API server sends no peers in encryption stage `Off`, or if its version does not support stages. The previous
+    /// peers are then kept.
     pub(crate) fn set_nodes(&mut self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) {
         if stage.is_some_and(|stage| stage != Stage::Off) {
             self.peers = peers.to_vec();
@@ -111,8 +112,8 @@ impl ViewFile {
 
     /// Writes the file, if its content changes or somebody has deleted it. `None` removes the file.
     ///
-    /// Only a new stage waits for the disk, because the agent's heartbeats wait too, and each join changes the file. A
-    /// file that a power failure leaves empty counts as corrupt.
+    /// Only a stage change is synced to disk, because syncing delays the agent's heartbeats, and the file changes
+    /// whenever a node joins. A file that a power failure leaves empty counts as corrupt.
     pub(super) fn write(&mut self, view: Option<&ClusterView>) -> Result<(), FileError> {
         if view == self.content() && (view.is_none() || self.path.exists()) {
             return Ok(());

@@ -1,7 +1,8 @@
-//! Sets up and tears down the WireGuard device, and the routes and routing rules for encryption.
+//! Sets up and tears down the WireGuard device, and the routes and routing rules for encryption. A cluster enables
+//! encryption in *stages*: `Off`, `Prepared`, `Sending` and `On`.
 //!
-//! Back in encryption stage `Off`, connections to other nodes' addresses that began encrypted still need the device. So
-//! the device stays *frozen*, without probes and keep-alives, until it has been idle for some time.
+//! After a return to `Off`, connections to other nodes' addresses that began encrypted still need the device. So the
+//! device stays *frozen*, without probes and keep-alives, until it has been idle for some time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,22 +39,22 @@ struct OpenDevice {
     device: Arc<Device>,
     key: PublicKey,
     monitor: Option<PathMonitor>,
-    /// For a frozen device: its counters, and the time since which they have not moved.
+    /// For a frozen device: its counters, and the time since which they have not changed.
     idle: Option<(PacketCounts, Instant)>,
 }
 
-/// The encryption of one node.
+/// The encryption state of one node.
 #[derive(Debug)]
 pub(crate) struct Encryption {
     file: ViewFile,
-    /// The key stays when somebody deletes its file.
+    /// Cached, so that the key survives the deletion of its file.
     key: Option<NodeKey>,
     device: Option<OpenDevice>,
-    /// Whether the kernel may have a device, a route or a rule of encryption.
+    /// Whether the kernel may still have an encryption-related device, route or rule.
     is_in_kernel: bool,
-    /// The addresses of removed nodes, each with the time at which this agent has noticed the removal.
+    /// The addresses of removed nodes, and when this agent noticed each removal.
     departed: BTreeMap<Ipv4Addr, Instant>,
-    /// The MTUs that the last update has given to the routes, by the name of the node.
+    /// The route MTUs that the last update set, by node name.
     mtus: BTreeMap<String, u32>,
     /// The first failure of the last update.
     problem: Option<String>,
@@ -62,10 +63,10 @@ pub(crate) struct Encryption {
 }
 
 impl Encryption {
-    /// Changes nothing. Also returns the view that an earlier agent has saved.
+    /// Loads the state without changing anything. Also returns the view of the cluster that a previous agent run saved.
     pub(crate) fn open(netlink: &mut Netlink, config: &NetConfig) -> (Self, Option<ClusterView>) {
         let file = ViewFile::read(&config.data_dir);
-        // The rules are there without a file if somebody has deleted it. The inverted one exists from Sending on.
+        // Rules without a file mean that the file was deleted. The inverted rule exists from stage `Sending` onwards.
         let rules = ip_rules::read(netlink, RoutingTables::of(&config.bridge)).unwrap_or_default();
         let saved = file.content().cloned().or(rules.iter().any(|rule| rule.is_inverted).then(ClusterView::lost));
         let is_in_kernel = saved.is_some() || !rules.is_empty();
@@ -73,8 +74,8 @@ impl Encryption {
         (Self { file, key: None, device: None, is_in_kernel, departed, mtus, problem: None, diversion: None }, saved)
     }
 
-    /// The first step of an update: saves the view, and makes or freezes the device. Returns whether the node needs the
-    /// routes and rules of encryption.
+    /// The first step of an update: saves the view, and creates or freezes the device. Returns whether the node needs
+    /// the encryption routes and rules.
     pub(crate) fn prepare_device(&mut self, netlink: &mut Netlink, config: &NetConfig, view: &mut ClusterView) -> bool {
         self.problem = None;
         self.diversion = None;
@@ -128,7 +129,7 @@ impl Encryption {
             let _ = host_firewall::add(host_firewall::for_encryption());
         }
 
-        // The routing rules lead the filter's lookup into the device, also for the packets that stay unencrypted.
+        // The routing rules direct the reverse path lookup to the device, even for packets that stay unencrypted.
         sysctls::loosen_reverse_path_filter().map_err(|error| format!("loosen the reverse path filter: {error}"))
     }
 
@@ -155,7 +156,7 @@ impl Encryption {
         is_in_use(&mut open.idle, counts, Instant::now())
     }
 
-    /// The second step: reads the kernel's state and decides. `None` if the node needs nothing of encryption.
+    /// The second step: reads the kernel's state and computes the plan. `None` if the node needs no encryption setup.
     pub(crate) fn plan(
         &mut self,
         netlink: &mut Netlink,
@@ -227,8 +228,8 @@ impl Encryption {
         let has_tables = !ip_rules::read_all(netlink)?.is_empty();
         let is_possible = |key: &RouteKey| tables.owns(key) && (has_tables || key.table == MAIN_TABLE);
 
-        // The boundary's rules drop whatever the agent's table has no route for. So they are added after its routes,
-        // and removed before them.
+        // The routing rules that confine cluster traffic drop whatever the agent's table has no route for. So they are
+        // added after its routes, and removed before them.
         let own_routing = if view.stage >= Stage::Sending {
             let routes = set_routes(netlink, &plan.routes, is_possible, knows_nodes);
             ip_rules::set(netlink, tables, &plan.ip_rules).and(routes)
@@ -288,7 +289,7 @@ impl Encryption {
         self.problem.get_or_insert(problem);
     }
 
-    /// Whether the device has failed, or a path has another MTU than its routes.
+    /// Whether the device has failed, or a path's MTU differs from that of its routes.
     pub(crate) fn needs_update(&self) -> bool {
         let has_new_mtu =
             |path: &PathReport| path.state == PathState::Works && path.mtu != self.mtus.get(&path.node).copied();
@@ -326,7 +327,8 @@ impl Encryption {
     }
 }
 
-/// Removes the device, the routing rules, the routes that [`RoutingTables::owns`], and the rules in the machine's chains.
+/// Removes the device, the routing rules, the routes that [`RoutingTables::owns`], and the rules in the host's iptables
+/// chains.
 pub(crate) fn remove_from_kernel(netlink: &mut Netlink, bridge: &str) -> Result<(), NetError> {
     let tables = RoutingTables::of(bridge);
     ip_rules::set(netlink, tables, &[])?;
@@ -388,7 +390,7 @@ fn set_routes(
     refused.map_or(Ok(()), |(to, error)| Err(netlink_error("add the route to", &to.to_string(), error)))
 }
 
-/// Records the counters of a frozen device. Returns whether they have moved within [`FROZEN_IDLE_TIME`].
+/// Records the counters of a frozen device. Returns whether they have changed within [`FROZEN_IDLE_TIME`].
 fn is_in_use(idle: &mut Option<(PacketCounts, Instant)>, counts: PacketCounts, now: Instant) -> bool {
     idle.take_if(|(before, _)| *before != counts);
     now < idle.get_or_insert((counts, now)).1 + FROZEN_IDLE_TIME
@@ -411,8 +413,7 @@ fn still_departed(
     departed.iter().filter(|(_, since)| now < **since + DEPARTED_TIME).map(|(ip, _)| *ip).collect()
 }
 
-/// The MTUs of the paths with a reduced MTU. A new path monitor knows none, so a route keeps its MTU until its path
-/// works.
+/// The reduced path MTUs. A new path monitor knows none, so a route keeps its MTU until its path works.
 fn path_mtus<'a>(paths: &[PathReport], view: &'a ClusterView, existing: &AgentRoutes) -> BTreeMap<&'a str, u32> {
     let working = paths.iter().filter(|path| path.state == PathState::Works);
     let found: BTreeMap<&str, Option<u32>> = working.map(|path| (path.node.as_str(), path.mtu)).collect();

@@ -47,21 +47,21 @@ impl From<Stage> for EncryptionStage {
 /// A node's encryption status, and the state of its paths to other nodes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct EncryptionReport {
-    /// The cluster's stage, as an API server has last sent it.
+    /// The cluster's stage, as last received from an API server.
     pub wanted: Stage,
     /// The stage that the node has reached. It is [`Stage::Off`] while there is a problem.
     pub stage: Stage,
-    /// Why the node has not reached `wanted`, with the remedy. From [`Stage::Sending`] on, such a node drops the
+    /// Why the node has not reached `wanted`, and how to fix that. From [`Stage::Sending`] on, such a node drops the
     /// packets for other nodes.
     pub problem: Option<String>,
-    /// Whether cluster IPs are still open to all neighbours, because no API server has sent the allowed source ranges
-    /// since the agent's upgrade.
+    /// Whether cluster IPs are still open to all LAN neighbours, because no API server has sent the allowed source
+    /// ranges since the agent's upgrade.
     pub awaits_sources: bool,
     /// "kernel" or "wireguard-go". Empty without a WireGuard device.
     pub implementation: &'static str,
     /// The key that the node encrypts with. `None` until it has needed one.
     pub key: Option<PublicKey>,
-    /// All paths that are broken, undecided, relayed or MTU-limited, in that order. In [`Stage::Off`] these are
-    /// unencrypted paths, and otherwise those of WireGuard.
+    /// All paths that are broken, still being probed, relayed or MTU-limited, in that order. In [`Stage::Off`] these
+    /// are unencrypted paths, and otherwise those of WireGuard.
     pub paths: Vec<NodePath>,
 }

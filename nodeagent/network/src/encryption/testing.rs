@@ -26,7 +26,7 @@ pub(crate) enum Uplink {
     /// The machine has public IPv4 and IPv6 addresses.
     Public,
     Ipv6Only,
-    /// As in a cloud: the router gives all packets for the public address to the machine.
+    /// As in a cloud: the router forwards all packets for the public address to the machine.
     OneToOneNat,
     NatThatKeepsPorts,
     NatWithRandomPorts,
@@ -123,7 +123,7 @@ impl Machine {
 }
 
 impl Drop for Machine {
-    /// wireguard-go keeps its namespace alive, and ends only with its device.
+    /// wireguard-go keeps its namespace alive, and exits only when its device is deleted.
     fn drop(&mut self) {
         let _ = self.netns.run(|| device::remove(BRIDGE));
     }
@@ -161,7 +161,7 @@ fn nat_router(site: u8, uplink: Uplink) -> Netns {
 }
 
 /// Connects `inside` to a router, and gives it these addresses and default routes. `network` has the first two bytes of
-/// the link's IPv4 addresses. Each packet crosses the wire in its true size.
+/// the link's IPv4 addresses. Each packet crosses the wire at its real size.
 fn wire(router: &Netns, site: u8, network: [u8; 2], inside: &Netns, addresses: &[IpAddr]) {
     let ipv4 = Ipv4Addr::new(network[0], network[1], site, 1);
     let ipv6 = format!("2001:db8:{site:x}::1");
@@ -176,12 +176,12 @@ fn wire(router: &Netns, site: u8, network: [u8; 2], inside: &Netns, addresses: &
     ip(inside, &format!("link set lo up\nlink set eth0 up\n{}", settings.collect::<Vec<_>>().join("\n")));
 }
 
-/// Runs commands of `ip`, one in each line.
+/// Runs `ip` commands, one per line.
 pub(crate) fn ip(netns: &Netns, commands: &str) -> String {
     run_in(netns, "ip", &["-batch", "-"], &format!("{commands}\n"))
 }
 
-/// Runs a script of `nft`.
+/// Runs an `nft` script.
 pub(crate) fn nft(netns: &Netns, script: &str) -> String {
     run_in(netns, "nft", &["-f", "-"], script)
 }
@@ -192,7 +192,7 @@ fn run_in(netns: &Netns, name: &str, arguments: &[&str], input: &str) -> String 
 }
 
 /// Sends `data` by TCP from one namespace to an address of another one, and back. Returns the client's address as the
-/// server sees it. TCP sends lost packets again, so the path may need some time to work.
+/// server sees it. TCP retransmits, so the path need not work immediately.
 pub(crate) fn round_trip(from: &Netns, to: &Netns, address: Ipv4Addr, data: &[u8]) -> IpAddr {
     const TIMEOUT: Duration = Duration::from_secs(60);
     let listener = to.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))).expect("enter").expect("listen");

@@ -1,4 +1,5 @@
-//! The methods of [`Network`] for connectivity to other nodes: routes, encryption and probes.
+//! The methods of [`Network`] for connectivity to other nodes: routes, encryption and probes. The *stage* is how far
+//! the cluster has got in enabling WireGuard encryption.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -34,13 +35,13 @@ impl Network {
     /// stage, and the peers that are still nodes.
     ///
     /// # Errors
-    /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached; it names these nodes. Otherwise an
-    /// error from netlink or nft. A missing WireGuard is no error: [`Network::encryption`] reports it.
+    /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached; it lists these nodes. Otherwise an
+    /// error from netlink or nft. Missing WireGuard support is not an error: [`Network::encryption`] reports it.
     pub fn set_nodes(&self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) -> Result<(), NetError> {
         self.shared.update_others(|others| others.view.set_nodes(stage, nodes, peers))
     }
 
-    /// As [`Network::set_nodes`] without a stage, for nodes that are known only by their address.
+    /// As [`Network::set_nodes`] without a stage, for nodes that are known only by address.
     ///
     /// # Errors
     /// As [`Network::set_nodes`].
@@ -111,7 +112,7 @@ impl Network {
     /// Probes other nodes with echo requests over the pod network. Blocks for three seconds at most.
     ///
     /// # Errors
-    /// When the agent may not send echo requests.
+    /// When the agent is not permitted to send echo requests.
     pub fn probe_nodes(&self) -> Result<ProbeOutcome, NetError> {
         let shared = &*self.shared;
         let gateway = shared.config.pod_cidr.gateway();
@@ -136,8 +137,8 @@ impl Network {
         self.shared.with_others(|others| others.report()).unwrap_or_default()
     }
 
-    /// Leaves the routes and the WireGuard device to the next network of this node, which has another pod CIDR. Call it
-    /// before that network opens. Later calls that concern other nodes do nothing.
+    /// Hands over the routes and the WireGuard device to the next network of this node, which has a different pod CIDR.
+    /// Call it before that network opens. Later calls that concern other nodes do nothing.
     pub fn close(&self) {
         self.shared.others.lock().unwrap_or_else(PoisonError::into_inner).take();
     }

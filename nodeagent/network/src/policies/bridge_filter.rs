@@ -14,7 +14,7 @@ use crate::{Cidr, firewall, mac_of};
 /// The highest byte of all groups: the ASCII code of "m".
 const GROUP_MARK: u32 = 0x6d00_0000;
 const ADDRESS_BITS: u32 = 0x00ff_ffff;
-/// The maximum number of addresses of a node whose senders the table checks. Each one is an element of a set.
+/// The maximum number of pod addresses that are checked for spoofing. Each is a set element.
 const MAX_SENDERS: u32 = 1 << 16;
 
 /// The contents of the table.
@@ -62,10 +62,10 @@ pub(super) fn changes(name: &str, old: Option<&BridgeFilter>, new: Option<&Bridg
 }
 
 /// Chain `from_pod`: a pod sends only with its own addresses. An IPv4 packet for a neighbour's MAC address goes to the
-/// node instead, which routes it. Pods of version 0.1.0 send such packets.
+/// node instead, which routes it. Pods created by minipod 0.1.0 send such packets.
 ///
-/// Chain `between_pods`: an isolated pod exchanges only ARP with its neighbours, and IPv4 for one receiver. The bridge
-/// forwards the latter only with `br_netfilter`, after a Service, and the rules for connections see it then.
+/// Chain `between_pods`: an isolated pod exchanges only ARP and unicast IPv4 with its neighbours. The bridge forwards
+/// the latter only with `br_netfilter`, after a Service's DNAT, and the connection rules then see it.
 fn rules(name: &str, range: Cidr) -> String {
     let count = range.pod_addresses().min(MAX_SENDERS);
     let elements = |value: fn(Ipv4Addr) -> String| {

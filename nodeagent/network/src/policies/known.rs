@@ -12,7 +12,7 @@ use super::bridge_filter::BridgeFilter;
 use super::table::{Direction, Selected, Table};
 use crate::Cidr;
 
-/// The directions in which a pod has only the connections that a rule allows.
+/// The directions in which a pod is limited to the connections that a rule allows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Isolation {
     /// Connections to the pod.
@@ -45,7 +45,7 @@ struct LocalPod {
 #[derive(Debug, Default)]
 pub struct KnownPolicies {
     selecting: PolicySet,
-    /// The policies from an API server of version 0.1.1, by key. They name their pods by address.
+    /// The policies from an API server of version 0.1.1, by key. They list their pods by address.
     resolved: BTreeMap<String, PodPolicy>,
     /// By uid.
     pods: BTreeMap<String, LocalPod>,
@@ -54,7 +54,7 @@ pub struct KnownPolicies {
 }
 
 impl KnownPolicies {
-    /// Applies the policies in a message of the API server.
+    /// Applies the policies in a message from the API server.
     pub fn apply_message(&mut self, message: NetworkRules) {
         let Some(changes) = message.policy_changes else { return self.take_resolved(message) };
         self.resolved.clear();
@@ -91,7 +91,7 @@ impl KnownPolicies {
         self.resolved.extend(message.policies.into_iter().map(|policy| (policy.key.clone(), policy)));
     }
 
-    /// Whether a message is about to follow that lifts the isolation of pods by deleted policies.
+    /// Whether a follow-up message is expected, which lifts the isolation left by deleted policies.
     #[must_use]
     pub fn awaits_pods(&self) -> bool {
         self.awaits_pods
@@ -116,7 +116,7 @@ impl KnownPolicies {
             .filter(|(_, retained_isolation)| *retained_isolation != Isolation::default())
     }
 
-    /// Sets what [`KnownPolicies::retained_isolation`] has returned before the agent's restart.
+    /// Restores what [`KnownPolicies::retained_isolation`] returned before the agent restarted.
     pub fn restore(&mut self, retained_isolation: &BTreeMap<String, Isolation>) {
         self.awaits_pods = false;
         for (uid, pod) in &mut self.pods {
@@ -186,13 +186,13 @@ impl KnownPolicies {
         self.selecting.listed_between(range.base, range.last())
     }
 
-    /// The members of the groups that have names.
+    /// The members of the named address groups, which list the clients whose traffic does not wake idle workloads.
     #[must_use]
     pub fn named_groups(&self) -> BTreeMap<String, Members> {
         self.selecting.named_groups()
     }
 
-    /// The rules for a node whose pods have this range.
+    /// The rules for a node with this pod CIDR.
     pub fn plan(&mut self, range: Cidr) -> PolicyPlan {
         let mut table = Table::default();
         let mut by_namespace: BTreeMap<&str, Vec<(&LocalPod, Ipv4Addr)>> = BTreeMap::new();

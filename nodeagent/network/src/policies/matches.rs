@@ -10,7 +10,7 @@ use minipod_proto::v1::selecting_policy::Port;
 
 use crate::firewall::set_of;
 
-/// The fields of a packet that [`element`] gives for a port.
+/// The packet fields that a port [`element`] is matched against.
 pub(super) const PORT_FIELDS: &str = "ip daddr . meta l4proto . th dport";
 
 /// The first and the last number of a range.
@@ -52,7 +52,7 @@ fn merged(mut spans: Vec<Span>) -> Vec<Span> {
     spans
 }
 
-/// The condition that an address field is in these ranges; `None` if there is none.
+/// Matches an address field against these ranges; `None` if there are no ranges.
 pub(super) fn addresses(field: &str, spans: Vec<Span>) -> Option<String> {
     match merged(spans) {
         all if all == [(0, u32::MAX)] => Some(String::new()),
@@ -60,7 +60,7 @@ pub(super) fn addresses(field: &str, spans: Vec<Span>) -> Option<String> {
     }
 }
 
-/// One condition for each protocol that has ports with numbers.
+/// One match for each protocol that has numeric ports.
 pub(super) fn ports(ports: &[Port]) -> Vec<String> {
     let is_valid = |port: &&Port| port.name.is_empty() && port.first <= port.last && port.last <= u16::MAX.into();
     let of_protocol = |number: u8| {
@@ -77,7 +77,7 @@ fn ranges<T: Display>(spans: &[Span], shown: impl Fn(u32) -> T) -> Option<String
     }))
 }
 
-/// A member of a group as an element of a set.
+/// Formats a packed member of a peer group (an address, or an address with a port) as a set element.
 pub(super) fn element(packed: u64) -> String {
     match Member::unpack(packed) {
         Member { address, protocol: 0, .. } => address.to_string(),

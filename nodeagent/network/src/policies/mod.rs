@@ -30,7 +30,7 @@ pub struct PolicyPlan {
     table: Table,
     /// `None` in a cluster without policies.
     bridge_filter: Option<BridgeFilter>,
-    /// The addresses of peers that have terminated since the last plan.
+    /// The addresses of policy peers (pods) that have terminated since the last plan.
     freed: BTreeSet<Ipv4Addr>,
 }
 
@@ -66,7 +66,7 @@ impl PolicyRules {
             self.replace(&plan)?;
         }
 
-        // Otherwise the next pod with such an address could continue with the connections of the peer.
+        // Otherwise the next pod with such an address could take over the peer's connections.
         let was_peer = |address: &&Ipv4Addr| old.as_ref().is_some_and(|old| old.table.has_peer(**address));
         Self::forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
         self.applied = Some(plan);

@@ -39,7 +39,7 @@ impl Direction {
         if self == Self::Ingress { "to_pods" } else { "from_pods" }
     }
 
-    /// The field of a packet with the address of the selected pod.
+    /// The packet field that holds the selected pod's address.
     fn own(self) -> &'static str {
         if self == Self::Ingress { "daddr" } else { "saddr" }
     }
@@ -195,7 +195,7 @@ impl Table {
             }
         }
 
-        // The kernel deletes only a chain or a set that no rule names.
+        // The kernel deletes only a chain or a set that no rule refers to.
         let removed: Vec<&String> = old.chains.keys().filter(|chain| !self.chains.contains_key(*chain)).collect();
         for chain in &removed {
             fill(chain, &[]);
@@ -249,7 +249,7 @@ fn chain_name(direction: Direction, key: &str) -> String {
     format!("{}_{digest:032x}", direction.chain())
 }
 
-/// The condition for the ports of these pods that the rule names.
+/// The match for the rule's named ports, as these pods define them.
 fn own_ports(rule: &Rule, pods: &[Selected]) -> Option<String> {
     let mut members = BTreeSet::new();
     for pod in pods {
@@ -258,7 +258,7 @@ fn own_ports(rule: &Rule, pods: &[Selected]) -> Option<String> {
     Some(format!("{PORT_FIELDS} {}", set_of(members.into_iter().map(matches::element))?))
 }
 
-/// `None` if the permit matches no IPv4 connection.
+/// `None` if the permit (a rule already resolved to addresses and ports) matches no IPv4 connection.
 fn permit_rule(permit: &Permit, direction: Direction) -> Option<String> {
     let mut words = vec![matches::addresses(direction.peer(), matches::without(&permit.peers, &permit.except))?];
     if !permit.receivers.is_empty() {

@@ -82,7 +82,7 @@ struct Node {
 }
 
 impl Node {
-    /// Port 5353 of the node leads to port 53 of `b`.
+    /// Host port 5353 is forwarded to port 53 of `b`.
     fn new(dir: &Path) -> Node {
         let network = open(dir);
         let mut known = KnownPolicies::default();
@@ -136,7 +136,7 @@ impl Node {
     }
 }
 
-/// The kernel delivers a packet while it is sent, so a short wait is enough for one that must not arrive.
+/// The kernel delivers packets synchronously, so a short wait is enough for one that must not arrive.
 #[track_caller]
 fn expect_packet(receiver: &UdpSocket, arrives: bool, what: &str) {
     receiver.set_read_timeout(Some(Duration::from_millis(if arrives { 20_000 } else { 50 }))).expect("a time limit");
@@ -174,7 +174,7 @@ fn a_rule_allows_its_peers_at_its_ports() {
             node.expect(A, B, port, arrives);
         }
 
-        // A firewall loads its rules again.
+        // Simulate a firewall reload.
         firewall::nft("flush ruleset").expect("flushed");
         node.rules.check();
         node.apply_message(NetworkRules::default());
@@ -306,7 +306,7 @@ fn no_sort_of_packet_gets_past_a_policy() {
     }
 }
 
-/// The words of the kernel's rules, in a fixed order.
+/// The tokens of the kernel's rules, in a fixed order.
 fn ruleset() -> Vec<String> {
     let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
     let text = String::from_utf8_lossy(&listed.stdout).replace(',', " ");

@@ -1,8 +1,9 @@
 //! Generates the nftables rules for Service session affinity (`sessionAffinity: ClientIP`).
 //!
-//! Each backend has a set of its clients. The kernel adds a client at each new connection, and forgets it after the
-//! timeout. The set is deleted with its backend, so no client returns to a backend that was removed in the meantime.
-//! All ports and addresses of a Service use the same sets, so a client has the same pod at all of them.
+//! Each backend (endpoint) has a set of its clients. The kernel adds a client at each new connection, and forgets it
+//! after the timeout. The set is deleted with its backend, so no client returns to a backend that was removed in the
+//! meantime. All of a Service's *frontends* (its addresses and ports) use the same sets, so a client reaches the same
+//! pod at all of them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,10 +19,10 @@ const DEFAULT_TIMEOUT_S: u32 = 10_800;
 /// backends, a hash of the client's address selects the backend.
 const MAX_BACKENDS: usize = 250;
 /// The kernel limits a set without a size to 65,535 elements. With a size, it would reserve 1 MiB for each set at once.
-/// By default it would look for expired elements each second.
+/// By default it would scan for expired elements each second.
 const SET_TYPE: &str = "type ipv4_addr; flags dynamic, timeout; gc-interval 1m;";
 
-/// A chain that leads a known client to its backend, and that chooses and records the backend of a new client.
+/// A chain that sends a known client to its backend, and that chooses and records the backend of a new client.
 #[derive(Debug)]
 pub(super) struct AffinityChain {
     /// A digest of the rules, so a chain never changes, and frontends with equal rules share one.
@@ -49,7 +50,8 @@ impl AffinityChain {
             let action =
                 format!("meta l4proto {protocol} update @{set} {{ ip saddr timeout {timeout_s}s }} dnat to {backend}");
 
-            // The hash is that of earlier releases, so an upgrade moves no client. All nodes also choose alike.
+            // Earlier minipod versions use the same hash, so an upgrade moves no client. All nodes also make the same
+            // choice.
             let choice = match affinity.timeout_s {
                 None => format!("jhash ip saddr mod {count} seed 1 == {number}"),
                 Some(_) => format!("numgen random mod {} == 0", count - number),
@@ -70,7 +72,7 @@ pub(super) fn digest_name(prefix: &str, text: &str) -> String {
     format!("{prefix}_{:032x}", Sha256::digest(text).first_chunk().copied().map_or(0, u128::from_be_bytes))
 }
 
-/// The chains and sets in the kernel's table, each with the number of its uses.
+/// The chains and sets in the kernel's table, each with its reference count.
 #[derive(Debug, Default)]
 pub(super) struct AffinityParts {
     chains: BTreeMap<String, usize>,
@@ -78,7 +80,7 @@ pub(super) struct AffinityParts {
 }
 
 impl AffinityParts {
-    /// Counts a frontend's chain. Returns the commands that add the new parts.
+    /// Adds a reference to a frontend's chain. Returns the commands that add the new parts.
     pub fn add(&mut self, table: &str, chain: AffinityChain) -> String {
         let mut commands = String::new();
         if count_up(&mut self.chains, &chain.name) {
@@ -90,7 +92,7 @@ impl AffinityParts {
         commands
     }
 
-    /// Stops counting a frontend's chain. Returns the commands that delete the unused parts.
+    /// Drops a reference to a frontend's chain. Returns the commands that delete the unused parts.
     pub fn remove(&mut self, table: &str, chain: AffinityChain) -> String {
         let mut commands = String::new();
         if count_down(&mut self.chains, &chain.name) {

@@ -13,23 +13,23 @@ use super::machine::{Machine, PortHolder};
 use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
 use crate::Protocol;
 
-/// The Service of the API. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
+/// The API server's Service. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
 const API_SERVICE: &str = "default/kubernetes";
 /// The maximum number of refused ports in the node's status, per Service and in total. Each takes about 100 bytes.
 const MAX_REFUSALS_PER_SERVICE: usize = 8;
 const MAX_REFUSALS: usize = 1_000;
 
-/// The new state of each Service that has changed, by key; `None`: the Service is gone.
+/// The new state of each Service that has changed, by key; `None`: the Service was deleted.
 pub type ServiceChanges = BTreeMap<String, Option<Arc<ServiceRoute>>>;
 
-/// A port of a Service at which new connections wait for a backend.
+/// A Service port at which new connections are queued until a workload that is scaled to zero has a backend again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingPort {
     /// The Service's key.
     pub service: Arc<str>,
     /// The Service's own port, also for a node port.
     pub port: u32,
-    /// The longest wait.
+    /// How long a connection may wait.
     pub timeout: Duration,
 }
 
@@ -38,7 +38,7 @@ pub struct WaitingPort {
 pub struct WaitingPorts(BTreeMap<Frontend, WaitingPort>);
 
 impl WaitingPorts {
-    /// The port for a TCP connection that the kernel holds.
+    /// Looks up the port for a queued TCP connection.
     #[must_use]
     pub fn get(&self, to: SocketAddrV4) -> Option<&WaitingPort> {
         let exact = Frontend { address: Some(*to.ip()), protocol: Protocol::Tcp, port: to.port() };
@@ -54,7 +54,7 @@ impl FromIterator<(SocketAddrV4, WaitingPort)> for WaitingPorts {
     }
 }
 
-/// The content of the table, or a part of it.
+/// The contents of the nftables table, or a part of them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Frontends {
     pub targets: BTreeMap<Frontend, Target>,
@@ -89,14 +89,14 @@ impl Routed {
     }
 }
 
-/// The Services, and the frontends that follow from them. The maps have the Services' keys.
+/// The Services, and the frontends derived from them. The maps are indexed by Service key.
 #[derive(Debug, Default)]
 pub(super) struct Routing {
     here: NodeLocation,
     services: BTreeMap<String, Routed>,
     /// The Services of each cluster IP. Two can have the same for a moment, and then the first one gets it.
     by_cluster_ip: BTreeMap<Ipv4Addr, BTreeSet<String>>,
-    /// No list is empty.
+    /// The node ports, LoadBalancer ports and external IP ports that each Service requests. No list is empty.
     requests: BTreeMap<String, Vec<PortRequest>>,
     machine: Machine,
     grants: PortGrants,
@@ -157,7 +157,8 @@ impl Routing {
         !self.requests.is_empty()
     }
 
-    /// Whether a Service asks for other ports after these changes. [`Routing::change`] then needs the machine's state.
+    /// Whether a Service requests different ports after these changes. [`Routing::change`] then needs the machine's
+    /// state.
     pub fn changes_requests(&self, changes: &ServiceChanges) -> bool {
         changes.iter().any(|(key, route)| {
             let new = Routed::of(route.clone()).map(|new| new.requests()).unwrap_or_default();
@@ -207,7 +208,7 @@ impl Routing {
             stale.extend(self.decide(&mut delta));
         }
 
-        // A frontend may go from one Service to another, so all old ones leave first.
+        // A frontend may move from one Service to another, so all old ones are removed first.
         for key in &stale {
             self.remove_part(key, &mut delta.before);
         }
@@ -231,7 +232,7 @@ impl Routing {
         old.iter().chain(&new).filter_map(|ip| self.by_cluster_ip.get(ip)).flatten().cloned().collect()
     }
 
-    /// Decides about all requests. Returns the Services that have won or lost a frontend.
+    /// Grants or refuses all port requests. Returns the Services that have won or lost a frontend.
     fn decide(&mut self, delta: &mut Delta) -> Vec<String> {
         let new = PortGrants::decide(&self.requests, &self.machine, |ip| self.by_cluster_ip.contains_key(&ip));
         let old = std::mem::replace(&mut self.grants, new);
@@ -304,7 +305,7 @@ impl Routing {
         self.parts.insert(key, part);
     }
 
-    /// The refusals for the node's status.
+    /// The port requests that were refused, for the node's status.
     pub fn refused(&self) -> Vec<RefusedPort> {
         let mut all = Vec::new();
         for (key, refusals) in &self.grants.refused {
@@ -328,7 +329,7 @@ impl Routing {
     }
 
     /// Whether the holder of a refused port is an endpoint of the Service, with a `hostPort` or on the host network.
-    /// Then the Service does answer there.
+    /// Then the Service is in fact reachable there.
     fn is_own_pod(&self, key: &str, refusal: &PortRefusal) -> bool {
         let PortRequest { frontend, index, .. } = refusal.request;
         let mut endpoints = self.services.get(key).into_iter().flat_map(|service| &service.route.endpoints);

@@ -13,7 +13,7 @@ use minipod_proto::v1::ServiceRoute;
 use super::machine::{Machine, PortHolder};
 use crate::Protocol;
 
-/// An address and a port at which the node answers for a Service.
+/// An address and port at which the node accepts traffic for a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Frontend {
     /// `None`: every address of the node but 127.0.0.1.
@@ -23,7 +23,7 @@ pub(super) struct Frontend {
 }
 
 impl Frontend {
-    /// `None` for the port 0, which stands for no port.
+    /// `None` for port 0, which means unset.
     pub fn new(address: Option<Ipv4Addr>, protocol: &str, port: u32) -> Option<Frontend> {
         let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
         Some(Frontend { address, protocol: Protocol::parse(protocol)?, port })
@@ -119,7 +119,7 @@ impl fmt::Display for RefusalCause {
     }
 }
 
-/// A request that the node does not grant, or not at all of its addresses.
+/// A request that the node refuses, on some or all of its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PortRefusal {
     pub request: PortRequest,
@@ -128,7 +128,7 @@ pub(super) struct PortRefusal {
     pub cause: RefusalCause,
 }
 
-/// The decision about all requests. The maps have the Services' keys.
+/// The outcome of all requests. The maps are indexed by Service key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PortGrants {
     pub granted: BTreeMap<String, Vec<PortRequest>>,
@@ -139,7 +139,7 @@ pub(super) struct PortGrants {
     pub excluded: BTreeSet<Frontend>,
 }
 
-/// The Service that has got a frontend.
+/// The Service that was granted a frontend.
 #[derive(Clone, Copy)]
 struct Owner<'a> {
     key: &'a str,
@@ -274,7 +274,7 @@ mod tests {
     /// The node has the addresses 192.0.2.1 and 192.0.2.9. Another node has 192.0.2.2.
     #[test]
     fn a_service_gets_only_free_ports() {
-        // The Services in the order of their age, the ports of host processes, and the decision.
+        // The Services in creation order, the ports of host processes, and the decision.
         for (services, programs, want) in [
             ("a 80 203.0.113.1", "tcp/*:80", "a gets tcp/203.0.113.1:80"),
             ("a 80 10.42.7.7", "", "a lacks tcp/10.42.7.7:80: the address is in the range of pods"),

@@ -32,7 +32,7 @@ pub(super) fn all() -> BTreeSet<Listener> {
     let read = |file: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
     let mut all = BTreeSet::new();
     for (protocol, state) in [(Protocol::Tcp, TCP_LISTENS), (Protocol::Udp, UDP_LISTENS)] {
-        // Without a reply, a socket counts as one for IPv4 too. That is the safe side.
+        // If the query fails, assume that the socket accepts IPv4 too, to be safe.
         let only_ipv6 = LazyCell::new(|| only_ipv6(protocol).unwrap_or_default());
         let text = read(protocol.name()) + &read(&format!("{}6", protocol.name()));
         for Bound { address, port, inode } in text.lines().filter_map(|line| parse_socket(line, state)) {
@@ -58,7 +58,7 @@ fn listener(address: IpAddr, protocol: Protocol, port: u16) -> Option<Listener> 
     }
 }
 
-/// The inodes of the listening sockets with the option `IPV6_V6ONLY`, which only sock_diag(7) tells.
+/// The inodes of the listening sockets with the option `IPV6_V6ONLY`, which only sock_diag(7) reports.
 fn only_ipv6(protocol: Protocol) -> io::Result<BTreeSet<u32>> {
     let is_tcp = protocol == Protocol::Tcp;
     let request = InetRequest {

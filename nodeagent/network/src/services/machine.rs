@@ -24,14 +24,14 @@ pub struct ServiceExclusions {
 pub(super) enum PortHolder {
     /// An API server or a member of the datastore, even while it restarts.
     Server,
-    /// The tunnel between the nodes, even while no node needs it, or WireGuard.
+    /// The VXLAN tunnel between nodes, even while no node needs it, or WireGuard.
     Tunnel,
     /// The `hostPort` of the pod with this address.
     Pod(Ipv4Addr),
     Program,
 }
 
-/// A holder, and the address at which it has a port; `None`: at all addresses.
+/// What occupies a port, and on which address; `None`: on all addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HeldPort {
     pub address: Option<Ipv4Addr>,
@@ -42,7 +42,7 @@ pub(super) struct HeldPort {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Machine {
     pub reserved: ServiceExclusions,
-    /// The ranges of pods: the node's, and the cluster's if it is known.
+    /// The pod CIDRs: the node's, and the cluster's if it is known.
     pub pods: Vec<Cidr>,
     /// The machine's addresses, without loopback addresses.
     pub addresses: BTreeSet<Ipv4Addr>,
@@ -68,7 +68,7 @@ impl Machine {
         };
 
         for server in &reserved.servers {
-            // Clients may use another address of the machine than the one that the server advertises.
+            // Clients may use a host address other than the one that the server advertises.
             if machine.addresses.contains(server.ip()) {
                 machine.hold(Protocol::Tcp, server.port(), None, PortHolder::Server);
             }

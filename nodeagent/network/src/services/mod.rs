@@ -153,8 +153,8 @@ impl ServiceRules {
         }
     }
 
-    /// The frontends at which new connections wait since the last successful [`ServiceRules::apply`]. `None` if the
-    /// node has no Service whose connections may wait.
+    /// The frontends at which new connections wait for a workload to scale up from zero, as of the last successful
+    /// [`ServiceRules::apply`]. `None` if the node has no Service whose connections may wait.
     #[must_use]
     pub fn waiting_ports(&self) -> Option<Arc<WaitingPorts>> {
         self.routing.needs_queue().then(|| Arc::clone(self.routing.waiting()))
@@ -166,7 +166,7 @@ impl ServiceRules {
         self.routing.health_ports()
     }
 
-    /// Whether a Service asks for a port outside of its cluster IP. Only then do the reserved addresses matter.
+    /// Whether a Service requests a port outside of its cluster IP. Only then do the reserved addresses matter.
     #[must_use]
     pub fn has_requests(&self) -> bool {
         self.routing.has_requests()

@@ -23,7 +23,7 @@ const ANONYMOUS: &str = "__";
 /// An error from netlink.
 pub(super) fn all_but_sets(table: &str, is_kept: impl Fn(&str) -> bool) -> io::Result<String> {
     let mut commands = format!("table ip {table}\nflush table ip {table}\n");
-    // The maps come first, because their elements lead to chains.
+    // The maps come first, because their elements refer to chains.
     for set in names(table, NFT_MSG_GETSET, NFTA_SET_NAME)? {
         if !set.starts_with(ANONYMOUS) && !is_kept(&set) {
             let _ = writeln!(commands, "delete set ip {table} {set}");
@@ -36,7 +36,7 @@ pub(super) fn all_but_sets(table: &str, is_kept: impl Fn(&str) -> bool) -> io::R
     Ok(commands)
 }
 
-/// Asks the kernel itself, because nft 1.0.6 reads all elements of all maps for a list.
+/// Queries the kernel directly, because `nft list` in version 1.0.6 reads all elements of all maps.
 fn names(table: &str, request_kind: u16, name_attribute: u16) -> io::Result<Vec<String>> {
     let socket = nfnetlink::open()?;
     socket.send(&nfnetlink::message(request_kind, NLM_F_DUMP, &[]), 0)?;

@@ -13,7 +13,8 @@ pub(super) fn has_sessions(frontend: &Frontend) -> bool {
     frontend.protocol != Protocol::Tcp
 }
 
-/// The frontends that have lost a backend, have got their first one, or accept other clients.
+/// The frontends (Service addresses and ports) that have lost a backend, gained their first one, or changed their
+/// allowed clients.
 pub(super) fn concerned(delta: &Delta) -> impl Iterator<Item = Frontend> {
     let Delta { before, after } = delta;
     let has_moved = move |frontend: &&Frontend| match (before.targets.get(*frontend), after.targets.get(*frontend)) {
@@ -54,7 +55,7 @@ mod tests {
 
     #[test]
     fn only_the_sessions_of_a_removed_endpoint_move() {
-        // The endpoints before and after, the address that a session calls, its receiver, and whether it moves.
+        // The endpoints before and after, the session's destination before and after NAT, and whether it moves.
         for (before, after, called, receiver, want) in [
             ("1 2", "1", "10.43.0.1:53", "2.0.0.2:8", true),
             ("1 2", "1", "10.43.0.1:53", "2.0.0.1:8", false),

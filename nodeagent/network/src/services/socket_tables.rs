@@ -1,11 +1,11 @@
-//! Parses the kernel's tables of sockets in `/proc/net`. The fuzz target `socket_tables` includes this file, so it uses
+//! Parses the kernel's socket tables in `/proc/net`. The fuzz target `socket_tables` includes this file, so it uses
 //! only the standard library.
 
 use std::net::IpAddr;
 
-/// The state LISTEN.
+/// The LISTEN state.
 pub(super) const TCP_LISTENS: &str = "0A";
-/// The state CLOSE, which a UDP socket without a peer has.
+/// The CLOSE state, which an unconnected UDP socket is in.
 pub(super) const UDP_LISTENS: &str = "07";
 
 /// A line of the kernel's list of sockets.

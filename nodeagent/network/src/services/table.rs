@@ -3,9 +3,9 @@
 //!
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
 //! its frontend to the chain for the frontend's number of backends. That chain picks a random index, and a map
-//! `*_backends_*` leads from the frontend and this index to the backend. So a change of a Service changes only elements
-//! of maps. A frontend that accepts only some clients has a [`SourceFilter`] between the two lookups. With session
-//! affinity, an [`AffinityChain`] comes before the second lookup, and usually chooses in its place.
+//! `*_backends_*` leads from the frontend and this index to the backend. So a Service update changes only map elements.
+//! A frontend that accepts only some clients has a [`SourceFilter`] between the two lookups. With session affinity, an
+//! [`AffinityChain`] comes before the second lookup, and usually picks the backend instead.
 //!
 //! The key of the second map contains the random index. nft 1.0.2 refuses such a key.
 
@@ -23,8 +23,8 @@ use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
 use crate::{Cidr, firewall};
 
-/// The bit of the packet mark that says "goes to a backend", from the choice until the packet leaves. kube-proxy uses
-/// the same bit, so other software avoids it.
+/// The packet mark bit for "goes to a backend", set from backend selection until the packet leaves. kube-proxy uses the
+/// same bit, so other software avoids it.
 const MARK: u32 = 0x4000;
 /// The number of chains in a [`Group`].
 const GROUP_CHAINS: usize = 16;
@@ -84,7 +84,7 @@ impl Group {
 
 /// A chain that drops packets from outside the allowed source ranges, and passes the others to the next chain. The
 /// frontend lookup jumps to it. So no packet reaches a backend unfiltered during an update, and no blocked client wakes
-/// a workload.
+/// a workload that is scaled to zero.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SourceFilter {
     clients: Arc<[Cidr]>,
@@ -107,7 +107,7 @@ impl SourceFilter {
     }
 }
 
-/// The chain that chooses a backend, or that holds the connection while there is no backend.
+/// The chain that chooses a backend, or that queues the connection while there is no backend.
 fn choosing_chain(frontend: &Frontend, target: &Target) -> String {
     match target.backends.len() {
         0 => "asleep".to_owned(),
@@ -136,11 +136,11 @@ pub(super) struct Table {
     /// Each source filter with the number of its frontends.
     source_filters: BTreeMap<SourceFilter, usize>,
     affinity: AffinityParts,
-    /// The backends that are pods of this node, each with the number of its uses.
+    /// The backends that are pods of this node, each with its reference count.
     own_backends: BTreeMap<Ipv4Addr, usize>,
-    /// Whether the last commands replace the kernel's table, and do not only change it.
+    /// Whether the last commands replace the kernel's table instead of updating it.
     is_replaced: bool,
-    /// Whether the agent has tried to add the rule that leads into its queue.
+    /// Whether the agent has tried to add the rule that sends packets to its NFQUEUE.
     pub has_queue: bool,
 }
 
@@ -245,8 +245,8 @@ impl Table {
         self.is_replaced && self.exists
     }
 
-    /// Applies the last commands to the kernel, in one transaction. A new table takes over the sets of clients, so the
-    /// clients keep their backends when the agent restarts.
+    /// Applies the last commands to the kernel, in one transaction. A new table takes over the session affinity sets,
+    /// so the clients keep their backends when the agent restarts.
     pub fn load(&self, commands: &str) -> io::Result<()> {
         if !self.is_replaced {
             return if commands.is_empty() { Ok(()) } else { firewall::nft(commands) };
@@ -269,7 +269,7 @@ impl Table {
         Ok(())
     }
 
-    /// The commands that replace the frontends `old` by `new`.
+    /// The commands that replace the frontends `old` with `new`.
     fn change(&mut self, old: &Frontends, new: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
@@ -303,7 +303,7 @@ impl Table {
         commands
     }
 
-    /// Counts the source filters of these frontends. Returns the commands that add the new ones.
+    /// Adds references to the source filters of these frontends. Returns the commands that add the new ones.
     fn add_source_filters(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
@@ -323,7 +323,7 @@ impl Table {
         commands
     }
 
-    /// Stops counting the source filters of these frontends. Returns the commands that delete the unused ones.
+    /// Drops references to the source filters of these frontends. Returns the commands that delete the unused ones.
     fn remove_source_filters(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
@@ -341,7 +341,8 @@ impl Table {
         commands
     }
 
-    /// Keeps the set `to_itself`. The new backends are counted first, so that a backend that stays causes no edit.
+    /// Maintains the hairpin set `to_itself`. The new backends are counted first, so that a backend that stays causes
+    /// no edit.
     fn count_own_backends(&mut self, old: &Frontends, new: &Frontends, edits: &mut Edits) {
         let pods = self.layout.pods;
         let own = |frontends: &Frontends| -> Vec<Ipv4Addr> {
@@ -372,14 +373,15 @@ impl Table {
 ///
 /// Chain `source`: the backend's reply must come back through this node, which restores the addresses. That is so if
 /// the client or the backend is a pod of this node, and then the backend sees the client's address. Otherwise, and for
-/// a pod that reaches itself, the node puts its own address in the client's place. A packet that no rule has redirected
-/// has its mark from another process.
+/// a pod that reaches itself, the node masquerades the client. A packet that no rule has redirected has its mark from
+/// another process.
 ///
-/// Chain `outsiders`: closes the cluster IPs to the senders that the boundary of an encrypted node has marked.
+/// Chain `outsiders`: blocks access to cluster IPs for packets that an encrypted node has marked as coming from outside
+/// the cluster.
 ///
-/// Chain `asleep`: the first packet of a connection waits in the agent's queue, and then passes `frontends` again. The
-/// same lookup finds either a backend or the queue, so no connection falls between the two. Until the agent has put the
-/// queue's rule before the `drop`, clients retransmit their packet.
+/// Chain `asleep`: the first packet of a connection to a workload that is scaled to zero waits in the agent's queue,
+/// and then passes `frontends` again. The same lookup finds either a backend or the queue, so no connection falls
+/// between the two. Until the agent has put the queue's rule before the `drop`, clients retransmit their packet.
 fn rules(layout: &NetworkLayout) -> String {
     let name = layout.table();
     let NetworkLayout { bridge, pods, cluster } = layout;
@@ -442,7 +444,7 @@ fn rules(layout: &NetworkLayout) -> String {
     )
 }
 
-/// The commands that make a new TCP connection try another backend if its backend does not answer, as on a node that
+/// The commands that make a new TCP connection try another backend if its backend does not respond, as on a node that
 /// has just died. They add to a new table, and fail on a kernel without `CONFIG_NF_CONNTRACK_TIMEOUT`.
 ///
 /// The kernel forgets its choice of a backend after a second without a reply. So it chooses again when the client
@@ -482,7 +484,7 @@ mod tests {
     use super::*;
     use crate::Protocol;
 
-    /// The words of all elements in the kernel's table and the names that are digests, in a fixed order.
+    /// The tokens of all elements in the kernel's table, and the digest-based names, in a fixed order.
     fn elements() -> Vec<String> {
         let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
         let text = String::from_utf8_lossy(&listed.stdout).into_owned();
@@ -586,7 +588,7 @@ mod tests {
             }
         }
 
-        /// Has the effect of the timeout.
+        /// Simulates the affinity timeout.
         fn forget_clients(&self) {
             let sets = self.table.iter().flat_map(|table| table.affinity.sets.keys());
             let commands: Vec<_> = sets.map(|set| format!("flush set ip {} {set}\n", self.layout.table())).collect();

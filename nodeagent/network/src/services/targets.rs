@@ -19,10 +19,10 @@ pub(super) struct NodeLocation {
     pub zone: String,
 }
 
-/// The destination of the new connections to a frontend.
+/// Where new connections to a frontend (a Service address and port) go.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
-    /// Sorted. Without any, a new connection waits in the agent's queue.
+    /// Sorted. If empty, new connections are queued until the workload has scaled up from zero.
     pub backends: Vec<SocketAddrV4>,
     /// `None`: each connection gets a random backend.
     pub affinity: Option<Affinity>,
@@ -59,7 +59,7 @@ pub struct ServiceHealth {
     pub service: String,
     /// The number of ready endpoints on this node.
     pub local_endpoints: usize,
-    /// Whether a balancer should send new connections to this node.
+    /// Whether a load balancer should send new connections to this node.
     pub wants_connections: bool,
 }
 
@@ -81,8 +81,8 @@ pub(super) fn holds_connections(service: &ServiceRoute) -> bool {
 
 /// The backends for the port at this position, sorted. With `is_local`, the node uses only its own endpoints.
 ///
-/// The first of these groups that has a backend wins: the endpoints for this node, those for its zone, all ready
-/// endpoints, and the terminating endpoints.
+/// The first of these groups that has a backend wins: the endpoints hinted for this node, those hinted for its zone,
+/// all ready endpoints, and the terminating endpoints.
 pub(super) fn backends(service: &ServiceRoute, port: usize, here: &NodeLocation, is_local: bool) -> Vec<SocketAddrV4> {
     let preferences = [(&service.by_node, &here.node), (&service.by_zone, &here.zone)];
     let preferred = preferences.into_iter().filter(|_| !is_local).map(|(preferences, name)| {

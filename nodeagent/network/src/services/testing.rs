@@ -1,4 +1,4 @@
-//! Services and machines for the tests of this module.
+//! Test fixtures for the Service rules: Services, and hosts with occupied ports.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ pub fn service(words: &str, number: u8) -> ServiceRoute {
     ServiceRoute { ports: vec![port], ports_since_ms: vec![number.into()], ..route }
 }
 
-/// The Service as a LoadBalancer that accepts only the clients of these ranges. `moving_address` may be empty.
+/// The Service as a LoadBalancer that accepts only the clients of these ranges. `moving_address` is its virtual IP, and
+/// may be empty.
 pub fn limited(route: ServiceRoute, moving_address: &str, ranges: &str) -> ServiceRoute {
     let balancer = LimitedBalancer {
         source_ranges: ranges.split_whitespace().map(str::to_owned).collect(),
@@ -39,7 +40,7 @@ pub fn limited(route: ServiceRoute, moving_address: &str, ranges: &str) -> Servi
     ServiceRoute { limited_balancer: Some(balancer), is_load_balancer: false, ..route }
 }
 
-/// An endpoint with the port 8.
+/// An endpoint on port 8.
 pub fn endpoint(ip: &str, node: &str) -> Endpoint {
     Endpoint { ip: ip.into(), node: node.into(), ports: vec![8], ..Endpoint::default() }
 }
@@ -72,7 +73,7 @@ pub fn machine(programs: &str) -> Machine {
     machine
 }
 
-/// Such as `tcp/192.0.2.1:80` or `udp/*:53`.
+/// Formats a Service address and port, such as `tcp/192.0.2.1:80` or `udp/*:53`.
 pub fn shown(frontend: Frontend) -> String {
     let address = frontend.address.map_or("*".to_owned(), |ip| ip.to_string());
     format!("{}/{address}:{}", frontend.protocol.name(), frontend.port)

@@ -1,5 +1,5 @@
-//! Generates the nftables rules for *ignored traffic*: packets that neither wake a sleeping pod nor keep it awake. A
-//! node has these rules only if one of its pods ignores traffic.
+//! Generates the nftables rules for *ignored traffic*: packets that neither wake a sleeping (paused while idle) pod nor
+//! keep it awake. A node has these rules only if one of its pods ignores traffic.
 //!
 //! Each pod has two chains with the same matches. One excludes the packets from activity tracking. The other rejects
 //! them while the pod is frozen, because the kernel would accept a connection that no process serves.
@@ -17,9 +17,10 @@ use crate::firewall::set_of;
 pub struct IgnoreRules {
     /// Ports of the pod.
     pub ports: BTreeSet<u16>,
-    /// Client addresses. They never match a gateway, because it connects on behalf of all its clients.
+    /// Client addresses. They never match a gateway (a node's built-in ingress proxy), because it connects on behalf of
+    /// all its clients.
     pub clients: Vec<RangeInclusive<Ipv4Addr>>,
-    /// The ports from which gateways send the requests that they ignore.
+    /// The source ports that gateways use for requests that do not count as activity.
     pub gateway_ports: RangeInclusive<u16>,
 }
 
@@ -44,7 +45,7 @@ impl IgnoredTraffic {
         }
     }
 
-    /// The commands that replace the rules of `old`. The base chains stay, because the kernel drops all held packets
+    /// The commands that replace the rules of `old`. The base chains stay, because the kernel drops all queued packets
     /// when one is deleted. They come after those of the NetworkPolicies.
     ///
     /// Chain `refuse`: acknowledgements pass, so that an in-flight response can finish before the freeze.
@@ -67,7 +68,7 @@ impl IgnoredTraffic {
             command("flush chain", chain);
         }
 
-        // The chains of pods that have gone stay empty, and later pods get them.
+        // The chains of removed pods stay empty, and are reused for later pods.
         for number in 0..old.pods.len() {
             command("flush chain", &format!("skip_{number}"));
             command("flush chain", &format!("refuse_{number}"));

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddrV4;
 
-/// The sender and the receiver. A part that the packet lacks is 0.
+/// The source and destination. A part that the packet lacks is 0.
 pub(super) fn source_and_destination(packet: &[u8]) -> [SocketAddrV4; 2] {
     let header_bytes = packet.first().map_or(0, |first| usize::from(first & 0xf) * 4);
     [(12, 0), (16, 2)].map(|(address_at, port_at)| {

@@ -1,5 +1,6 @@
-//! Recognises container probes by their packet mark, so that they do not count as pod activity. VPNs and firewalls set
-//! marks too, so a probe must also originate on this node and have none of the neighbouring mark bits.
+//! Recognises container probes by their packet mark, so that they do not count as activity when detecting idle pods.
+//! VPNs and firewalls set marks too, so a probe must also originate on this node and have none of the neighbouring mark
+//! bits.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,9 +9,9 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use crate::conntrack;
 use crate::host_firewall::SERVICE_MARK;
 
-/// The bit in the marks of the packets and connections of probes.
+/// The packet and connection mark bit for probes.
 pub const PROBE_MARK: u32 = 0x1000;
-/// The bits that count. Some programs add higher ones to every packet, and a probe may call a Service.
+/// The bits that are compared. Some software adds higher ones to every packet, and a probe may call a Service.
 pub(super) const PROBE_MASK: u32 = 0xffff & !SERVICE_MARK;
 
 /// Like [`conntrack::for_open_connections`], without those of probes.

@@ -1,5 +1,5 @@
-//! Receives the packets that the kernel holds for the agent (NFQUEUE), and tells the kernel what to do with them. The
-//! constants are those of linux/netfilter/nfnetlink_queue.h.
+//! Receives the packets that the kernel holds for the agent (NFQUEUE) while an idle workload wakes up, and issues
+//! verdicts for them. The constants are those of linux/netfilter/nfnetlink_queue.h.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -26,14 +26,14 @@ const NFQNL_CFG_CMD_BIND: u8 = 1;
 const NFQNL_COPY_PACKET: u8 = 2;
 const NF_INET_PRE_ROUTING: u8 = 0;
 const NF_INET_LOCAL_OUT: u8 = 3;
-/// The longest header of IPv4, and the two ports.
+/// The longest IPv4 header, plus the two ports.
 const COPIED_BYTES: u32 = 64;
 /// The kernel drops packets beyond this queue length. The agent holds fewer, which leaves capacity for those that it
 /// releases immediately.
 const KERNEL_LIMIT: u32 = 16_384;
 /// The kernel counts about 1 KiB for each message that the agent has not read.
 const SOCKET_BYTES: usize = 8 << 20;
-/// The verdicts in one write.
+/// The maximum number of verdicts per write.
 const VERDICTS_AT_ONCE: usize = 128;
 
 /// Where in the node's packet path a packet was queued.
@@ -54,16 +54,16 @@ pub struct Packet {
     pub id: u32,
     /// The point at which the kernel holds the packet.
     pub stage: PacketStage,
-    /// The sender. The ports have no meaning for a protocol without ports.
+    /// The source. The ports have no meaning for a protocol without ports.
     pub from: SocketAddrV4,
-    /// The receiver.
+    /// The destination.
     pub to: SocketAddrV4,
 }
 
 /// The NFQUEUE verdict for a held packet. The values are from linux/netfilter.h.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PacketVerdict {
-    /// The packet is lost. A TCP client sends it again.
+    /// The packet is dropped. A TCP client retransmits it.
     Drop = 0,
     /// The packet continues. One that has waited for a backend gets none, so the node refuses its connection.
     Pass = 1,
@@ -78,7 +78,7 @@ pub struct PacketQueue {
     number: u16,
 }
 
-/// The number of the queue. Agents with other bridges may share a network namespace. Other programs prefer low numbers.
+/// The queue number. Agents with other bridges may share a network namespace. Other software prefers low numbers.
 pub(super) fn number_of(bridge: &str) -> u16 {
     Sha256::digest(bridge).first_chunk().copied().map_or(0, u16::from_be_bytes) | 1 << 15
 }
@@ -87,7 +87,7 @@ impl PacketQueue {
     /// Opens the queue of the agent with this bridge.
     ///
     /// # Errors
-    /// When the kernel lacks the queue, or another process has it.
+    /// When the kernel lacks NFQUEUE, or another process is bound to the queue.
     pub fn open(bridge: &str) -> io::Result<PacketQueue> {
         let socket = nfnetlink::open()?;
         // An overflow only loses packets, so it need not fail a read.

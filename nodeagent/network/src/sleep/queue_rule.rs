@@ -1,8 +1,8 @@
-//! Adds the nftables rule that sends packets to the node agent's NFQUEUE, where they wait for a sleeping workload to
-//! wake.
+//! Adds the nftables rule that sends packets to the node agent's NFQUEUE, where they wait for a paused or
+//! scaled-to-zero workload to wake.
 //!
-//! Some kernels lack nft's own statement `queue`, and have only the target NFQUEUE of iptables. nft cannot write that,
-//! so the agent then sends the rule itself. The constants are those of linux/netfilter/nf_tables.h.
+//! Some kernels lack nft's own `queue` statement, and have only the iptables NFQUEUE target. nft cannot express that,
+//! so the agent then sends the rule over netlink itself. The constants are those of linux/netfilter/nf_tables.h.
 
 use std::io;
 

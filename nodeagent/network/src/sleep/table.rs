@@ -1,5 +1,5 @@
-//! Maintains the nftables table that tracks the network activity of pods that can sleep, and queues packets for idle
-//! ones.
+//! Maintains the nftables table that tracks the network activity of pods that can *sleep* (be frozen or scaled to zero
+//! when idle), and queues packets for idle ones.
 //!
 //! The table sees a packet after the NetworkPolicies. The kernel records the time of each pod's last packet itself, as
 //! the expiry of an element in the set `used`. So the agent has to check only when a pod may have become idle.
@@ -54,7 +54,7 @@ impl SleepRules {
         Self { bridge: bridge.to_owned(), name: firewall::table_name(bridge) + firewall::SLEEP, applied: None }
     }
 
-    /// Removes the table of an earlier agent.
+    /// Removes the table left by a previous agent run.
     ///
     /// # Errors
     /// An error from nft.
@@ -72,11 +72,11 @@ impl SleepRules {
         self.applied.is_some()
     }
 
-    /// Makes the kernel watch these pods. The table stays without pods, because the kernel drops all held packets when
-    /// a table is deleted.
+    /// Makes the kernel watch these pods. The table is kept even without pods, because the kernel drops all queued
+    /// packets when a table is deleted.
     ///
     /// # Errors
-    /// An error from nft, or a kernel without the queue. The next call creates a new table.
+    /// An error from nft, or a kernel without NFQUEUE. The next call creates a new table.
     pub fn apply(&mut self, wanted: &WatchedPods) -> io::Result<()> {
         let old = match self.applied.take() {
             Some(old) => old,

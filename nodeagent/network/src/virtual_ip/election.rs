@@ -13,7 +13,7 @@ use super::heartbeat::{Heartbeat, Penalty};
 pub const HEARTBEAT_INTERVAL_MS: u64 = 500;
 /// The time without a heartbeat after which an address has no owner.
 const OWNER_TIMEOUT_MS: u64 = 2_000;
-/// Each node waits up to this much longer, by its rank. So mostly only one of them takes an address.
+/// Each node waits up to this much longer, depending on its rank, so usually only one of them claims an address.
 const SKEW_MS: u64 = 750;
 /// How many gratuitous ARP announcements an owner sends for a new address.
 const ANNOUNCEMENTS: u8 = 3;
@@ -67,7 +67,7 @@ fn digest(bytes: &[u8]) -> u64 {
     Sha256::digest(bytes).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
-/// Each address has its own order of the nodes, so that the addresses spread.
+/// Each address ranks the nodes differently, so that addresses are spread across nodes.
 fn rank(node: u64, address: Ipv4Addr) -> u64 {
     digest(&[&node.to_be_bytes()[..], &address.octets()].concat())
 }
@@ -82,7 +82,7 @@ impl Election {
         Election { node: digest(node.as_bytes()), states: BTreeMap::new(), lost: Vec::new(), is_first_round: true }
     }
 
-    /// The number of this node in heartbeats.
+    /// This node's id in heartbeats.
     pub fn node(&self) -> u64 {
         self.node
     }
@@ -110,8 +110,9 @@ impl Election {
         !self.lost.is_empty()
     }
 
-    /// `candidates` has the addresses that this node could own, and `present` those that its links have. In the first
-    /// round, these are the addresses of the previous process, which are kept without interruption.
+    /// `candidates` has the addresses that this node could own, each with a penalty for how unsuitable an owner it
+    /// would be, and `present` those that its links have. In the first round, these are the addresses of the previous
+    /// process, which are kept without interruption.
     pub fn decide(
         &mut self,
         candidates: &BTreeMap<Ipv4Addr, Penalty>,
@@ -164,7 +165,7 @@ mod tests {
     struct Link {
         nodes: Vec<Node>,
         now_ms: u64,
-        /// The node that has announced the address last, on the side 0.
+        /// The node that last announced the address on side 0.
         announced: Option<usize>,
     }
 
@@ -183,7 +184,7 @@ mod tests {
             Link { nodes: (0..count).map(node).collect(), now_ms: 0, announced: None }
         }
 
-        /// Returns the owners after this time. Nodes that act in the same step do not hear each other before.
+        /// Returns the owners after this time. Nodes that act in the same step do not hear each other first.
         fn run(&mut self, duration_ms: u64) -> Vec<usize> {
             for _ in 0..duration_ms / STEP_MS {
                 self.now_ms += STEP_MS;

@@ -1,8 +1,8 @@
 //! Signs and verifies the heartbeats that the owners of virtual IPs send.
 //!
-//! A packet has an HMAC-SHA256 of the rest (32 bytes), the number of the sender's process (8), a counter (8), the
-//! number of its node (8), flags (1), and 4 bytes for each address. Numbers are big-endian. The counter prevents replay
-//! attacks, even on machines without a clock.
+//! A packet has an HMAC-SHA256 of the rest (32 bytes), an id for the sending process (8), a counter (8), its node's id
+//! (8), flags (1), and 4 bytes for each address. Numbers are big-endian. The counter prevents replay attacks, even on
+//! machines without a clock.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{digest, hmac};
 
-/// Enough for 256 Service addresses, plus those of the gateway and the API.
+/// Enough for 256 Service addresses, plus those of the gateway (the built-in ingress proxy) and the API.
 pub(super) const MAX_BYTES: usize = 1_200;
 /// The maximum number of senders whose counters a node keeps.
 const MAX_SENDERS: usize = 4_096;
@@ -34,7 +34,7 @@ impl Penalty {
     }
 }
 
-/// A node says which addresses it owns.
+/// A message in which a node lists the addresses that it owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Heartbeat {
     pub node: u64,

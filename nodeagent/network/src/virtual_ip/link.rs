@@ -52,7 +52,7 @@ impl Link {
     }
 }
 
-/// A virtual IP that a link has.
+/// A virtual IP that is assigned to a link.
 #[derive(Debug, Clone, Copy)]
 struct Held {
     index: u32,
@@ -69,7 +69,7 @@ pub struct Links {
 
 impl Links {
     /// # Errors
-    /// When the kernel does not answer.
+    /// When a netlink request fails.
     pub fn read() -> io::Result<Links> {
         Links::read_with(&mut Netlink::open()?)
     }
@@ -92,7 +92,7 @@ impl Links {
         Ok(all)
     }
 
-    /// Asks for the route to a neighbour, because that to a held address stays within the machine.
+    /// Looks up the route to a neighbour, because the route to an assigned virtual IP is local.
     fn with_preference(&self, netlink: &mut Netlink, link: Link) -> Link {
         if !self.links.iter().any(|other| other.index != link.index && other.subnet.overlaps(link.subnet)) {
             return link;
@@ -170,7 +170,7 @@ impl Links {
     }
 }
 
-/// The Ethernet frame of an ARP announcement (RFC 5227): a request to everybody for the sender's own address.
+/// The Ethernet frame of an ARP announcement (RFC 5227): a broadcast request for the sender's own address.
 fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
     let arp = [8, 6];
     let ethernet_and_ipv4 = [0, 1, 8, 0];

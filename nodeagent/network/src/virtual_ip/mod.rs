@@ -39,10 +39,10 @@ pub struct VipElector {
 }
 
 impl VipElector {
-    /// Opens the port. The previous process of this node may still have it too.
+    /// Opens the port. This process's predecessor may still be bound to it too.
     ///
     /// # Errors
-    /// When the system refuses a socket.
+    /// When a socket cannot be opened.
     pub fn open(node: &str, key: &[u8]) -> io::Result<VipElector> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket::socket(AddressFamily::Inet, SockType::Datagram, flags, None)?;
@@ -74,7 +74,8 @@ impl VipElector {
     }
 
     /// Acquires, renews and releases addresses, and sends a heartbeat. Call it every [`HEARTBEAT_INTERVAL_MS`], after
-    /// [`VipElector::listen`]. `served` has the addresses whose connections this node could serve now.
+    /// [`VipElector::listen`]. `served` has the addresses whose connections this node could serve now, each with a
+    /// penalty: the node with the lowest one wins.
     ///
     /// # Errors
     /// When the machine's addresses cannot be read. The addresses that this node owns then expire.
@@ -109,7 +110,7 @@ impl VipElector {
             }
         }
 
-        // A lost packet of either sort is followed by another one.
+        // Heartbeats and ARP announcements are repeated, so losing one does no harm.
         for ((_, penalty), (link, held)) in beats {
             let heartbeat =
                 Heartbeat { node: self.election.node(), is_outdated: freshness == Freshness::Outdated, penalty, held };
@@ -147,7 +148,7 @@ mod tests {
         let served = [(Ipv4Addr::new(192, 0, 2, 4), Penalty::default())].into();
         let mut times_ms = (0..).step_by(5_000);
 
-        // Each change with the link that must have the address, and the last number of that link's own address.
+        // Each change with the link that must have the address, and the last octet of that link's own address.
         for (change, want) in [
             // The route leads into a link without a carrier, so no reply would arrive.
             ("link set lo up", None),

@@ -24,16 +24,17 @@ use super::{NodeKey, PeerState, PeerUpdate, PublicKey};
 use crate::Cidr;
 use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
-/// The limit for the peers of one request. They are one attribute, whose length has 16 bits.
+/// The maximum size of the peer list in one request. The list is a single attribute with a 16-bit length.
 const PEERS_BYTES: usize = 32 << 10;
-/// The limit for the ranges in one entry of a peer. A range takes 28 bytes, so each entry fits into a request.
+/// The maximum number of allowed IP ranges in one peer entry. A range takes 28 bytes, so each entry fits into a
+/// request.
 const ENTRY_RANGES: usize = 1000;
 
-/// A connection to one device of the kernel.
+/// A netlink connection to one kernel WireGuard device.
 #[derive(Debug)]
 pub(super) struct KernelControl {
     socket: Mutex<Socket>,
-    /// The number that the kernel has given to WireGuard's messages.
+    /// WireGuard's generic netlink family id.
     family: u16,
     index: u32,
 }
@@ -42,7 +43,7 @@ impl KernelControl {
     /// Connects to the device with this index in this thread's namespace.
     pub(super) fn open(index: u32) -> io::Result<Self> {
         let socket = connect_to_kernel(Socket::new(NETLINK_GENERIC)?)?;
-        // With this option, the kernel's error messages have no copy of the request.
+        // Omit the copy of the request from the kernel's error messages.
         socket.set_cap_ack(true)?;
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().to_owned());
         let request = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
@@ -110,7 +111,7 @@ impl KernelControl {
 }
 
 /// Sends a request, and reads its replies up to the acknowledgement (`NLM_F_ACK`) or the end of the dump
-/// (`NLM_F_DUMP`). The kernel answers within the calls, so they never wait.
+/// (`NLM_F_DUMP`). The kernel replies synchronously, so the reads never block.
 fn exchange<F>(socket: &Socket, request: GenlMessage<F>, flags: u16) -> io::Result<Vec<F>>
 where
     F: GenlFamily + Emitable + ParseableParametrized<[u8], GenlHeader> + Debug,
@@ -184,7 +185,7 @@ fn read_entry(entry: WireguardPeer) -> PeerState {
     peer
 }
 
-/// `None` for a range of IPv6.
+/// `None` for an IPv6 range.
 fn read_range(ip: &WireguardAllowedIp) -> Option<Cidr> {
     let mut base = None;
     let mut prefix = None;

@@ -1,4 +1,4 @@
-//! Names, finds and creates the link of a WireGuard device.
+//! Names, finds and creates the network interface (link) of a WireGuard device.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use crate::links::{self, Link};
 use crate::netlink::Netlink;
 use crate::requests::{ignore_errno, is_errno};
 
-/// The beginning of each device's name.
+/// The prefix of every device name.
 pub(super) const NAME_PREFIX: &str = "mpw";
 
 /// The link of a WireGuard device.
@@ -35,8 +35,8 @@ impl DeviceLink {
     }
 }
 
-/// The name of a node's device. It comes from the key, because `wireguard-go` names its socket after the device, in a
-/// directory that all network namespaces of a machine share.
+/// The name of a node's device. It is derived from the key, because `wireguard-go` names its socket after the device,
+/// in a directory that all network namespaces of a machine share.
 pub(super) fn name_for(key: PublicKey) -> String {
     format!("{NAME_PREFIX}{}", hex::encode(&key.0[..4]))
 }
@@ -68,7 +68,7 @@ pub(super) fn create_in_kernel(netlink: &mut Netlink, name: &str) -> io::Result<
 }
 
 /// Marks a new link as the device of this bridge. The link gets no IPv6 address, because router solicitations would
-/// move the counters of an idle device.
+/// increase the counters of an idle device.
 pub(super) fn label(netlink: &mut Netlink, link: &DeviceLink, bridge: &str) -> io::Result<()> {
     let alias = alias_for(bridge);
     if link.alias == alias {

@@ -53,23 +53,24 @@ impl Implementation {
     }
 }
 
-/// A peer, as the device has it.
+/// A peer's state, as reported by the device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerState {
     pub(crate) key: PublicKey,
-    /// The address to which the device sends. Each authentic packet of the peer replaces it with its source.
+    /// The address to which the device sends. WireGuard updates it to the source of each authenticated packet from the
+    /// peer.
     pub(crate) endpoint: Option<SocketAddr>,
     /// WireGuard's allowed IPs: the device sends packets for these ranges to the peer, and accepts packets from them
     /// only from the peer.
     pub(crate) allowed: BTreeSet<Cidr>,
-    /// 0: the device sends no regular keep-alives.
+    /// 0 disables persistent keep-alives.
     pub(crate) keepalive_s: u16,
     /// Both counters include handshakes (148 bytes, and 92 for the reply) and keep-alives (32 bytes).
     pub(crate) rx_bytes: u64,
     pub(crate) tx_bytes: u64,
 }
 
-/// A change of the device's peers. Only `Remove` ends a session.
+/// A change to the device's peers. Only `Remove` terminates a WireGuard session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PeerChange {
     /// Adds the peer, or changes it. `None` keeps a value. The device ignores a peer with its own key.
@@ -86,7 +87,7 @@ pub(crate) enum PeerChange {
     Remove(PublicKey),
 }
 
-/// The change of one peer, in the terms of both implementations.
+/// A change to one peer, in a form that both implementations accept.
 struct PeerUpdate<'a> {
     key: PublicKey,
     is_removal: bool,
@@ -136,11 +137,11 @@ pub(crate) struct Device {
 
 impl Device {
     /// Finds or creates the device in this thread's namespace, gives it the key and the UDP port, and brings it up. A
-    /// device that has all this stays untouched. A device with an earlier key of the node, or whose `wireguard-go`
-    /// hangs, is replaced. A new device has a new [`Device::index`] and no peers.
+    /// device that is already configured is left untouched. A device with an earlier key of the node, or whose
+    /// `wireguard-go` hangs, is replaced. A new device has a new [`Device::index`] and no peers.
     ///
     /// # Errors
-    /// When the machine has no WireGuard, or the port is taken. The message names the remedy.
+    /// When the machine has no WireGuard, or the port is in use. The message suggests a fix.
     pub(crate) fn ensure(key: &NodeKey, port: u16, bridge: &str) -> io::Result<Self> {
         Self::ensure_by(create, key, port, bridge)
     }
@@ -227,7 +228,7 @@ impl Device {
         peers.map_err(|error| self.failed("read the peers of", &error))
     }
 
-    /// Applies the changes in their order. After an error, the device may have the first ones.
+    /// Applies the changes in order. After an error, the first few may have been applied.
     pub(crate) fn apply(&self, changes: &[PeerChange]) -> io::Result<()> {
         let updates = updates_for(changes);
         let applied = match &self.control {

@@ -56,7 +56,7 @@ impl DeviceNode {
         assert_eq!(round_trip(&self.machine.netns, &other.machine.netns, other.inner, &[7; 100_000]), self.inner);
     }
 
-    /// From now on, only the current sessions carry packets. The first byte of a handshake is 1.
+    /// Blocks handshakes, so that only existing WireGuard sessions carry packets. The first byte of a handshake is 1.
     fn forbid_handshakes(&self) {
         let rule = format!("udp dport {PORT} @th,64,8 1 drop");
         let chains =

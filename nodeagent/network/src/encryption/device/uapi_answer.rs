@@ -1,6 +1,6 @@
-//! Parses a response from the socket of `wireguard-go`: lines of `name=value`, of which the last is `errno`
-//! (<https://www.wireguard.com/xplatform/>). The fuzz target `uapi_answer` includes this file, so it uses nothing of
-//! this crate.
+//! Parses a response from the UAPI (configuration) socket of `wireguard-go`: lines of `name=value`, of which the last
+//! is `errno` (<https://www.wireguard.com/xplatform/>). The fuzz target `uapi_answer` includes this file, so it uses
+//! nothing from this crate.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ pub struct UapiResponse {
 pub struct UapiPeer {
     pub key: [u8; 32],
     pub endpoint: Option<SocketAddr>,
-    /// The ranges of IPv4, each with the length of its prefix.
+    /// The allowed IPv4 ranges, each with its prefix length.
     pub allowed: Vec<(Ipv4Addr, u8)>,
     pub keepalive_s: u16,
     pub rx_bytes: u64,

@@ -23,14 +23,14 @@ use crate::Cidr;
 use crate::programs::find_program;
 
 pub(super) const PROGRAM: &str = "wireguard-go";
-/// The program has no option for another directory.
+/// `wireguard-go` has no option to change this directory.
 pub(super) const SOCKET_DIR: &str = "/var/run/wireguard";
 /// The timeout for `wireguard-go`. It only protects against a hang.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// A process counts as hung if an empty request or its exit takes longer than this.
 const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Starts the process in this thread's namespace, and waits until it answers.
+/// Starts the process in this thread's namespace, and waits until it responds.
 pub(super) fn start(name: &str) -> io::Result<()> {
     let Some(program) = find_program(PROGRAM) else {
         let message = "the kernel lacks the module wireguard: install it, or reboot if the kernel was upgraded, or \
@@ -76,13 +76,13 @@ pub(super) fn remove_stale_sockets() {
         let socket = entry.path();
         let is_ours = entry.file_name().to_string_lossy().starts_with(NAME_PREFIX);
         if is_ours && nobody_listens(&socket) && is_old(&socket) {
-            // A socket that stays does no harm: the process replaces it.
+            // A leftover socket does no harm: the process replaces it.
             let _ = fs::remove_file(socket);
         }
     }
 }
 
-/// A young socket may belong to a process that is starting in another namespace, and does not listen yet.
+/// A recently created socket may belong to a process that is starting in another namespace, and does not listen yet.
 fn is_old(socket: &Path) -> bool {
     let made = fs::metadata(socket).and_then(|socket| socket.modified());
     made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > TIMEOUT))
@@ -119,7 +119,7 @@ impl UserspaceControl {
         }
 
         for process in processes_of(&self.name) {
-            // Each error means that the process or its socket is gone.
+            // Any error means that the process or its socket is gone.
             let _ = kill(process, Signal::SIGKILL);
             let _ = stream.read(&mut [0]);
             let _ = fs::remove_file(&self.socket);
@@ -137,8 +137,8 @@ impl UserspaceControl {
         let deadline = Instant::now() + TIMEOUT;
         let mut state = self.get()?;
 
-        // The process reports a taken port only after it has noticed that its link is up. A new device shows that
-        // moment by taking a random port.
+        // The process reports a port conflict only after it has noticed that its link is up. A new device signals that
+        // by binding a random port.
         while !state.has_key && state.port == 0 && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(5));
             state = self.get()?;

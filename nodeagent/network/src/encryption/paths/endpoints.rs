@@ -1,5 +1,5 @@
 //! Chooses the WireGuard endpoint of a peer by trying candidate addresses in turn, for as long as no packet arrives
-//! from the peer directly.
+//! from the peer directly. The search is driven by *hellos*, the UDP messages with which node agents negotiate a path.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,11 +10,11 @@ use crate::encryption::peer::{MONITORING_RANGE, OwnNode, Peer};
 
 /// How long each candidate is tried. WireGuard retries a handshake after 5 s plus up to a third of a second of jitter.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(6);
-/// The time that the current endpoint gets when a search begins.
+/// How long the current endpoint is tried when a search begins.
 const FIRST_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A search continues for this long after the last direct hello. WireGuard repeats its handshake meanwhile.
 const SEARCH_DURATION: Duration = Duration::from_secs(40);
-/// An endpoint stays for this long after a packet has come from it.
+/// An endpoint is kept for this long after a packet arrived from it.
 const ENDPOINT_TTL: Duration = Duration::from_secs(10);
 /// The same for a peer behind NAT. Its endpoint is hard to find again, and its next keep-alive comes within this time.
 const ENDPOINT_TTL_BEHIND_NAT: Duration = Duration::from_secs(30);
@@ -73,25 +73,26 @@ impl LocalNetworks {
 /// The search for the endpoint of one peer.
 #[derive(Debug, Default)]
 pub(super) struct EndpointSearch {
-    /// The endpoint that the device has.
+    /// The endpoint currently configured on the device.
     pub(super) present: Option<SocketAddr>,
-    /// The peer's endpoint as each relay sees it, by the relay's link address.
+    /// The peer's endpoint as seen by each relay (a node that forwards for others), keyed by the relay's address on its
+    /// WireGuard link.
     pub(super) seen: BTreeMap<Ipv4Addr, SocketAddr>,
-    /// The candidates that have had their turn in this pass.
+    /// The candidates already tried in this pass.
     tried: Vec<SocketAddr>,
     valid_until: Duration,
     searched_until: Duration,
 }
 
 impl EndpointSearch {
-    /// Records that a packet has come directly.
+    /// Records that a packet arrived directly from the peer.
     pub(super) fn record_received(&mut self, now: Duration, peer: &Peer) {
         self.valid_until = now + if peer.is_behind_nat { ENDPOINT_TTL_BEHIND_NAT } else { ENDPOINT_TTL };
         self.searched_until = now;
         self.tried.clear();
     }
 
-    /// Begins a search, or makes it last longer.
+    /// Starts or extends a search.
     pub(super) fn search(&mut self, now: Duration) {
         if now >= self.searched_until {
             self.valid_until = self.valid_until.max(now + FIRST_CANDIDATE_TIMEOUT);
@@ -99,12 +100,12 @@ impl EndpointSearch {
         self.searched_until = now + SEARCH_DURATION;
     }
 
-    /// The time for the next candidate, during a search.
+    /// When to try the next candidate, if a search is in progress.
     pub(super) fn next_turn(&self, now: Duration) -> Option<Duration> {
         (self.valid_until.max(now) < self.searched_until).then_some(self.valid_until)
     }
 
-    /// Continues to the next candidate. Returns it, unless it is the current endpoint.
+    /// Advances to the next candidate. Returns it, unless it is the current endpoint.
     pub(super) fn turn(&mut self, now: Duration, peer: &Peer, networks: &LocalNetworks) -> Option<SocketAddr> {
         let neighbours = peer.endpoints.iter().filter(|endpoint| networks.has_neighbour(endpoint.ip()));
         let all = neighbours.chain(self.seen.values()).chain(&peer.endpoints).copied();

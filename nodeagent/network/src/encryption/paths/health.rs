@@ -44,7 +44,7 @@ impl Backoff {
 #[derive(Debug)]
 pub(super) struct PathHealth {
     pub(super) state: PathState,
-    /// The echoes since the last reply. Until the first of them is sent, `next` is its time.
+    /// The retry schedule for echoes since the last reply. Until the first one is sent, `next` is when it is due.
     echoes: Backoff,
     is_unanswered: bool,
     /// The time since which the device has sent data and received nothing.

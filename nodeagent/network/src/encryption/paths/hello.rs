@@ -1,9 +1,10 @@
 //! The wire format of *hellos*, the UDP messages with which two node agents negotiate a direct or relayed WireGuard
-//! path. The bytes come from another node and are untrusted. `peer.rs` explains link addresses.
+//! path. The bytes come from another node and are untrusted. A node is identified by its *link address*, an address on
+//! its WireGuard device that is never relayed (see `peer.rs`).
 //!
-//! A hello has the kind of its message (1 byte), a ticket (4), the kind of its leg (1), a link address (4), and an
-//! endpoint: an IPv6 or IPv4-mapped address (16) and a port (2). Numbers are big-endian, and an unused field is 0.
-//! Later releases may add kinds and append bytes.
+//! A hello consists of the message type (1 byte), a ticket (4), the leg type (1), a link address (4), and an endpoint:
+//! an IPv6 or IPv4-mapped address (16) and a port (2). Numbers are big-endian, and an unused field is 0. Later releases
+//! may add types and append bytes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -14,19 +15,20 @@ pub(crate) struct Hello {
     pub(crate) leg: Leg,
 }
 
-/// The messages between the leader of a pair and its follower. Each refers to the path on which it arrives.
+/// The messages between two nodes: the *leader*, which has the lower link address, and the *follower*. Each refers to
+/// the path on which it arrives.
 ///
 /// The number is a *ticket*. The follower accepts each ticket for one change, so a late `Use` cannot undo a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// The follower asks for another path, because its echoes get no reply.
+    /// The follower requests another path, because its ICMP probes get no reply.
     RequestPath,
     /// The follower tries the direct path, which opens its NAT for the leader.
     HolePunch,
     /// The leader asks whether the path works.
     Ping,
     Pong(u32),
-    /// The leader tells the follower to change to the path.
+    /// The leader tells the follower to switch to the path.
     Use(u32),
     Using(u32),
 }
@@ -38,7 +40,7 @@ pub(crate) enum Leg {
     ToRelay {
         to: Ipv4Addr,
     },
-    /// `seen` is the endpoint of the first sender, as the relay's device has it.
+    /// `seen` is the original sender's endpoint, as observed by the relay's WireGuard device.
     FromRelay {
         from: Ipv4Addr,
         seen: Option<SocketAddr>,
@@ -70,7 +72,7 @@ impl Hello {
         [&[message][..], &ticket.to_be_bytes(), &[leg], &node.octets(), &ip.octets(), &port.to_be_bytes()].concat()
     }
 
-    /// `None` for a packet that is too short or of an unknown kind.
+    /// `None` for a packet that is too short or of an unknown type.
     pub(crate) fn parse(packet: &[u8]) -> Option<Self> {
         let (message, rest) = packet.split_first()?;
         let (ticket, rest) = rest.split_first_chunk::<4>()?;

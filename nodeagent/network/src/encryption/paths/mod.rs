@@ -1,6 +1,7 @@
 //! Decides whether WireGuard traffic for each peer goes directly or through a relay node. [`Paths`] is a state machine
 //! without I/O. Its inputs are the time, the device's counters, ICMP echo replies and *hellos* (negotiation messages
-//! from other node agents), and its output is [`Actions`]. Peers are identified by their link address (see `peer.rs`).
+//! from other node agents), and its output is [`Actions`]. Peers are identified by their *link address*, an address on
+//! their WireGuard device that is never relayed (see `peer.rs`).
 //!
 //! WireGuard accepts a range only from the peer to which it sends that range. So a path works only if both ends have
 //! chosen it, and neither end changes it alone. A path therefore stays as it is while one of the agents is down.
@@ -51,11 +52,11 @@ const PROBES_AT_A_TIME: usize = 64;
 /// Whether a path carries packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PathState {
-    /// The first probe, with its search for the MTU, has not ended.
+    /// The first probe, including MTU discovery, has not finished.
     Undecided,
     Works,
     Broken,
-    /// The device does not have the node, because another node has the same key or range.
+    /// The node was not added to the device, because another node has the same key or range.
     Conflict,
 }
 
@@ -79,13 +80,13 @@ pub(crate) struct LocalNodeInfo {
     pub(crate) device_mtu: u32,
 }
 
-/// The work for the caller, in the order of the fields.
+/// The actions that the caller must perform, in field order.
 #[derive(Debug, Default)]
 pub(crate) struct Actions {
     pub(crate) changes: Vec<PeerChange>,
     /// Each hello with the link address of its receiver.
     pub(crate) hellos: Vec<(Ipv4Addr, Hello)>,
-    /// The probe address and the size of each echo request.
+    /// The destination and size of each echo request.
     pub(crate) echoes: Vec<(Ipv4Addr, u32)>,
 }
 
@@ -131,19 +132,19 @@ pub(crate) struct Paths {
     context: PathContext,
     /// By link address.
     pairs: BTreeMap<Ipv4Addr, Pair>,
-    /// The names of the nodes that are left out.
+    /// The nodes that are excluded because of a key or range conflict.
     conflicts: Vec<String>,
     first_ticket: u32,
     last_tick: Duration,
     next_tick: Duration,
     last_poll: Duration,
-    /// The link's count of packets at the last poll.
+    /// The link's packet count at the last poll.
     link_packets: u64,
     actions: Actions,
 }
 
 impl Paths {
-    /// `random` must differ between the starts of the agent, so that hellos for an earlier agent have no effect.
+    /// `random` must differ between agent runs, so that hellos for an earlier run have no effect.
     pub(crate) fn new(random: u32) -> Self {
         let context = PathContext {
             link_address: Ipv4Addr::UNSPECIFIED,
@@ -215,7 +216,7 @@ impl Paths {
     }
 
     /// Does the work that is due. `link_packets` is any sum of the link's counters. `read_peers` reads the device's
-    /// peers. That is costly in a large cluster, so it is called only if the counters have moved or an endpoint must
+    /// peers. That is costly in a large cluster, so it is called only if the counters have changed or an endpoint must
     /// change.
     pub(crate) fn tick(
         &mut self,

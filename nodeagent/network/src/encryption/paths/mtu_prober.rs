@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::path_mtu::MtuSearch;
 
-/// The time that a round waits for its replies.
+/// How long a round of probes waits for replies.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time between the checks of a path that carries traffic.
+/// The interval between MTU checks on a path that carries traffic.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// How much traffic makes a check due, in full-size packets. The checks of both ends stay below this, so they do not
 /// trigger each other.
@@ -17,9 +17,9 @@ const TRAFFIC_PACKETS: u64 = 6;
 #[derive(Debug)]
 pub(super) struct MtuProber {
     search: MtuSearch,
-    /// The end of the current round, and the sizes of its replies so far.
+    /// The current round's deadline, and the sizes of its replies so far.
     round: Option<(Duration, Vec<u32>)>,
-    /// Whether a search has ended since the agent started.
+    /// Whether a search has finished since the agent started.
     pub(super) is_measured: bool,
     next_check: Duration,
     sent_bytes: u64,
@@ -79,12 +79,12 @@ impl MtuProber {
         self.end_round(now)
     }
 
-    /// Ends the round if its time is over.
+    /// Finishes the round if its deadline has passed.
     pub(super) fn end_round(&mut self, now: Duration) -> Vec<u32> {
         let Some((_, answered)) = self.round.take_if(|(end, _)| now >= *end) else { return Vec::new() };
         self.search.record(&answered);
         self.is_measured |= answered.is_empty() || !self.search.is_undecided();
-        // An unresponsive peer gets no more large echoes until it answers a small one.
+        // An unresponsive peer gets no more large echoes until it replies to a small one.
         if answered.is_empty() { Vec::new() } else { self.continue_search(now) }
     }
 

@@ -1,8 +1,9 @@
 //! This node's end of the WireGuard path to one peer. It probes the path with ICMP echoes, and negotiates a better one
-//! with the messages in `hello.rs`.
+//! with UDP messages called *hellos* (see `hello.rs`). A path is either direct or goes through a relay node.
 //!
-//! The node with the lower link address (see `peer.rs`) is the *leader*. It pings along the candidate paths, and sends
-//! `Use` along the best one that replied. The *follower* switches on `Use`, and the leader on the reply `Using`.
+//! The node with the lower *link address* (its never-relayed address on the WireGuard device, see `peer.rs`) is the
+//! *leader*. It pings along the candidate paths, and sends `Use` along the best one that replied. The *follower*
+//! switches on `Use`, and the leader on the reply `Using`.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -22,8 +23,8 @@ use crate::path_mtu::SMALL_BYTES;
 /// more in a large cluster. The device's counters reveal the failure of a busy path sooner.
 const ECHO_DIRECT: Duration = Duration::from_secs(120);
 const ECHO_RELAYED: Duration = Duration::from_secs(5);
-/// A restarted relay cannot contact a node behind NAT, and that node's device starts a new session only when it has
-/// data to send.
+/// A restarted relay cannot contact a node behind NAT, and that node's device starts a new WireGuard session only when
+/// it has data to send.
 const ECHO_TO_RELAY_FROM_NAT: Duration = Duration::from_secs(10);
 /// The longest delay between the echoes on a broken path. A node that returns sends echoes itself.
 const MAX_BACKOFF_BROKEN: Duration = Duration::from_secs(120);
@@ -45,7 +46,7 @@ const KEEPALIVE_S: u16 = 25;
 /// The size of a keep-alive in the device's counters.
 const KEEPALIVE_BYTES: u64 = 32;
 
-/// A path that has answered, with the follower's ticket.
+/// A path that replied to a ping, with the follower's ticket: a number that is valid for one path switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Offer {
     via: Via,
@@ -160,7 +161,7 @@ impl Pair {
             self.health.probe_now(now);
         }
 
-        // This is the only change without the other end. A relay without permission must get no more packets.
+        // This is the only unilateral switch. A node that is no longer allowed to relay must get no more packets.
         if !context.allows(self.via) {
             (self.via, self.health) = (Via::Direct, PathHealth::new(now));
             self.mtu_prober.renew(context.device_mtu);
@@ -211,7 +212,7 @@ impl Pair {
         match self.negotiation {
             Negotiation::Collecting { best, until } if now >= until => self.propose(best, step),
             Negotiation::Proposing { until, .. } if now >= until => {
-                // The follower may have changed, and only its replies are lost.
+                // The follower may have switched, with only its replies lost.
                 self.negotiation = Negotiation::Settled;
                 self.health.probe_now(now);
             }
@@ -262,7 +263,7 @@ impl Pair {
         self.send_echoes(sizes, step);
     }
 
-    /// Handles a message that has come along the path `via`.
+    /// Handles a message that arrived on the path `via`.
     pub(super) fn on_message(&mut self, via: Via, message: Message, step: &mut Step<'_>) {
         match (self.is_leader, message) {
             (true, Message::RequestPath) if step.now >= self.ignore_path_requests_until => {

@@ -1,4 +1,6 @@
-//! Compares the cluster's nodes with the WireGuard device's peers, and computes the changes to apply.
+//! Compares the cluster's nodes with the WireGuard device's peers, and computes the changes to apply. A `Pair` holds
+//! the state of the path to one peer, and is keyed by the peer's *link address*, its never-relayed address on the
+//! device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -35,7 +37,7 @@ impl<'a> DevicePeers<'a> {
         self.owner_of(link_address(peer.pod_cidr)) == Some(peer.key)
     }
 
-    /// The path that an earlier agent has agreed on.
+    /// The path that was negotiated before the agent restarted.
     pub(super) fn path_to(&self, peer: &Peer, context: &PathContext) -> Via {
         let owner = self.owner_of(probe_address(peer.pod_cidr)).filter(|owner| *owner != peer.key && self.has(peer));
         let relay = owner.and_then(|owner| context.relays.iter().find(|(_, relay)| relay.key == owner));
@@ -61,7 +63,8 @@ impl<'a> DevicePeers<'a> {
         admitted.collect()
     }
 
-    /// The changes that give the device exactly these pairs. A range that stays is never without an owner.
+    /// The changes that give the device exactly these pairs. An allowed IP range that remains in use is assigned to
+    /// some peer at all times.
     pub(super) fn changes_for(&self, pairs: &BTreeMap<Ipv4Addr, Pair>, context: &PathContext) -> Vec<PeerChange> {
         let mut owners = BTreeMap::new();
         for (address, pair) in pairs {

@@ -1,5 +1,5 @@
-//! Tests that cluster traffic stays on minipod's interfaces when other software changes routes and rules, and when LAN
-//! neighbours send packets to cluster addresses.
+//! Tests that, with WireGuard encryption enabled, cluster traffic stays on minipod's interfaces when other software
+//! changes routes and rules, and when LAN neighbours send packets to cluster addresses.
 
 use super::secrecy::{assert_dropped, connections, send_everywhere};
 use super::*;
@@ -25,7 +25,7 @@ fn add_vpn(internet: &Internet, node: &Node) {
     ip(machine, "link set vpn up\naddr add 198.19.0.2/24 dev vpn");
     ip(machine, "route add default via 198.19.0.1 table 52\nroute add throw 172.16.0.0/24 table 52");
 
-    // wg-quick guards its address in this way.
+    // wg-quick protects its address in this way.
     let guard = "iifname != vpn ip daddr 198.19.0.2 fib saddr type != local drop";
     nft(
         machine,
@@ -63,7 +63,7 @@ fn assert_closed(neighbour: &Netns, source: Ipv4Addr, target: SocketAddrV4, back
     assert_dropped(backend, intrude, || send_to(neighbour, source, node_port, b"control"));
 }
 
-/// Asserts that the node names the diverted range, and has no problem that would make it NotReady.
+/// Asserts that the node reports the diverted range, and has no problem that would make it NotReady.
 #[track_caller]
 fn assert_diverted(node: &Node, taken: Cidr) {
     let Reachability::Broken(why) = node.network.reachability() else { panic!("the node does not report {taken}") };
@@ -271,7 +271,7 @@ fn an_upgraded_node_closes_cluster_ips_when_it_knows_the_allowed_sources() {
     let open = Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod);
     assert!(a.network.encryption().awaits_sources);
 
-    // The packets of pods are protected at once.
+    // Pod traffic is protected immediately.
     let b = Node::new(&mut internet, 2, Uplink::Public);
     add_vpn(&internet, &a);
     push_nodes_to_all(Stage::On, &[&a, &b]);

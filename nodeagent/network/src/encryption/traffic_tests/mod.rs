@@ -49,9 +49,9 @@ fn uninterrupted<T, E: Into<io::Error>>(mut call: impl FnMut() -> Result<T, E>) 
     }
 }
 
-/// A machine with an open network and one pod.
+/// A machine with a running pod network and one pod.
 struct Node {
-    /// The first field, so that its threads end before the machine removes the device.
+    /// The first field, so that its threads exit before the machine removes the device.
     network: Network,
     machine: Machine,
     pod: Netns,
@@ -93,7 +93,7 @@ impl Node {
         address
     }
 
-    /// Acts as the API server: sends the node the stage and the other nodes in `all`.
+    /// Acts as the API server: sends the node the encryption rollout stage and the other nodes in `all`.
     fn try_push_nodes(&self, stage: Stage, all: &[&Node]) -> Result<(), String> {
         let mut peers: Vec<Peer> = all.iter().map(|node| node.peer.clone()).filter(|peer| *peer != self.peer).collect();
         let other = |peer: &Peer| OtherNode { name: peer.name.clone(), pod_cidr: peer.pod_cidr, address: peer.address };
@@ -113,7 +113,7 @@ impl Node {
         assert_eq!((self.network.rules_outcome(), self.network.encryption().problem), (Ok(()), None));
     }
 
-    /// Opens the network again, as a new agent does that reaches no API server.
+    /// Reopens the network, like a restarted agent that cannot reach an API server.
     fn reopen(&mut self) {
         self.network.close();
         self.network = self.machine.run(|| Network::open(self.config.clone())).expect("a network");
@@ -146,7 +146,7 @@ impl Node {
         rules
     }
 
-    /// A machine that is no node, on a link of its own. It reaches this node at 172.16.0.1.
+    /// A machine outside the cluster, on a link of its own. It reaches this node at 172.16.0.1.
     fn client(&self) -> Netns {
         let client = netns();
         let netns_path = format!("/proc/{}/fd/{}", std::process::id(), client.as_fd().as_raw_fd());
@@ -185,7 +185,7 @@ impl Connection {
         connected.unwrap_or_else(|error| panic!("to {target}: {error}"));
         let server = listener.accept().expect("accept").0;
 
-        // A child process that another thread starts just now has a copy of the socket, so closing it is not enough.
+        // A child process that another thread is spawning has a copy of the socket, so closing it is not enough.
         socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both).expect("the port is free again");
 
         // A closed socket must send nothing more, because it would survive a simulated reboot.
@@ -242,7 +242,7 @@ fn echo_by_udp(clients: &[(&Netns, SocketAddrV4)], to: &Netns) {
     }
 }
 
-/// A capture of all links between the sites.
+/// A packet capture on all links of the simulated internet.
 struct Capture(OwnedFd);
 
 impl Capture {

@@ -1,4 +1,5 @@
-//! Tests of the paths between real devices: through NAT and relays, over IPv6, and on a network with a small MTU.
+//! Tests of the paths between real WireGuard devices: through NAT and relay nodes, over IPv6, and on a network with a
+//! small MTU.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -61,7 +62,7 @@ fn wait_for_path(one: &Node, other: &Node, relay: &str, mtu: i32) {
     }
 }
 
-/// Sends many full packets between the pods, in both directions.
+/// Sends many full-size packets between the pods, in both directions.
 fn exchange(one: &Node, other: &Node) {
     assert_eq!(round_trip(&one.pod, &other.pod, other.pod_ip, &[7; 100_000]), one.pod_ip);
 }
@@ -122,7 +123,7 @@ fn a_relayed_path_survives_agent_relay_and_nat_address_changes() {
     let [first_relay, second_relay] = [1, 2].map(|number| relay(&mut internet, number));
     let mut strict_home = home(&mut internet, 3, Uplink::NatWithRandomPorts);
     let mut other_home = home(&mut internet, 4, Uplink::NatThatKeepsPorts);
-    // The second relay joins later, so that the first one certainly gets the path.
+    // The second relay joins later, so that the first one is certain to be chosen.
     push_nodes_to_all(Stage::On, &[&first_relay, &strict_home, &other_home]);
     wait_for_path(&strict_home, &other_home, "n1", 0);
     push_nodes_to_all(Stage::On, &[&first_relay, &second_relay, &strict_home, &other_home]);

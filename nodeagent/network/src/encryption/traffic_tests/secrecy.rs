@@ -1,4 +1,5 @@
-//! Tests of encryption stage `On`: no unencrypted packet leaves, and no unencrypted or forged packet arrives.
+//! Tests with WireGuard encryption fully enabled (stage `On`): no unencrypted packet leaves, and no unencrypted or
+//! forged packet arrives.
 
 use super::*;
 use crate::encryption::device::{self, Device};
@@ -6,7 +7,7 @@ use crate::{ApiForward, NAMESERVER, remove_from_machine};
 
 const ANY: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
-/// One connection of each kind from `a` to `b`, with the sender that `b` sees in encryption stage `On`.
+/// One connection of each kind from `a` to `b`, with the source address that `b` sees in encryption stage `On`.
 pub(super) fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
     let host = &a.machine.netns;
     let gateway = a.config.pod_cidr.gateway();
@@ -128,7 +129,7 @@ fn no_plaintext_crosses_the_wire_under_any_node_failure() {
     a.serve(&[b.pod_ip, b.address()]);
     send_everywhere(&a, &b);
     for (from, target) in [(&a.pod, cluster_ip), (&client, node_port), (&a.machine.netns, node_port)] {
-        // The kernel refuses a packet of the machine that a rule drops.
+        // The send fails if a rule drops a locally generated packet.
         let _ = inside(from, || UdpSocket::bind((ANY, 0))).expect("bind").send_to(MARKER, target);
     }
     capture.assert_clean(&a, "after a boot with a damaged file");
@@ -148,7 +149,7 @@ fn packets_for_a_virtual_ip_are_encrypted_for_its_owner() {
     let all = [&a, &b, &c];
     let capture = Capture::start(&internet);
 
-    // The internet routes this address to the site of `b`, so an unencrypted packet would show in the capture.
+    // The internet routes this address to `b`'s network, so an unencrypted packet would show in the capture.
     let address = Ipv4Addr::new(198, 18, 2, 200);
     let set_owner = |holder: &str| {
         all.iter().for_each(|node| node.network.set_virtual_ips([(address, holder.to_owned())].into()));
@@ -200,8 +201,8 @@ fn unencrypted_and_forged_packets_reach_no_pod() {
         send(&client, b.pod_ip, a.pod_ip, data);
         send(&client, b.pod_ip, a.address(), data);
     };
-    // The client learns the node's MAC address, and encryption stage `Sending` shows that the forged packets can
-    // arrive.
+    // The client learns the node's MAC address, and stage `Sending`, which still accepts plaintext, shows that the
+    // forged packets can arrive.
     push_nodes_to_all(Stage::Sending, &[&a, &b, &c]);
     let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
@@ -229,7 +230,7 @@ fn unencrypted_and_forged_packets_reach_no_pod() {
     assert!(!capture.leaks(&a).is_empty());
 }
 
-/// The relay has the policies of ufw.
+/// The relay node has ufw's default firewall policies.
 #[test]
 fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
     let mut internet = Internet::new();
@@ -328,7 +329,7 @@ fn pods_reach_the_api_by_the_same_route_as_their_agent() {
         [&a.pod, &a.machine.netns].map(|from| Connection::open_from(from, ANY, service, &b.machine.netns))
     };
 
-    // The machine of the API server has no device yet.
+    // The API server's machine has no WireGuard device yet.
     let plain = call(true);
     b.push_nodes(Stage::On, &[&a, &b]);
     let encrypted = call(false);

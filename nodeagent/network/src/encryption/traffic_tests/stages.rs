@@ -1,4 +1,5 @@
-//! Tests of the changes of a running node: of its stage, its pod CIDR and the MTU of its paths.
+//! Tests changes to a running node: its pod CIDR, its path MTUs, and its *stage* in enabling WireGuard encryption
+//! (`Off`, `Prepared`, `Sending` or `On`).
 
 use super::*;
 
@@ -19,7 +20,7 @@ fn open_connections_survive_enabling_and_disabling_encryption() {
     let cloud = "chain forward { type filter hook forward priority 0; ip saddr 10.42.0.0/16 drop; }";
     nft(&internet.netns, &format!("table ip cloud {{ {cloud}; }}\n"));
 
-    // A strict filter does no harm in an unencrypted network.
+    // A strict reverse path filter does no harm in an unencrypted network.
     a.machine.run(|| std::fs::write("/proc/sys/net/ipv4/conf/eth0/rp_filter", "1")).expect("a parameter");
     a.serve(&[b.pod_ip, b.address()]);
     let client = a.client();
@@ -50,7 +51,8 @@ fn open_connections_survive_enabling_and_disabling_encryption() {
         }
     }
 
-    // A new connection is unencrypted and has the node's address, although the frozen device is still there.
+    // A new connection is unencrypted and has the node's address, although the WireGuard device is kept for existing
+    // connections.
     assert_ne!(a.network.encryption().implementation, "");
     assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.address());
 }
@@ -96,7 +98,7 @@ fn a_redundant_update_changes_nothing() {
     let b = Node::new(&mut internet, 2, Uplink::Public);
     for stage in [Stage::Prepared, Stage::Sending, Stage::On, Stage::Off] {
         a.push_nodes(stage, &[&a, &b]);
-        // The groups of IPv4 addresses, routes and rules.
+        // The netlink multicast groups for IPv4 addresses, routes and rules.
         let listen = || -> nix::Result<OwnedFd> {
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
             let events = socket::socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
@@ -168,7 +170,7 @@ fn a_low_mtu_path_that_drops_fragments_carries_large_responses() {
     internet.narrow(&b.machine, 1_400);
     let route = |node: &Node| ip(&node.machine.netns, "route show 10.42.2.0/24");
     let data = vec![7; 300_000];
-    // The tunnel adds 36 bytes, and WireGuard 60 to a packet that it has padded to a multiple of 16.
+    // The VXLAN tunnel adds 36 bytes, and WireGuard 60 to a packet that it has padded to a multiple of 16.
     for (stage, mtu) in [(Stage::Off, 1_364), (Stage::On, 1_328)] {
         push_nodes_to_all(stage, &[&a, &b]);
         thread::scope(|scope| {

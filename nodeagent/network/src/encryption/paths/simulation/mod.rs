@@ -1,4 +1,5 @@
-//! A cluster in virtual time: agents, WireGuard devices, routers with NAT, and a network that loses and delays packets.
+//! Simulates a cluster in virtual time, to test the choice between direct and relayed WireGuard paths: node agents,
+//! WireGuard devices, NAT routers, and a network that loses and delays packets.
 
 mod wireguard;
 
@@ -123,9 +124,9 @@ pub(super) struct Cluster {
     pub(super) now: Duration,
     pub(super) nodes: Vec<Node>,
     pub(super) random: fastrand::Rng,
-    /// The share of lost packets.
+    /// The fraction of packets that are lost.
     pub(super) loss: f64,
-    /// Each packet takes a random time up to this, so packets overtake each other.
+    /// Each packet is delayed by a random time up to this limit, so packets are reordered.
     pub(super) max_delay_ms: u64,
     /// The packets from the first node to the second are lost.
     pub(super) blocked: BTreeSet<(usize, usize)>,
@@ -168,7 +169,7 @@ impl Cluster {
         self.nodes[node].connections.clear();
     }
 
-    /// Gives all agents the current table of nodes.
+    /// Sends the current node list to all agents.
     pub(super) fn push_nodes_to_all(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.push_nodes(node));
     }
@@ -191,7 +192,7 @@ impl Cluster {
         }
     }
 
-    /// Runs with traffic until the condition holds and each pair has answered a new request.
+    /// Runs with traffic until the condition holds and each pair has completed a new request.
     #[track_caller]
     pub(super) fn expect_within(&mut self, seconds: u64, what: &str, is_met: impl Fn(&Self) -> bool) {
         let start = self.now;
@@ -334,7 +335,8 @@ fn node(number: u16, uplink: Uplink, is_relay: bool) -> Node {
         sent_packets: 0,
         polls: 0,
         connections: BTreeMap::new(),
-        // The agent makes the first handshakes, as in encryption stage `Prepared`.
+        // The agent triggers the first handshakes before pods send anything, as it does while a cluster enables
+        // encryption.
         next_requests: 5 * STEP,
         answered: BTreeMap::new(),
     }

@@ -1,5 +1,5 @@
-//! A WireGuard device with the rules that matter for paths: allowed IPs, roaming, sessions and timers. The source is
-//! section 6 of "WireGuard: Next Generation Kernel Network Tunnel".
+//! A simulated WireGuard device with the behaviour that matters for path selection: allowed IPs, roaming, sessions and
+//! timers. It follows section 6 of "WireGuard: Next Generation Kernel Network Tunnel".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ const REKEY_ATTEMPT_TIME: Duration = Duration::from_secs(90);
 const REKEY_AFTER_TIME: Duration = Duration::from_secs(120);
 const REJECT_AFTER_TIME: Duration = Duration::from_secs(180);
 
-/// A packet inside of WireGuard.
+/// A packet inside the WireGuard tunnel. It carries pod traffic, an ICMP echo, or a path negotiation message (`Hello`).
 #[derive(Debug, Clone)]
 pub(super) struct Inner {
     pub(super) from: Ipv4Addr,
@@ -33,7 +33,7 @@ pub(super) enum Content {
     Answer(Duration),
 }
 
-/// A packet on the wire. Its session is named by the time of the initiation.
+/// A packet on the wire. Its session is identified by the time of the handshake initiation.
 #[derive(Debug, Clone)]
 pub(super) enum Outer {
     Initiation(Duration),
@@ -55,14 +55,14 @@ impl Outer {
 #[derive(Debug)]
 struct Session {
     state: PeerState,
-    /// The session for sending, and whether this end has begun it.
+    /// The session for sending, and whether this end initiated it.
     current: Option<(Duration, bool)>,
     accepted: Vec<Duration>,
     /// The initiation that waits for its response.
     pending: Option<Duration>,
     last_initiation: Option<Duration>,
     staged: Vec<Option<Inner>>,
-    /// The time of the next initiation, and the time after which there is none.
+    /// When to retry the initiation, and when to give up.
     retry: Option<(Duration, Duration)>,
     passive_keepalive: Option<Duration>,
     new_handshake: Option<Duration>,
@@ -150,7 +150,7 @@ impl Session {
         self.state.rx_bytes += u64::from(packet.bytes());
         (self.state.endpoint, self.last_traffic, self.new_handshake) = (Some(source), now, None);
         if let Outer::Initiation(session) | Outer::Response(session) = packet {
-            // An initiation also cancels this end's own one.
+            // An incoming initiation cancels this end's pending one.
             self.pending = None;
             self.accepted.push(session);
         }

@@ -1,11 +1,13 @@
-//! Tests of whole clusters in virtual time. Each loop over seeds tries several moments and orders of the same events.
+//! Tests WireGuard path selection (direct or through a relay node) on simulated clusters in virtual time. Node agents
+//! probe paths with ICMP echoes, and negotiate them with UDP messages called *hellos*. Each loop over seeds varies the
+//! timing and order of the same events.
 
 use crate::encryption::paths::PathState;
 use crate::encryption::paths::simulation::Cluster;
 use crate::encryption::paths::tests::{DEVICE_MTU, peer};
 use crate::encryption::testing::Uplink::{self, Ipv6Only, NatThatKeepsPorts, NatWithRandomPorts, OneToOneNat, Public};
 
-/// The nodes 0 and 1 are relays, and the nodes 2 and 3 need one.
+/// Nodes 0 and 1 are relays, and nodes 2 and 3 need one.
 const RELAYED: [Uplink; 4] = [Public, Public, NatWithRandomPorts, NatThatKeepsPorts];
 
 /// Whether two nodes can have a direct path.
@@ -17,7 +19,7 @@ fn can_be_direct(one: Uplink, other: Uplink) -> bool {
     })
 }
 
-/// Whether all paths work, and exactly those are direct that can be.
+/// Whether all paths work, and each is direct if and only if it can be.
 fn is_best(cluster: &Cluster) -> bool {
     let is_possible = |from: usize, to: usize| can_be_direct(cluster.nodes[from].uplink, cluster.nodes[to].uplink);
     cluster.is_agreed() && cluster.pairs().all(|(from, to)| cluster.relay(from, to).is_none() == is_possible(from, to))
@@ -53,7 +55,7 @@ fn each_kind_of_pair_finds_its_best_path() {
     }
 }
 
-/// On an unencrypted network, the probes of a pair are four packets in 30 s.
+/// On an unencrypted network, two nodes exchange four probe packets every 30 s.
 #[test]
 fn an_idle_public_pair_sends_less_than_on_an_unencrypted_network() {
     for mtu in [DEVICE_MTU, 1_200] {
@@ -187,7 +189,7 @@ fn a_machine_returns_with_an_empty_device() {
     for (seed, node) in (0..2).flat_map(|seed| (0..RELAYED.len()).map(move |node| (seed, node))) {
         let mut cluster = settled(seed, &RELAYED, &[0]);
         cluster.reboot(node);
-        // A node behind NAT with random ports must call first, and its device waits 15 s for the old session.
+        // A node behind NAT with random ports must initiate, and its device waits 15 s for the old WireGuard session.
         cluster.expect_within(if node < 2 { 30 } else { 7 }, &format!("a reboot of {node}"), |_| true);
         cluster.expect_within(20, &format!("the paths after a reboot of {node}"), is_best);
         cluster.nodes[node].peer.key = peer(9).key;
@@ -197,7 +199,7 @@ fn a_machine_returns_with_an_empty_device() {
     }
 }
 
-/// The node 2 becomes the follower of the node 3.
+/// The new range swaps the roles in path negotiation: node 2 becomes node 3's follower.
 #[test]
 fn a_node_gets_a_new_range() {
     for node in 0..RELAYED.len() {

@@ -1,4 +1,5 @@
-//! Tests of one node's decisions. `clusters.rs` has those of whole clusters.
+//! Tests one node's choice between direct and relayed WireGuard paths, which node agents negotiate with UDP messages
+//! called *hellos*. `clusters.rs` tests whole clusters.
 
 mod clusters;
 
@@ -13,7 +14,7 @@ use crate::encryption::peer::routable_node_addresses;
 pub(super) const PORT: u16 = 7657;
 pub(super) const DEVICE_MTU: u32 = 1_420;
 
-/// A public node. A lower number gives a lower link address.
+/// A node with a public address. A lower number gives a lower link address, the address from which it sends hellos.
 pub(super) fn peer(number: u16) -> Peer {
     let [high, low] = number.to_be_bytes();
     let address = Ipv4Addr::new(198, 18, high, low);
@@ -50,7 +51,7 @@ fn link(number: u16) -> Ipv4Addr {
     link_address(peer(number).pod_cidr)
 }
 
-/// Node number 5. It is the follower of the nodes with lower numbers.
+/// Node 5. Nodes with lower numbers lead the negotiation, and must quote its single-use ticket to make it switch paths.
 struct Agent {
     paths: Paths,
     device: SimulatedDevice,
@@ -81,7 +82,7 @@ impl Agent {
         actions
     }
 
-    /// The number of the node that gets the packets for the pods of a node.
+    /// The peer to which the device sends the packets for the pods of node `number`.
     fn owner(&self, number: u16) -> Option<u8> {
         self.device.owner_of(peer(number).pod_cidr.gateway()).map(|key| key.0[1])
     }
@@ -209,7 +210,7 @@ fn a_node_gets_no_packets_of_others_by_its_address() {
 
 #[test]
 fn the_only_relay_among_nodes_with_one_address_keeps_it() {
-    // The node whose address both peers name, whether they are relays, and whether they get its packets.
+    // The node whose address both peers claim, whether they are relays, and whether they get its packets.
     for (named, are_relays, want) in [
         (1, [true, false], [true, false]),
         (1, [true, true], [false, false]),
