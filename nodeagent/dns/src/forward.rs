@@ -1,5 +1,5 @@
-//! Forwards DNS queries to the machine's nameservers, and caches their answers for a few seconds. Also reads and writes
-//! DNS messages on TCP connections.
+//! Forwards DNS queries to the machine's nameservers, and caches their responses for a few seconds. Also reads and
+//! writes DNS messages on TCP connections.
 
 use std::{
     collections::HashMap,
@@ -22,10 +22,9 @@ use crate::{lock, upstream::UpstreamHealth};
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of upstream queries in flight. Each needs a file descriptor.
 const MAX_CONCURRENT_QUERIES: usize = 256;
-/// The longest time for which an answer is cached, in seconds. The time is so short that the TTLs in a cached answer
-/// need no adjustment.
+/// The maximum time for which a response is cached, in seconds. It is so short that cached TTLs need no adjustment.
 const MAX_CACHE_TTL_S: u32 = 5;
-/// Maximum number of cached answers. A full cache is cleared.
+/// Maximum number of cached responses. A full cache is cleared.
 const MAX_CACHE_ENTRIES: usize = 1_000;
 /// The maximum size of a message over UDP.
 pub(crate) const DATAGRAM_BYTES: usize = 4_096;
@@ -33,10 +32,10 @@ pub(crate) const DATAGRAM_BYTES: usize = 4_096;
 /// message cannot be parsed.
 const TRUNCATED: u8 = 0x02;
 
-/// An answer, and when it expires.
+/// A response, and when it expires.
 type CacheEntry = (Vec<u8>, Instant);
 
-/// Forwards queries, and caches the answers.
+/// Forwards queries, and caches the responses.
 pub(crate) struct Forwarder {
     /// The key is the query without its id (the first two bytes).
     cache: Mutex<HashMap<Vec<u8>, CacheEntry>>,
@@ -135,7 +134,7 @@ async fn exchange(server: SocketAddr, question: &[u8], is_tcp: bool) -> io::Resu
         return receive(&mut stream).await;
     }
 
-    // Each query gets a random source port, which makes answers hard to forge.
+    // Each query gets a random source port, which makes responses hard to forge.
     let any: SocketAddr =
         if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(any).await?;

@@ -54,7 +54,7 @@ impl Resolver {
         Self { source: Mutex::new(source), forwarder: Forwarder::new(), nameservers }
     }
 
-    /// The answer to a message; `None` if the message is not a query, or if the answer cannot be encoded.
+    /// The response to a message; `None` if the message is not a query, or if the response cannot be encoded.
     pub async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let request = Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let limit_bytes = if is_tcp { u16::MAX } else { request.max_payload().min(PAYLOAD_BYTES) };
@@ -147,7 +147,7 @@ impl Resolver {
     }
 }
 
-/// The answer to `request` without records. It has an OPT record if the request has one (RFC 6891).
+/// The response to `request` without records. It has an OPT record if the request has one (RFC 6891).
 fn empty_response(request: &Message) -> Message {
     let mut answer = Message::response(request.metadata.id, request.metadata.op_code);
     answer.metadata = Metadata::response_from_request(&request.metadata);

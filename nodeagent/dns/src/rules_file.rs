@@ -21,7 +21,7 @@ use prost::{
     encoding::{self, DecodeContext},
 };
 
-/// The number of the field `services`.
+/// The protobuf field number of `services`.
 const SERVICES: u32 = 1;
 /// The protobuf field number of a change, and the tag byte that starts such a field.
 const CHANGE: u32 = 15;
@@ -154,7 +154,7 @@ impl RulesReader {
     }
 }
 
-/// The messages of a whole file, and the number of their bytes.
+/// The messages of a whole file, and their total size in bytes.
 fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     let mut rest = bytes;
     let mut length = 0;
@@ -173,7 +173,7 @@ fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     (updates, length + used)
 }
 
-/// The intact changes at the start of `bytes`, and the number of their bytes.
+/// The intact changes at the start of `bytes`, and their total size in bytes.
 fn changes(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     let mut updates = Vec::new();
     let mut used = 0;

@@ -1,4 +1,4 @@
-//! Receives DNS queries over UDP and TCP, and sends their answers.
+//! Receives DNS queries over UDP and TCP, and sends the responses.
 
 use std::{io, net::SocketAddr, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
     source::ZoneSource,
 };
 
-/// The limit for TCP connections. Each needs a file descriptor.
+/// The maximum number of TCP connections. Each needs a file descriptor.
 const MAX_CONNECTIONS: usize = 256;
 /// The server closes a TCP connection that is idle for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,9 +33,9 @@ pub struct Settings {
 /// The sockets of the server. Several servers may share them, and each query then goes to one of these servers.
 #[derive(Debug)]
 pub struct Sockets {
-    /// The socket for datagrams.
+    /// The UDP socket.
     pub udp: std::net::UdpSocket,
-    /// The socket that accepts connections.
+    /// The TCP listener.
     pub tcp: std::net::TcpListener,
 }
 
@@ -50,7 +50,7 @@ impl Sockets {
     }
 }
 
-/// The server.
+/// The node-local DNS server.
 pub struct Server {
     udp: UdpSocket,
     tcp: TcpListener,

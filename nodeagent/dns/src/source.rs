@@ -15,7 +15,7 @@ impl ZoneSource {
         Self { reader: RulesReader::new(path), zone: None }
     }
 
-    /// The zone, after the file's latest changes. `None` until the file has been complete once.
+    /// The zone, after the file's latest changes. `None` until a complete snapshot has been read.
     pub fn zone(&mut self) -> Option<&Zone> {
         for message in self.reader.read_updates() {
             if message.is_complete {

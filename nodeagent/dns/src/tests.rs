@@ -1,4 +1,4 @@
-//! Tests of the whole server. All nameservers are mocks on loopback.
+//! Tests of the whole DNS server. All upstream nameservers are mocks on loopback.
 
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, time::Duration};
 
@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{Server, Settings, Sockets, forward, zone};
 
-/// The system chooses the port for TCP, and another process may have it for UDP.
+/// The kernel picks a free TCP port, but another process may be using the same UDP port.
 fn sockets() -> Sockets {
     (0..100).find_map(|_| Sockets::bind(([127, 0, 0, 1], 0).into()).ok()).expect("a free port")
 }
@@ -309,7 +309,7 @@ async fn an_unresponsive_nameserver_regains_priority_only_after_it_responds() {
     assert_eq!(ask(server, "a.test", RecordType::A, Transport::Udp).await, "NoError 192.0.2.1");
 
     receive(&first).await;
-    // From now on the first nameserver answers, and says that no name exists.
+    // From now on the first nameserver responds to every query with NXDOMAIN.
     tokio::spawn(async move {
         loop {
             let (question, client) = receive(&first).await;

@@ -14,7 +14,7 @@ const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
 /// the order.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The queries that a nameserver has received since its last answer.
+/// The queries that a nameserver has received since its last response.
 #[derive(Debug, Clone, Copy)]
 struct Unanswered {
     first: Instant,
@@ -28,7 +28,7 @@ pub(crate) struct UpstreamHealth(HashMap<SocketAddr, Unanswered>);
 /// The nameservers that get a query.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct QueryPlan {
-    /// The nameservers to ask, one after the other.
+    /// The nameservers to query, in order.
     pub order: Vec<SocketAddr>,
     /// The unresponsive nameservers that get a copy of the query as a background probe.
     pub probes: Vec<SocketAddr>,

@@ -1,4 +1,4 @@
-//! The records of the cluster's names, as in Kubernetes.
+//! The DNS records for Services and pods, as in Kubernetes.
 //!
 //! | name, below the cluster's domain | records |
 //! |---|---|
@@ -25,10 +25,10 @@ use minipod_proto::v1::ServiceRoute;
 
 use crate::CLUSTER_DOMAIN;
 
-/// How long a client may cache a record, or that there is none, in seconds.
+/// How long a client may cache a record, or a negative response, in seconds.
 pub(crate) const TTL_S: u32 = 5;
 
-/// The records of the cluster. All names are in lower case and lack the last dot.
+/// The records of the cluster. All names are in lower case and lack the trailing dot.
 #[derive(Default)]
 pub(crate) struct Zone {
     /// The Services that have a name, by namespace and name.
@@ -43,7 +43,7 @@ struct ServiceNames {
     records: HashMap<String, Vec<RData>>,
     /// Each reverse name with its host.
     pointers: Vec<(String, Name)>,
-    /// The ready endpoints behind a cluster IP, each with its hostname. Few clients ask for their names, so they get no
+    /// The ready endpoints behind a cluster IP, each with its hostname. Few clients look up their names, so they get no
     /// records, which would take ten times the memory.
     endpoints: Vec<(Ipv4Addr, Box<str>)>,
 }
