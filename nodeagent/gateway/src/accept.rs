@@ -1,4 +1,5 @@
-//! Accepts the gateway's connections, and hands each one to the least loaded worker thread.
+//! Accepts connections for the gateway (the node's ingress proxy), and hands each one to the least loaded worker
+//! thread.
 //!
 //! The gateway listens on the node's HTTP and HTTPS ports, and on one *inner port* for each port of a Gateway API
 //! `Gateway`: the local port to which that port's traffic is forwarded.
@@ -34,9 +35,9 @@ const BIND_BACKOFF: Duration = Duration::from_millis(200);
 /// The listen backlog of an inner port.
 const BACKLOG: u32 = 4_096;
 
-/// The sockets for the ports of Gateways. The gateway opens and closes them as its table says.
+/// The sockets for inner ports. The gateway opens and closes them according to its routing table.
 pub struct InnerSockets {
-    /// The address at which it opens them.
+    /// The address to bind them to.
     pub address: IpAddr,
     /// Sockets inherited from the previous gateway process, which may still accept from them.
     pub inherited: Vec<net::TcpListener>,
@@ -50,7 +51,7 @@ pub enum WorkerCommand {
         stream: net::TcpStream,
         /// The client's address.
         peer: IpAddr,
-        /// The port at which it has arrived.
+        /// The port on which it arrived.
         entry_point: EntryPoint,
     },
     /// The gateway is overloaded, so each connection must compute its deadline again.
@@ -152,7 +153,7 @@ pub struct Acceptors {
     dispatcher: Arc<Dispatcher>,
     _node_acceptors: Vec<Acceptor>,
     inner_address: IpAddr,
-    /// By the inner port.
+    /// Keyed by inner port.
     gateway_ports: HashMap<u16, Acceptor>,
     lacks_port: bool,
 }
@@ -204,7 +205,7 @@ impl Acceptors {
         Ok(acceptors)
     }
 
-    /// Opens and closes the inner ports for each new table. It never returns.
+    /// Opens and closes the inner ports for each new routing table. It never returns.
     pub async fn sync_ports_with_table(mut self) {
         let table = Arc::clone(&self.dispatcher.shared.table);
         loop {

@@ -1,4 +1,5 @@
-//! The state of a client's connection, which its socket, its requests and its timer share.
+//! The state of a client connection to the gateway (the node's ingress proxy), shared by its socket, requests and
+//! timer.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -25,11 +26,11 @@ const RESET_PERIOD: Duration = Duration::from_secs(10);
 /// The stage of a connection without an open request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionStage {
-    /// The TLS handshake runs.
+    /// The TLS handshake is in progress.
     Handshake,
     /// The gateway is waiting for the first request head (request line and headers), or for the rest of one.
     Head,
-    /// The last request has its response.
+    /// The last request has completed.
     Idle,
 }
 
@@ -42,10 +43,10 @@ pub struct Pressure {
     pub is_overloaded: bool,
 }
 
-/// The port at which a client has arrived.
+/// The port on which a client connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EntryPoint {
-    /// The name of a Gateway's port. `None`: a port of the node, or of the gateway's own Service.
+    /// The name of a port of a Gateway API `Gateway`. `None`: a port of the node, or of the gateway's own Service.
     pub port: Option<Arc<str>>,
     /// Whether clients begin with TLS.
     pub is_tls: bool,
@@ -53,7 +54,7 @@ pub struct EntryPoint {
 
 /// A client's connection.
 pub struct Client {
-    /// The gateway's own address. No header can change it.
+    /// The connection's local address. No header can override it.
     pub local: IpAddr,
     /// The peer's address, or the client address from its PROXY protocol header.
     pub peer: IpAddr,
@@ -69,7 +70,7 @@ pub struct Client {
     pub port: Option<Arc<str>>,
     /// The name of the listener whose certificate the client has received.
     pub listener: OnceCell<String>,
-    /// The stage and its start. They count only while no request is open.
+    /// The current stage, and when it began. Relevant only while no request is open.
     pub stage: Cell<(ConnectionStage, Instant)>,
     /// Since when writes to the socket have been blocked.
     pub blocked_since: Cell<Option<Instant>>,
@@ -79,18 +80,18 @@ pub struct Client {
     pub scan: Cell<HeadScan>,
     /// The streams that h2 has reset because of a client error, since the connection last checked.
     pub malformed: RefCell<Vec<u32>>,
-    /// Counts the connection for its route's limit while it is a tunnel.
+    /// Counts against the route's concurrency limit while the connection is a tunnel.
     pub slot: Cell<Option<RequestSlot>>,
     /// The upstream connection of an upgrade.
     pub tunnel: Cell<Option<Tunnel>>,
     open_requests: Cell<usize>,
     has_had_request: Cell<bool>,
-    /// The cancelled requests, and the start of their period.
+    /// The number of cancelled requests in the current window, and when that window began.
     resets: Cell<(u32, Instant)>,
 }
 
 impl Client {
-    /// A connection that has just begun.
+    /// Creates the state for a new connection.
     pub fn new(local: IpAddr, peer: IpAddr, entry_point: EntryPoint) -> Client {
         let EntryPoint { port, is_tls } = entry_point;
         let now = Instant::now();
@@ -162,9 +163,9 @@ impl Client {
 pub struct OpenRequest {
     /// The connection.
     pub client: Rc<Client>,
-    /// Whether the response headers exist. Without them, the client has cancelled the request.
+    /// Whether response headers were produced. If this is false on drop, the client cancelled the request.
     pub is_answered: bool,
-    /// Counts the request for its route's limit.
+    /// Counts against the route's concurrency limit.
     pub slot: Option<RequestSlot>,
 }
 

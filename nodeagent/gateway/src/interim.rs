@@ -10,21 +10,21 @@ use minipod_component_base::lock;
 
 use crate::message::hops;
 
-/// The interim responses that one attempt of a request may forward.
+/// The maximum number of interim responses forwarded per attempt.
 const MAX_RESPONSES: usize = 8;
 
-/// The interim responses that the client has not got yet. They arrive while the request's own task drives the
-/// connection to the endpoint, so they wake nobody.
+/// The interim responses not yet sent to the client. They arrive while the request's own task drives the connection to
+/// the endpoint, so no wake-up is needed.
 #[derive(Clone, Default)]
 pub struct InterimResponses(Arc<Mutex<Vec<Response<()>>>>);
 
 impl InterimResponses {
-    /// Collects the interim responses to a request. hyper reports only those of HTTP/1.
+    /// Collects the interim responses to a request. hyper reports them only for HTTP/1.
     pub fn listen<B>(&self, request: &mut Request<B>) {
         let waiting = Arc::clone(&self.0);
         let count = AtomicUsize::new(0);
         hyper::ext::on_informational(request, move |found| {
-            // The gateway answers `Expect` itself.
+            // The proxy handles `Expect` itself.
             if found.status() == StatusCode::CONTINUE || count.fetch_add(1, Ordering::Relaxed) >= MAX_RESPONSES {
                 return;
             }
@@ -52,7 +52,7 @@ impl InterimResponses {
         }
     }
 
-    /// Takes the waiting responses in the form of HTTP/1.1. hyper's server cannot send them.
+    /// Takes the waiting responses serialized as HTTP/1.1. hyper's server cannot send them.
     pub fn take_as_text(&self, text: &mut Vec<u8>) {
         for response in self.take() {
             let reason = response.status().canonical_reason().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The gateway's size limits and timeouts. As in hyper, a *head* is the request or status line plus the headers.
+//! Size limits and timeouts of the gateway (the node's ingress proxy). As in hyper, a *head* is the request or status
+//! line plus the headers.
 
 use std::time::Duration;
 
@@ -45,8 +46,8 @@ pub struct Limits {
     /// How long the gateway keeps an idle connection to an endpoint. The gateway must close it before the endpoint
     /// does: Gunicorn waits 2 seconds, Node.js and Apache 5.
     pub backend_idle: Duration,
-    /// How long an ignored request (see `upstream::ignored`) waits for the routing table to confirm that the pods which
-    /// refuse it are frozen.
+    /// How long a request that must not wake an idle workload (see `upstream::ignored`) waits for the routing table to
+    /// confirm that the pods which refuse it are frozen.
     pub sleep_confirmation: Duration,
     /// How long the gateway keeps serving open connections during shutdown.
     pub drain: Duration,
@@ -82,5 +83,5 @@ impl Default for Limits {
     }
 }
 
-/// The bytes that the gateway buffers for one direction of one connection or stream.
+/// The buffer size for one direction of a connection or stream.
 pub(crate) const BUFFER_BYTES: usize = 128 << 10;

@@ -74,8 +74,8 @@ pub fn default_port(client: &Client) -> u16 {
     if client.is_tls { HTTPS_PORT } else { HTTP_PORT }
 }
 
-/// The Gateway's port that gets a client's requests for a host: the one at which the client has arrived, or the one to
-/// which the host's site leads.
+/// The Gateway API port that handles a client's requests for a host: the one that the client connected to, or the one
+/// that the host's site points to.
 pub fn gateway_port<'a>(table: &'a Table, client: &Client, host: &str) -> Option<&'a Port> {
     match &client.port {
         Some(name) => table.port(name),
@@ -129,9 +129,9 @@ pub fn in_listener<'a>(
     Err(if is_first_site { NO_HOST } else { NO_PATH })
 }
 
-/// The route of a site at the node's ports.
+/// Matches a request that arrived on the node's own HTTP or HTTPS port against a site's routes.
 fn at_node<'a>(site: &'a Site, client: &Client, request: &Request<'_>) -> Result<MatchedRoute<'a>, LocalReply> {
-    // The backend may check the client's certificate, so no request may go around its TLS.
+    // The backend may check the client's certificate, so no request may bypass its TLS.
     if client.is_tls && site.passthrough_at(client.local).is_some() {
         return Err(MISDIRECTED);
     }
@@ -161,7 +161,7 @@ pub fn nearest<'a>(table: &'a Table, client: &Client, host: &str, path: &str) ->
     found.map(|found| found.counted).or_else(|| site_at_node(table, client, host)?.routes.first())
 }
 
-/// The site of a host, unless the client has arrived at the port of a Gateway.
+/// The site of a host, unless the client connected to a Gateway's port.
 pub fn site_at_node<'a>(table: &'a Table, client: &Client, host: &str) -> Option<&'a Site> {
     table.site(host).filter(|_| client.port.is_none())?.row.as_ref()
 }

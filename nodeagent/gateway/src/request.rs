@@ -1,5 +1,5 @@
-//! The gateway's request pipeline: validation, routing, access rules and forwarding, in the order that
-//! [`minipod_routing::route`] documents.
+//! The request pipeline of the gateway (the node's ingress proxy): validation, routing, access rules and forwarding, in
+//! the order that [`minipod_routing::route`] documents. A *site* is the set of routes for one host name.
 
 use std::{
     convert::Infallible,
@@ -47,7 +47,7 @@ use crate::{
 };
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
-/// The bytes that HTTP/2 counts for a header beside its name and its value (RFC 9113, section 6.5.2).
+/// The bytes that HTTP/2 counts for a header in addition to its name and value (RFC 9113, section 6.5.2).
 const HEADER_OVERHEAD: usize = 32;
 
 /// Handles one request.
@@ -182,7 +182,7 @@ impl<'a> RequestContext<'a> {
     fn conclude(&mut self, result: Result<Response<BodyContent>, LocalReply>) -> Response<BodyContent> {
         let mut response = result.unwrap_or_else(|local_reply| {
             self.outcome.reason = local_reply.reason;
-            // A change of the response's headers may fail after an upgrade.
+            // A response header edit may fail after an upgrade.
             self.client.tunnel.take();
             response::from_local_reply(local_reply.with(REQUEST_ID.clone(), self.id.clone()))
         });
@@ -206,7 +206,7 @@ impl<'a> RequestContext<'a> {
             return Ok(response::text(StatusCode::OK, challenge.answer.clone().into()));
         }
         self.proxy_authorization = head.headers.remove(header::PROXY_AUTHORIZATION);
-        // This comes before the choice of the route, so that no condition trusts a client's `X-Forwarded-*`.
+        // This comes before routing, so that no condition trusts a client's `X-Forwarded-*`.
         let upgrade = hops::clean_request(head);
         let trusted = &self.table.settings.trusted_proxies;
         let peer_text = &self.client.peer_text;

@@ -1,4 +1,4 @@
-//! Response bodies, and the responses that the gateway generates itself.
+//! Response bodies, and the responses that the proxy generates itself.
 
 use std::{
     pin::Pin,
@@ -17,7 +17,7 @@ use crate::{
 
 /// The source of a response's body.
 pub enum BodyContent {
-    /// The gateway's own text.
+    /// A locally generated body.
     Text(Bytes),
     /// An endpoint. Boxed so that moving a response copies fewer bytes.
     Backend(Box<Download>),

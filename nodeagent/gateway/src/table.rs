@@ -1,5 +1,6 @@
-//! The gateway's compiled routing table. Each *row* is one line of the table file: a site (the routes of a host), a
-//! backend, a certificate, and so on. A new version shares all unchanged rows with the old one.
+//! The compiled routing table of the gateway (the node's ingress proxy). Each *row* is one line of the table file: a
+//! site (the routes of a host), a backend, a certificate, and so on. A new version shares all unchanged rows with the
+//! old one.
 
 use std::{
     collections::HashMap,
@@ -32,7 +33,8 @@ pub struct CurrentTable {
     changed: Notify,
     /// Wakes all callers of [`CurrentTable::until`].
     replaced: Notify,
-    /// Why the table is older than its file; empty if it is not. The agent asks for it, because the process has no log.
+    /// Why the table is older than its file; empty if it is not. The node agent queries it, because this process has no
+    /// log.
     pub problem: Mutex<String>,
 }
 
@@ -76,7 +78,7 @@ pub struct Compiled<T> {
     pub row: Option<T>,
 }
 
-/// The rows of one kind, by the rest of their keys.
+/// The rows of one kind, indexed by their key without the kind prefix.
 pub type Rows<T> = HashMap<Arc<str>, Arc<Compiled<T>>>;
 
 /// One version of the table.
@@ -92,7 +94,7 @@ pub struct Table {
     pub ports: Rows<Port>,
     backends: Rows<Backend>,
     challenges: Rows<Challenge>,
-    /// Has a random key, so nobody can write two rows with the same hash.
+    /// Randomly keyed, so that nobody can craft two rows with the same hash.
     hasher: RandomState,
 }
 
@@ -100,7 +102,7 @@ pub struct Table {
 pub struct Site {
     /// The name of its certificate.
     pub certificate: Option<String>,
-    /// The Gateway that gets its requests.
+    /// The Gateway API `Gateway` that handles its requests.
     pub gateway: Option<String>,
     /// Finds the position of a route.
     pub matcher: Matcher,
@@ -135,7 +137,7 @@ pub struct CountedRoute {
 }
 
 impl CountedRoute {
-    /// Whether the gateway serves the route at this address of its own.
+    /// Whether the route is served on this local address.
     pub fn is_at(&self, local: IpAddr) -> bool {
         self.route.guards.addresses.as_ref().is_none_or(|addresses| addresses.contains(&local))
     }
@@ -147,9 +149,9 @@ pub struct Backend {
     pub endpoints: Vec<Endpoint>,
     /// Counts the requests for the round robin. All versions of the row share it.
     pub round_robin: Arc<AtomicUsize>,
-    /// Set while its workload sleeps.
+    /// How to wake its workload. Set while that is scaled to zero.
     pub wake: Option<rows::Wake>,
-    /// The requests that do not count as activity of its workload.
+    /// The requests that do not keep its workload from counting as idle.
     pub ignored: Option<Box<rows::IgnoredTraffic>>,
 }
 
@@ -158,7 +160,7 @@ pub struct Backend {
 pub struct Endpoint {
     /// Its address.
     pub address: SocketAddr,
-    /// Its name in a sticky cookie, which is the same at all gateways.
+    /// Its identifier in a sticky cookie, which is the same at all gateways.
     pub token: u64,
 }
 
@@ -174,16 +176,16 @@ pub struct Certificate {
 
 /// The responses to an ACME challenge.
 pub struct Challenge {
-    /// The token of HTTP-01.
+    /// The HTTP-01 token.
     pub token: String,
     /// The body for that token.
     pub answer: String,
-    /// The certificate of TLS-ALPN-01.
+    /// The TLS-ALPN-01 certificate.
     pub key: Option<Arc<CertifiedKey>>,
 }
 
 impl Table {
-    /// The table of `file`. It compiles only the rows that differ from those of `self`.
+    /// Builds the next version from `file`, compiling only the rows that differ from those in `self`.
     pub fn next(&self, file: &str, registry: &Arc<Registry>) -> Table {
         let mut next = Table { hasher: self.hasher.clone(), ..Table::default() };
         for (key, json) in rows::rows_of(file) {
@@ -214,12 +216,12 @@ impl Table {
         site_for(host, |host| self.sites.get(host).map(|site| &**site))
     }
 
-    /// The backend of this name.
+    /// The backend with this name.
     pub fn backend(&self, name: &str) -> Option<&Backend> {
         self.backends.get(name)?.row.as_ref()
     }
 
-    /// The port of this name.
+    /// The port with this name.
     pub fn port(&self, name: &str) -> Option<&Port> {
         self.ports.get(name)?.row.as_ref()
     }

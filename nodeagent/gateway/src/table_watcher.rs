@@ -66,7 +66,7 @@ impl TableWatcher {
         Ok(TableWatcher { file: Arc::new(file), events, loaded })
     }
 
-    /// Loads each new version. While the file is missing or cannot be read, the last table stays.
+    /// Loads each new version. While the file is missing or cannot be read, the last table stays in effect.
     pub async fn reload_on_change(mut self) {
         // An inotify descriptor reads like a pipe, and tokio's type for arbitrary descriptors needs unsafe code.
         let mut events = self.events.take().and_then(|events| Receiver::from_owned_fd_unchecked(events).ok());
@@ -74,7 +74,7 @@ impl TableWatcher {
             let is_renamed = wait(events.as_mut()).await;
             if is_renamed || fs::metadata(&self.file.path).is_ok_and(|file| version(&file) != self.loaded) {
                 let file = Arc::clone(&self.file);
-                // Many new certificates take a while, and this thread must keep accepting connections.
+                // Parsing many new certificates takes a while, and this thread must keep accepting connections.
                 let loaded = spawn_blocking(move || file.load()).await.unwrap_or_else(|error| Err(error.into()));
                 let problem = loaded.map(|loaded| self.loaded = loaded).err();
                 *lock(&self.file.table.problem) = problem.map(|error| error.to_string()).unwrap_or_default();
@@ -90,7 +90,7 @@ fn watch(file: &Path) -> nix::Result<OwnedFd> {
     Ok(inotify.into())
 }
 
-/// Waits for at most [`POLL_PERIOD`]. Returns whether a file of the directory was renamed.
+/// Waits for at most [`POLL_PERIOD`]. Returns whether a file in the directory was renamed.
 async fn wait(events: Option<&mut Receiver>) -> bool {
     if let Some(events) = events {
         match timeout(POLL_PERIOD, events.read(&mut [0; 4096])).await {

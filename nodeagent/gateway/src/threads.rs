@@ -1,4 +1,4 @@
-//! Starts the gateway's threads, and drains connections on shutdown.
+//! Starts the threads of the gateway (the node's ingress proxy), and drains connections on shutdown.
 
 use std::{
     cell::Cell,
@@ -33,17 +33,17 @@ use crate::{
     worker::{Shared, Tracer, Worker},
 };
 
-/// All that a gateway needs.
+/// The gateway's configuration.
 pub struct Config {
-    /// The file of the table. It must exist at the start, and a new version must replace it by a rename.
+    /// The routing table file. It must exist at startup, and new versions must be renamed into place.
     pub table: PathBuf,
     /// The listener for unencrypted HTTP. Another process may accept from the same socket.
     pub http: Option<net::TcpListener>,
     /// The listener for HTTPS.
     pub https: Option<net::TcpListener>,
-    /// The sockets for the ports of Gateways.
+    /// The sockets for Gateway API ports.
     pub inner: InnerSockets,
-    /// The listener for the requests of [`minipod_routing::control`].
+    /// The control socket, see [`minipod_routing::control`].
     pub control: unix::net::UnixListener,
     /// The number of worker threads.
     pub threads: usize,
@@ -58,7 +58,7 @@ pub struct Config {
 /// tokio runtime.
 ///
 /// # Errors
-/// When the table's file cannot be read at the start, or a thread cannot start.
+/// When the routing table cannot be read at startup, or a thread cannot start.
 pub fn run(config: Config, ready: impl FnOnce(), shutdown: impl Future<Output = ()>) -> io::Result<()> {
     let table = Arc::new(CurrentTable::default());
     let registry = Arc::new(Registry::default());

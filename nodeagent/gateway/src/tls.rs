@@ -1,4 +1,4 @@
-//! The gateway's TLS configuration, as a server for clients and as a client of endpoints.
+//! The ingress proxy's TLS configuration, as a server for clients and as a client of endpoints.
 
 use std::{fmt, sync::Arc};
 
@@ -14,17 +14,18 @@ use tokio_rustls::TlsConnector;
 
 use crate::table::CurrentTable;
 
-/// The name of HTTP/2 in ALPN.
+/// The ALPN identifier of HTTP/2.
 pub const H2: &[u8] = b"h2";
 /// The ALPN protocol of the ACME TLS-ALPN-01 challenge (RFC 8737).
 pub const ACME: &[u8] = b"acme-tls/1";
 const HTTP1: &[u8] = b"http/1.1";
 
-/// The server's side: TLS 1.2 and 1.3, with the certificates of the latest routing table. Sessions resume by tickets.
+/// The server configuration: TLS 1.2 and 1.3, with the certificates of the latest routing table. Resumption uses
+/// session tickets.
 pub struct Server(Arc<ServerConfig>);
 
 impl Server {
-    /// Creates the key for the tickets.
+    /// Creates the configuration with a new session ticket key.
     pub fn new(table: Arc<CurrentTable>) -> Result<Server, Error> {
         let builder = ServerConfig::builder_with_provider(default_provider().into());
         let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
@@ -34,7 +35,7 @@ impl Server {
         Ok(Server(Arc::new(config)))
     }
 
-    /// The settings for the sites at the nodes' ports.
+    /// The configuration for the virtual hosts (*sites*) on the node's own HTTPS port.
     pub fn of_sites(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.0)
     }
@@ -73,7 +74,7 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// The client's side, for each version of HTTP.
+/// The TLS clients for endpoints, one per HTTP version.
 pub struct Connectors {
     /// Offers HTTP/1.1.
     pub http1: TlsConnector,
@@ -82,7 +83,7 @@ pub struct Connectors {
 }
 
 impl Connectors {
-    /// Connectors that accept every certificate, as [`minipod_routing::route::Protocol`] says.
+    /// Connectors that accept every certificate, as [`minipod_routing::route::Protocol`] specifies.
     ///
     /// # Errors
     /// When the TLS library lacks a safe version of the protocol.

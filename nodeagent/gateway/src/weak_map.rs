@@ -28,7 +28,7 @@ impl<T: Default> WeakMap<T> {
         })
     }
 
-    /// The value for the namespace of a route's source.
+    /// The value for the namespace of `source`, the key of an Ingress or Gateway API route.
     pub fn of_namespace(&self, source: &str) -> Arc<T> {
         self.get(source.split('/').next().unwrap_or_default())
     }

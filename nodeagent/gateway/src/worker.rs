@@ -1,4 +1,4 @@
-//! The state of one worker thread, and the state that all threads share.
+//! The per-thread and shared state of the gateway (the node's ingress proxy).
 
 use std::{
     cell::Cell,
@@ -32,9 +32,9 @@ use crate::{
     upstream::pool::Pools,
 };
 
-/// Creates the span of a request that has a route. It gets the headers for the backend, and the source of the route.
-/// The gateway records the fields `http.request.method`, `http.response.status_code`, `server.address` and
-/// `network.peer.address`, and drops the span when it has the response headers.
+/// Creates the span of a request that has a route. It gets the headers for the backend, and the key of the Ingress or
+/// Gateway API route. The gateway records the fields `http.request.method`, `http.response.status_code`,
+/// `server.address` and `network.peer.address`, and drops the span when it has the response headers.
 pub type Tracer = Arc<dyn Fn(&mut http::HeaderMap, &str) -> tracing::Span + Send + Sync>;
 
 /// The state that all threads share.
@@ -43,7 +43,7 @@ pub struct Shared {
     pub limits: Limits,
     /// The latest routing table.
     pub table: Arc<CurrentTable>,
-    /// The server's side of TLS.
+    /// The TLS server configuration.
     pub tls: tls::Server,
     /// The counters and logs of all Ingresses.
     pub registry: Arc<Registry>,
@@ -66,7 +66,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Counts a request for the limits of its route, or refuses it.
+    /// Counts a request against its route's rate and concurrency limits, or rejects it.
     pub fn admit(&self, route: &Route, client: IpAddr) -> Result<Option<RequestSlot>, LocalReply> {
         if let Some(rate) = &route.guards.rate {
             self.buckets.admit(rate, &route.source, client)?;
@@ -82,7 +82,7 @@ impl Shared {
         }
     }
 
-    /// Records a request that has ended before the choice of a route. Its method, host and path may be empty.
+    /// Records a request that was rejected before routing. Its method, host and path may be empty.
     pub fn record_early(&self, client: &Client, [method, host, path]: [&str; 3], local_reply: &LocalReply) {
         let table = self.table.get();
         let host = host_name(client.server_name.get().filter(|_| host.is_empty()).map_or(host, String::as_str));
@@ -98,7 +98,7 @@ impl Shared {
 
 /// The state of one worker thread.
 pub struct Worker {
-    /// The state of all threads.
+    /// The state shared by all threads.
     pub shared: Arc<Shared>,
     /// The connections to endpoints.
     pub pools: Rc<Pools>,

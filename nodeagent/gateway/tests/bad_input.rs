@@ -1,5 +1,5 @@
-//! Tests with malformed or excessive input, which the gateway must reject or limit while it keeps serving other
-//! clients.
+//! Tests with malformed or excessive input, which the gateway (the node's ingress proxy) must reject or limit while it
+//! keeps serving other clients.
 
 use minipod_nodeagent_gateway::Limits;
 use minipod_routing::route::{AccessRules, Route};

@@ -1,4 +1,4 @@
-//! Tests with load balancers that use the PROXY protocol.
+//! Tests of the gateway (the node's ingress proxy) behind load balancers that use the PROXY protocol.
 
 use std::sync::Arc;
 

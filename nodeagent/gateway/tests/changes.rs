@@ -1,4 +1,5 @@
-//! Tests of routing table updates and gateway restarts under load.
+//! Tests the gateway (the node's ingress proxy) under load while it restarts or its routing table changes. Each table
+//! row holds a *site* (the routes of one host), a backend, a certificate, and so on.
 
 use std::{
     net::SocketAddr,
@@ -53,7 +54,7 @@ impl Load {
         load
     }
 
-    /// Waits for more answers.
+    /// Waits for this many more responses.
     async fn wait_for_responses(&mut self, responses: usize) {
         let goal = count(&self.responses) + responses;
         until(async || count(&self.responses) >= goal).await;

@@ -1,4 +1,5 @@
-//! Tests of round-robin balancing, connection pooling and retries.
+//! Tests of round-robin balancing, connection pooling, retries, and waking a backend that is scaled to zero, in the
+//! gateway (the node's ingress proxy).
 
 use std::sync::{
     Arc,
@@ -58,7 +59,7 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
     let closed = bound();
     let refusing = closed.local_addr().expect("a port");
 
-    // With a full queue, the kernel drops the first packet of each additional connection.
+    // With a full accept queue, the kernel drops the SYN of each additional connection.
     let listener = bound().listen(0).expect("a listener");
     let unresponsive = listener.local_addr().expect("a port");
     let _queued = TcpStream::connect(unresponsive).await.expect("the only place in the queue");

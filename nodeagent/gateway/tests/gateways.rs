@@ -1,4 +1,5 @@
-//! Tests of Gateway API ports: listeners, filters and TLS passthrough.
+//! Tests of Gateway API ports in the gateway (the node's ingress proxy): listeners, filters and TLS passthrough. A
+//! *site* is the set of routes for one host, and an *inner* port is the local port that serves a Gateway's port.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -162,7 +163,7 @@ async fn sni_decides_who_terminates_tls() {
     }
     assert!(!raw(address, "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").await.contains("HTTP/1.1"));
 
-    // A connection of a TLSRoute wakes a stopped workload.
+    // A TLSRoute connection wakes a workload that is scaled to zero.
     let service = Backend::start("service");
     let wake = Some(Wake { address: service.address, timeout_s: 120 });
     let stopped = Row::Backend(table::Backend { name: "pod".into(), wake, ..table::Backend::default() });
@@ -179,7 +180,7 @@ async fn sni_decides_who_terminates_tls() {
 async fn a_port_follows_the_table_and_outlasts_its_process() {
     let backend = Backend::start("a");
     let socket = bound();
-    // As the sockets that a gateway opens. Otherwise a connection that is still closing would keep the port.
+    // The gateway sets this on its own sockets too. Otherwise a connection that is still closing would keep the port.
     socket.set_reuseaddr(true).expect("an option");
     let socket = socket.listen(1_024).and_then(tokio::net::TcpListener::into_std).expect("a listener");
     let address = socket.local_addr().expect("an address");

@@ -1,4 +1,5 @@
-//! Tests of access rules (`Guards`): source ranges, rate limits, and basic and external authentication.
+//! Tests of the ingress proxy's access rules (a route's `guards`): source ranges, rate limits, and basic and external
+//! authentication.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Request;

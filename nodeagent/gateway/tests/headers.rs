@@ -1,4 +1,4 @@
-//! Tests of the host, path and headers that a backend receives.
+//! Tests of the host, path and headers that a backend receives from the gateway (the node's ingress proxy).
 
 use minipod_routing::{
     route::{AccessRules, Forward, HeaderEdit, Headers, PathMatch, Route},

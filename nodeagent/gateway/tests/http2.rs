@@ -1,4 +1,5 @@
-//! Tests of early responses, 1xx responses and flow control, as an HTTP/2 client sees them.
+//! Tests of early responses, 1xx responses and flow control, as an HTTP/2 client of the gateway (the node's ingress
+//! proxy) sees them.
 
 use std::future::poll_fn;
 

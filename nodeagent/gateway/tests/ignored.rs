@@ -1,4 +1,5 @@
-//! Tests of ignored requests, which neither wake a sleeping workload nor keep it awake.
+//! Tests how the gateway (the node's ingress proxy) serves *ignored* requests, such as uptime checks. They neither wake
+//! a sleeping (paused or scaled-to-zero) workload nor keep it awake.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Tests of a whole gateway, with clients and backends of their own on the loopback interface.
+//! Integration tests of the gateway (the node's ingress proxy), with clients and backends on the loopback interface.
 
 mod bad_input;
 mod balancers;

@@ -1,4 +1,5 @@
-//! Tests of route options: rewrites, redirects, body size limits, CORS, sticky cookies and canaries.
+//! Tests of the ingress proxy's route options: rewrites, redirects, body size limits, CORS, sticky cookies and
+//! canaries.
 
 use std::collections::BTreeSet;
 

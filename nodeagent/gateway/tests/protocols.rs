@@ -1,4 +1,4 @@
-//! HTTP/1.1, HTTP/2, gRPC and upgrades, between all kinds of clients and backends.
+//! Tests of proxying HTTP/1.1, HTTP/2, gRPC and upgrades between all kinds of clients and backends.
 
 use bytes::Bytes;
 use http::Request;

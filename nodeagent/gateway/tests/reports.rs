@@ -1,4 +1,4 @@
-//! Metrics, access logs and spans.
+//! Tests of the metrics, access logs and tracing spans of the gateway (the node's ingress proxy).
 
 use std::sync::{Arc, Mutex};
 
@@ -71,7 +71,7 @@ async fn the_log_of_an_ingress_has_its_malformed_requests() {
     }
 
     Connection::http2(gateway.http).await.fetch(get("/a/large").header("a", "b".repeat(70_000))).await;
-    // Empty settings, and a GET for `/a?"`, which no client library would send.
+    // An empty SETTINGS frame, and a GET for `/a?"`, which no client library would send.
     let frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x08\x01\x05\0\0\0\x01\x82\x87\x04\x04/a?\"";
     let mut stream = tls(gateway.https, HOST, &config).await.expect("TLS");
     stream.write_all(frames).await.expect("a request");
@@ -117,7 +117,7 @@ async fn a_line_for_collectors_has_the_id_that_the_backend_has_got() {
     assert!(line.contains(r#" +0000] "GET /b%22 HTTP/1.1" 404 51 "-" "a%22 200" shop.test - - "#), "{line}");
 }
 
-/// Writes down each recorded field, and the end of each span.
+/// Collects each recorded field, and the end of each span.
 struct SpanRecorder(Arc<Mutex<Vec<String>>>);
 
 impl Subscriber for SpanRecorder {

@@ -1,4 +1,4 @@
-//! Tests of per-host (site) options: addresses, HSTS and TLS passthrough.
+//! Tests of per-host (site) options in the gateway (the node's ingress proxy): addresses, HSTS and TLS passthrough.
 
 use std::{net::TcpListener, sync::Arc};
 
@@ -17,7 +17,7 @@ fn with_certificate(routes: impl Into<Vec<Route>>) -> Site {
 #[tokio::test]
 async fn an_internal_route_answers_only_at_its_addresses() {
     let backend = Backend::start("a");
-    // The ports of the gateway's Service stand for additional addresses of a node.
+    // The ports of the gateway's Service simulate additional addresses of a node.
     let sockets = [(); 2].map(|()| bound().listen(16).and_then(tokio::net::TcpListener::into_std).expect("a listener"));
     let [public, public_tls] = sockets.each_ref().map(|socket: &TcpListener| socket.local_addr().expect("a port"));
     let internal =

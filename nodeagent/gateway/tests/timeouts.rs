@@ -1,4 +1,5 @@
-//! Tests with slow clients and slow backends. Each test shortens one timeout, and the others never expire.
+//! Tests of the gateway (the node's ingress proxy) with slow clients and slow backends. Each test shortens one timeout,
+//! and the others never expire.
 
 use http::Request;
 use http_body::Frame;

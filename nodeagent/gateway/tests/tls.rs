@@ -1,4 +1,5 @@
-//! Certificates, resumption, and the challenges of ACME.
+//! Tests of TLS in the gateway (the node's ingress proxy): certificate selection for each host (*site*), session
+//! resumption, and ACME challenges.
 
 use std::sync::Arc;
 

@@ -118,7 +118,7 @@ mod tests {
         }
 
         drop(busy);
-        // This waits behind all requests that have a turn, and then keeps the others out.
+        // This waits behind all requests already queued for the hashing lock, and then blocks the others.
         let _busy = passwords.hashing.lock().await;
         let mut done = [checks.join_next().await, checks.join_next().await].map(|it| it?.ok());
         done.sort();

@@ -17,7 +17,7 @@ use crate::{
     weak_map::WeakMap,
 };
 
-/// The open requests of each client for each Ingress. A change of a route keeps them.
+/// The in-flight requests per client and Ingress. The counts survive route changes.
 #[derive(Default)]
 pub struct ConcurrencyLimiter(WeakMap<AtomicU32>);
 

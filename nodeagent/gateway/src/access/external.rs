@@ -24,7 +24,7 @@ pub struct AuthRequest<'a> {
     pub backend: Option<&'a Backend>,
     /// The request.
     pub values: TemplateValues<'a>,
-    /// Its header `Proxy-Authorization`, which only the auth server gets.
+    /// Its `Proxy-Authorization` header, which only the auth server receives.
     pub proxy_authorization: Option<HeaderValue>,
     /// The counters of the route.
     pub stats: &'a Stats,
@@ -93,7 +93,7 @@ impl AuthRequest<'_> {
     }
 }
 
-/// Whether the backend trusts a header of this name as coming from the auth server.
+/// Whether the backend trusts a header with this name as coming from the auth server.
 fn is_reserved(auth: &ExternalAuth, name: &str) -> bool {
     identity_headers(auth).any(|(reserved, _)| hops::is_same_name(reserved, name))
 }

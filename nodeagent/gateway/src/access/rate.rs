@@ -14,10 +14,10 @@ use minipod_routing::route::RateLimit;
 
 use crate::message::{forwarded::is_in, local_reply::LocalReply};
 
-/// The buckets of one generation. Two full generations take 1.1 MB.
+/// The number of buckets per generation. Two full generations take 1.1 MB.
 const GENERATION: usize = 28_000;
 
-/// The buckets of all Ingresses. They do not depend on the routing table, so a change of a route keeps them.
+/// The buckets of all Ingresses. They do not depend on the routing table, so they survive route changes.
 pub struct RateLimiter {
     start: Instant,
     hasher: RandomState,
@@ -25,7 +25,7 @@ pub struct RateLimiter {
 }
 
 /// The time at which each bucket is full, in nanoseconds after the start. A full young generation replaces the old one.
-/// So the gateway forgets only a client that has been inactive while [`GENERATION`] others have come.
+/// So the limiter forgets only a client that has been inactive while [`GENERATION`] others arrived.
 #[derive(Default)]
 struct Generations {
     young: HashMap<u64, u64>,
@@ -64,7 +64,7 @@ pub fn limit_key(client: IpAddr) -> IpAddr {
 }
 
 impl Generations {
-    /// The error is the time until the next request may come.
+    /// The error is the time until the next request is allowed.
     fn take(&mut self, key: u64, rate: &RateLimit, now: u64) -> Result<(), Duration> {
         if self.young.len() >= GENERATION {
             self.old = std::mem::take(&mut self.young);

@@ -1,5 +1,5 @@
 //! Starts a client's TLS connection. The SNI host name decides between termination and passthrough, and selects the
-//! certificate.
+//! certificate. A *site* is the routing configuration for one host name.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -60,7 +60,7 @@ impl Connection {
                 shared.tls.of_sites()
             };
 
-            // A slow client must not keep an old table alive.
+            // A slow client must not keep an old routing table alive.
             drop(table);
             return self.begin_http(accepted, stream, config).await;
         };
@@ -116,7 +116,8 @@ impl Connection {
         Some(Negotiated { socket: Box::new(stream), unread: Bytes::new(), next })
     }
 
-    /// Checks the access rules of a route, and connects to an endpoint of its backend, whose workload may sleep.
+    /// Checks the access rules of a route, and connects to an endpoint of its backend, whose workload may be asleep
+    /// (paused or scaled to zero).
     async fn connect_backend(&self, table: &Table, route: &Route) -> Result<(TcpStream, SocketAddr), LocalReply> {
         let shared = &self.worker.shared;
         if access::check_ranges(&route.guards, self.client.peer)? {

@@ -7,7 +7,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The most that rustls reads in one call.
+/// The maximum number of bytes that rustls reads in one call.
 const STEP_BYTES: usize = 4_096;
 /// A typical ClientHello is 2 KiB.
 const MAX_BYTES: usize = 64 << 10;

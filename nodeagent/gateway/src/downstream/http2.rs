@@ -1,5 +1,5 @@
-//! Serves a client's connection with HTTP/2. It uses h2 without hyper, whose server can neither send interim responses
-//! nor let a window grow.
+//! Serves an HTTP/2 client connection. It uses h2 directly, because hyper's server can neither send 1xx responses nor
+//! grow a flow-control window.
 
 use std::{
     cell::RefCell,

@@ -1,4 +1,5 @@
-//! The downstream side of the gateway: serves one client connection, and closes it at its deadline.
+//! The downstream side of the gateway (the node's ingress proxy): serves one client connection, and closes it at its
+//! deadline.
 
 mod balancer;
 mod handshake;
@@ -47,7 +48,7 @@ use crate::{
     worker::Worker,
 };
 
-/// The first bytes of HTTP/2. The rest of its preface is h2's to check.
+/// The start of the HTTP/2 connection preface. h2 checks the rest.
 const H2_START: &[u8] = b"PRI * HTTP/2";
 
 /// Serves a connection until it closes.
@@ -72,7 +73,7 @@ pub async fn serve(
     let client = Rc::new(Client::new(local, peer, entry_point));
     let mut connection = Connection { worker, client, timer: DeadlineTimer::default() };
 
-    // Each stage has a box of its own, so a connection that sends nothing takes little memory.
+    // Each stage is boxed separately, so a connection that sends nothing takes little memory.
     if connection.before_deadline(stream.readable()).await.is_none() {
         return;
     }
@@ -107,7 +108,7 @@ struct Negotiated {
 enum NextProtocol {
     Http1,
     Http2,
-    /// The gateway passes the bytes on without reading them.
+    /// The gateway relays the bytes without parsing them.
     Tunnel(Box<Tunnel>),
 }
 
@@ -157,7 +158,7 @@ impl Connection {
         let client = Rc::clone(&self.client);
         let head_bytes = worker.shared.limits.head_bytes;
 
-        // `poll_without_shutdown` needs a future that can move.
+        // `poll_without_shutdown` needs an `Unpin` future.
         let service = service_fn(move |request: Request<_>| {
             let (head, body) = request.into_parts();
             let open = OpenRequest::new(Rc::clone(&client));

@@ -22,32 +22,32 @@ use crate::{
 
 /// Up to this size, a copy and `send` take less time than `writev`.
 const SMALL_WRITE: usize = 2_048;
-/// The bytes of a head that are kept for the access log, in case hyper refuses it.
+/// How much of a request head is kept for the access log, in case hyper rejects it.
 const LOGGED_HEAD_BYTES: usize = 2_048;
 
-/// The state for the protocol of a socket.
+/// A socket's protocol-specific state.
 pub enum ProtocolState {
     /// HTTP/1.
     Http1 {
         /// The start of the last head.
         head: Vec<u8>,
-        /// The interim responses of the open request.
+        /// The 1xx responses for the request in flight.
         interim: InterimResponses,
     },
     /// HTTP/2.
     Http2(ResetScan),
-    /// The gateway does not read the bytes.
+    /// The bytes are relayed without being parsed.
     Tunnel,
 }
 
 /// A socket that notifies its [`Client`] when a request head starts, and when writes are blocked.
 pub struct MonitoredSocket {
     socket: Socket,
-    /// The bytes that were read from the socket too early.
+    /// Bytes that were read ahead and must be replayed.
     unread: Bytes,
     client: Rc<Client>,
     protocol: ProtocolState,
-    /// The rest of the interim responses, which must leave before all other bytes.
+    /// The unsent remainder of the 1xx responses, which must be written before anything else.
     unsent: Vec<u8>,
 }
 

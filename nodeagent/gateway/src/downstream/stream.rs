@@ -28,7 +28,7 @@ use crate::{
     worker::Worker,
 };
 
-/// Responds to a request, and then reads the rest of its body for a moment.
+/// Responds to a request, and then briefly drains the rest of its body.
 pub async fn serve(
     worker: Rc<Worker>,
     open: OpenRequest,

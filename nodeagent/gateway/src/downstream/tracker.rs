@@ -13,7 +13,7 @@ use std::{
 
 use tokio::sync::Notify;
 
-/// The open connections of one worker.
+/// The open connections of one worker thread.
 pub struct ConnectionTracker {
     /// The accepting thread adds to it, and each [`Registration`] subtracts from it.
     count: Arc<AtomicUsize>,

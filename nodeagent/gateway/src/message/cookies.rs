@@ -3,19 +3,19 @@
 use http::{HeaderMap, HeaderValue, header};
 use minipod_routing::route::StickyCookie;
 
-/// The value of the first cookie of this name.
+/// The value of the first cookie with this name.
 pub fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
     let lines = headers.get_all(header::COOKIE).into_iter();
     let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
-/// The token of the endpoint that a sticky cookie names.
+/// The token in a sticky cookie, which identifies an endpoint.
 pub fn sticky_token(headers: &HeaderMap, name: &str) -> Option<u64> {
     u64::from_str_radix(std::str::from_utf8(find(headers, name)?).ok()?, 16).ok()
 }
 
-/// The value of `Set-Cookie` that names an endpoint.
+/// The `Set-Cookie` value that pins a client to an endpoint.
 pub fn sticky_cookie(sticky: &StickyCookie, token: u64, is_https: bool) -> Option<HeaderValue> {
     let path = if sticky.path.is_empty() { "/" } else { &sticky.path };
     let mut parts = vec![format!("{}={token:016x}", sticky.name), format!("Path={path}"), "HttpOnly".to_owned()];

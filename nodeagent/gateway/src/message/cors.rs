@@ -12,8 +12,8 @@ fn fits(pattern: &str, origin: &str, allows_dots: bool) -> bool {
     label.is_some_and(|label| !label.is_empty() && label.bytes().all(is_allowed))
 }
 
-/// The value of `Access-Control-Allow-Origin`.
-/// For an Ingress, the gateway answers `*` with `*`. So browsers never send credentials from just any site.
+/// The value of `Access-Control-Allow-Origin`. For an Ingress that allows `*`, this is a literal `*`, so browsers never
+/// send credentials from arbitrary origins.
 fn allowed_origin(cors: &Cors, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
     if cors.origins.iter().any(|pattern| pattern == "*") {
         let must_echo = cors.echoes_wildcards && cors.allows_credentials;

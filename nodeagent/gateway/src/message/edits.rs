@@ -11,7 +11,7 @@ use super::{hops, local_reply::LocalReply, variables::TemplateValues};
 /// client-controlled URL.
 const ADDED_BYTES: usize = 128 << 10;
 
-/// The values with commas between them (RFC 9110, section 5.3); `None` without any.
+/// Joins the values with commas (RFC 9110, section 5.3); `None` if there are none.
 pub fn joined<'a>(values: impl IntoIterator<Item = &'a HeaderValue>) -> Option<Cow<'a, str>> {
     let texts = values.into_iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     texts.reduce(|mut all, next| {
@@ -20,7 +20,7 @@ pub fn joined<'a>(values: impl IntoIterator<Item = &'a HeaderValue>) -> Option<C
     })
 }
 
-/// Applies the changes in their order.
+/// Applies the edits in order.
 pub fn apply(edits: &[HeaderEdit], headers: &mut HeaderMap) -> Result<(), LocalReply> {
     let name = |text: &str| HeaderName::try_from(text).map_err(|_| LocalReply::misconfigured());
     let value = |text: &str| HeaderValue::try_from(text).map_err(|_| LocalReply::misconfigured());

@@ -15,13 +15,13 @@ static PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 static ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
 static SCHEMES: [HeaderName; 2] = [HeaderName::from_static("x-forwarded-scheme"), HeaderName::from_static("x-scheme")];
-/// The header with the id of a request.
+/// The request id header.
 pub static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const HTTP: HeaderValue = HeaderValue::from_static(scheme(false));
 const HTTPS: HeaderValue = HeaderValue::from_static(scheme(true));
 /// The longest id that a client may choose.
 const ID_BYTES: usize = 128;
-/// The headers that the gateway adds to a typical request.
+/// How many headers the gateway (this proxy) adds to a typical request.
 const ADDED_HEADERS: usize = 9;
 
 /// The sender of a request.
@@ -34,13 +34,13 @@ pub struct ClientIdentity {
 }
 
 impl ClientIdentity {
-    /// The other end of the gateway's own connection.
+    /// The direct peer of the connection.
     pub fn direct(address: IpAddr, is_https: bool) -> ClientIdentity {
         ClientIdentity { address, is_https }
     }
 }
 
-/// Whether one of the ranges has the address.
+/// Whether one of the ranges contains the address.
 pub fn is_in(ranges: &[Range], address: IpAddr) -> bool {
     ranges.iter().any(|range| range.0.contains(&address))
 }
@@ -50,7 +50,7 @@ pub const fn scheme(is_https: bool) -> &'static str {
     if is_https { "https" } else { "http" }
 }
 
-/// An address as the value of a header.
+/// Formats an address as a header value.
 pub fn address_text(address: IpAddr) -> HeaderValue {
     value(address.to_string().into_bytes())
 }
@@ -68,8 +68,8 @@ fn is_from_proxies(name: &str) -> bool {
         || is_misleading(name)
 }
 
-/// Whether some backends prefer this header to the client or the path that the access rules have seen. Tunnels and CDNs
-/// pass it on from their clients.
+/// Whether some backends prefer this header to the client address or path that the access rules checked. Tunnels and
+/// CDNs pass it on from their clients.
 fn is_misleading(name: &str) -> bool {
     matches!(name, "forwarded" | "x-original-url" | "x-rewrite-url")
 }
@@ -109,7 +109,8 @@ pub fn replace(
     sender
 }
 
-/// The port in the client's URL. It may differ from the listener's, because a port of another machine can lead here.
+/// The port in the client's URL. It may differ from the listener's, because another machine may forward one of its
+/// ports here.
 pub fn port(authority: &HeaderValue, is_https: bool) -> HeaderValue {
     let with_digit = Some(authority).filter(|it| it.as_bytes().last().is_some_and(u8::is_ascii_digit));
     match with_digit.and_then(|it| it.to_str().ok()?.rsplit_once(':')?.1.parse::<u16>().ok()) {
@@ -138,7 +139,7 @@ pub fn request_id(headers: &HeaderMap, random: u128) -> HeaderValue {
     })
 }
 
-/// Adds an item to a list. The list gets one line, because many backends read only the first.
+/// Appends an item to a list header, and merges the list into one line, because many backends read only the first.
 fn extend_list(headers: &mut HeaderMap, name: &HeaderName, item: HeaderValue) {
     match headers.entry(name) {
         http::header::Entry::Vacant(entry) => drop(entry.insert(item)),
@@ -150,7 +151,7 @@ fn extend_list(headers: &mut HeaderMap, name: &HeaderName, item: HeaderValue) {
     }
 }
 
-/// The rightmost address that is not a trusted proxy. The client itself can write all that is to the left of it.
+/// The rightmost address that is not a trusted proxy. The client can forge everything to the left of it.
 fn behind_proxies(headers: &HeaderMap, peer: ClientIdentity, trusted: &[Range]) -> ClientIdentity {
     let mut address = peer.address;
     for earlier in items(headers, &FOR).rev().map_while(parse_address) {

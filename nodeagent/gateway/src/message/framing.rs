@@ -1,7 +1,7 @@
-//! Finds a head with both `Content-Length` and `Transfer-Encoding`, which hyper does not show to its service.
+//! Detects a request head with both `Content-Length` and `Transfer-Encoding`, which hyper does not show to its service.
 //!
 //! hyper drops the length of such a request, reads the body as chunks, and closes the connection after the response.
-//! RFC 9112 allows that, but the gateway refuses the request. The scan sees only a head that arrives while no other
+//! RFC 9112 allows that, but this proxy rejects the request. The scan sees only a head that arrives while no other
 //! request is open. So a pipelined request gets hyper's treatment.
 
 const LENGTH: &[u8] = b"content-length:";
@@ -24,7 +24,7 @@ impl HeadScan {
     pub fn after(mut self, mut bytes: &[u8]) -> HeadScan {
         while !self.has_ended {
             let end = bytes.iter().position(|byte| *byte == b'\n');
-            // A whole line needs no copy if it begins with another letter than the two names.
+            // A complete line need not be copied if its first letter rules out both header names.
             if let Some(end) = end.filter(|end| *end > 1 && self.line_bytes == 0)
                 && !matches!(bytes[0].to_ascii_lowercase(), b'c' | b't')
             {

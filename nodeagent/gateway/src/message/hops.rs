@@ -31,7 +31,7 @@ pub fn is_same_name(one: &str, other: &str) -> bool {
     one.bytes().map(plain).eq(other.bytes().map(plain))
 }
 
-/// Whether `Transfer-Encoding` is just `chunked`. The gateway could not forward another coding.
+/// Whether `Transfer-Encoding` is just `chunked`. No other coding can be forwarded.
 fn is_only_chunked(headers: &HeaderMap) -> bool {
     let mut codings = items(headers, &header::TRANSFER_ENCODING);
     codings.next().is_some_and(|coding| coding.eq_ignore_ascii_case(b"chunked")) && codings.next().is_none()
@@ -118,7 +118,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
     upgrade
 }
 
-/// States the length of the body that the gateway sends, whatever the client has said. `None`: it is unknown.
+/// Sets the framing headers for the body that is sent upstream, whatever the client declared. `None`: unknown length.
 pub fn set_framing(headers: &mut HeaderMap, method: &Method, length: Option<u64>, is_http1: bool) {
     let had_length = headers.remove(header::CONTENT_LENGTH).is_some();
     match length {
@@ -129,7 +129,7 @@ pub fn set_framing(headers: &mut HeaderMap, method: &Method, length: Option<u64>
     }
 }
 
-/// Asks for an upgrade to these protocols, or confirms it.
+/// Requests an upgrade to these protocols, or confirms it.
 pub fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, protocols);

@@ -1,4 +1,5 @@
-//! Local replies: responses that the gateway generates itself instead of proxying the request.
+//! Local replies: responses that the gateway (the node's ingress proxy) generates itself instead of proxying the
+//! request.
 
 use http::{HeaderName, HeaderValue, StatusCode, header};
 
@@ -9,7 +10,7 @@ pub struct LocalReply {
     pub status: StatusCode,
     /// The message for the client and the access log. It is static, so it never contains client input.
     pub reason: &'static str,
-    /// More headers.
+    /// Additional headers.
     pub headers: Vec<(HeaderName, HeaderValue)>,
 }
 

@@ -1,5 +1,5 @@
 //! Pure functions on the heads of requests and responses. The fuzz target `gateway_headers` includes this directory, so
-//! it uses nothing else of the crate.
+//! it uses nothing else from the crate.
 
 pub mod cookies;
 pub mod cors;

@@ -7,7 +7,7 @@ const TEXT_START: &[u8] = b"PROXY ";
 const TEXT_BYTES: usize = 107;
 const BINARY_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const BINARY_HEAD_BYTES: usize = 16;
-/// The longest header, with its optional fields. The gateway skips those.
+/// The maximum header size, including the optional fields, which are skipped.
 pub const MAX_BYTES: usize = 4_096;
 
 /// The connection that the load balancer has accepted.
@@ -24,9 +24,9 @@ pub struct Origin {
 pub enum Header {
     /// They all belong to the header, and more must follow.
     Partial,
-    /// They are no header.
+    /// They are not a valid header.
     Invalid,
-    /// They begin with a header of this length. That of a health check names no client.
+    /// They begin with a header of this length. A health check's header has no client address.
     Complete(usize, Option<Origin>),
 }
 
@@ -81,7 +81,7 @@ fn binary(bytes: &[u8]) -> Option<Header> {
     Some(Header::Complete(length, origin))
 }
 
-/// The fields are two addresses of `N` bytes and two ports, each first for the client.
+/// The fields are two addresses of `N` bytes and two ports, with the client's first in each pair.
 fn binary_origin<const N: usize>(fields: &[u8]) -> Option<Origin>
 where
     IpAddr: From<[u8; N]>,

@@ -11,13 +11,13 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::local_reply::LocalReply;
 
-/// DNS allows 253 bytes and a last dot.
+/// DNS allows 253 bytes and a trailing dot.
 const HOST_BYTES: usize = 254;
 
 /// The checked host and the normalized path of a request.
 #[derive(Debug)]
 pub struct Target {
-    /// The host and the port as the client has written them. Only a request of HTTP/1.0 may have an empty one.
+    /// The host and port as the client sent them. Empty only in an HTTP/1.0 request.
     authority: HeaderValue,
     path_and_query: PathAndQuery,
     unusual: Option<PathAndQuery>,

@@ -1,4 +1,4 @@
-//! Recovers details for the access log about requests that hyper and h2 reject before the gateway sees them.
+//! Recovers details for the access log about requests that hyper and h2 reject before the request handler sees them.
 
 /// The reason for a request whose head is above the limit.
 pub const TOO_LARGE: &str = "the request has too many headers, or its head is too large";
@@ -20,11 +20,10 @@ const FRAME_HEAD: usize = 9;
 const RST_STREAM: u8 = 3;
 const PROTOCOL_ERROR: u8 = 1;
 
-/// Scans the frames that the gateway sends, because h2 does not report when it resets the stream of a malformed
-/// request.
+/// Scans outgoing frames, because h2 does not report when it resets the stream of a malformed request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ResetScan {
-    /// The head of the current frame, and the code of a reset.
+    /// The current frame's header, and the error code if it is a reset.
     start: [u8; FRAME_HEAD + 4],
     start_bytes: usize,
     bytes_to_skip: usize,

@@ -14,7 +14,7 @@ use super::{
 
 /// The characters that are percent-encoded in a query parameter's value.
 const IN_PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// Browsers read a backslash as a slash, so the location `/\a.example` would lead to another site.
+/// Browsers read a backslash as a slash, so the location `/\a.example` would lead to another host.
 const IN_LOCATION: &AsciiSet = &CONTROLS.add(b'\\');
 
 /// The values of the [`VARIABLES`] for one request.
@@ -32,12 +32,12 @@ pub struct TemplateValues<'a> {
     pub id: &'a str,
     /// The `Origin` header, or an empty string.
     pub origin: &'a str,
-    /// The name that has passed basic authentication, or an empty string.
+    /// The user name that passed basic authentication, or an empty string.
     pub user: &'a str,
 }
 
 impl TemplateValues<'_> {
-    /// `template` with the values of its variables. A value is never read as a template again.
+    /// Expands the variables in `template`. Substituted values are not expanded again.
     pub fn expand(&self, template: &str) -> String {
         let mut expanded = String::new();
         let mut rest = template;
@@ -50,7 +50,7 @@ impl TemplateValues<'_> {
     }
 
     fn value(&self, name: &str) -> Cow<'_, str> {
-        // As a location, `//a.example` would lead to another site.
+        // As a location, `//a.example` would lead to another host.
         let uri = if self.uri.path().starts_with("//") { self.target.path_and_query() } else { self.uri };
         let query = uri.query().unwrap_or_default();
         match name {
@@ -100,7 +100,7 @@ impl TemplateValues<'_> {
         self.expand("$scheme://$http_host$request_uri")
     }
 
-    /// The URL of a sign-in page. Unless the template has a value for `parameter`, that gets this request's URL.
+    /// The URL of a sign-in page. Unless the template has a value for `parameter`, it is set to this request's URL.
     pub fn sign_in_url(&self, template: &str, parameter: &str) -> String {
         let page = self.expand(template);
         let mut pairs = template.split(['?', '&']).skip(1).filter_map(|pair| pair.split_once('='));

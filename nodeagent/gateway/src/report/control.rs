@@ -1,4 +1,5 @@
-//! The control socket, over which the node agent queries the gateway for metrics, logs and status.
+//! The control socket, over which the node agent queries the gateway (the node's ingress proxy) for metrics, logs and
+//! status.
 
 use std::{
     io,
@@ -29,7 +30,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state that the responses come from.
 pub struct ControlState {
-    /// The counters, the logs and the table.
+    /// The counters, the logs and the routing table.
     pub shared: Arc<Shared>,
     /// The open connections of each worker.
     pub connections: Vec<Arc<AtomicUsize>>,

@@ -1,4 +1,4 @@
-//! Buffers lines for the node's access log file. The node agent fetches and writes them, so the gateway never blocks on
+//! Buffers lines for the node's access log file. The node agent fetches and writes them, so the proxy never blocks on
 //! disk I/O and needs no writable file.
 
 use std::{
@@ -22,7 +22,7 @@ use super::stats::RequestRecord;
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 /// The maximum length of a header value in a line, in bytes.
 const HEADER_BYTES: usize = 300;
-/// The characters with which a client could end a field or a line.
+/// The characters with which a client could terminate a field or a line.
 const IN_QUOTES: &AsciiSet = &CONTROLS.add(b'"').add(b'\\');
 
 /// The request details that appear only in the access log file.
@@ -94,7 +94,7 @@ pub struct LogBuffer {
 }
 
 impl LogBuffer {
-    /// Adds the line for a request of the route with this source.
+    /// Adds the line for a request. `route` identifies the Ingress or Gateway API route that it matched.
     pub fn add(&self, format: LogFormat, route: &str, record: &RequestRecord<'_>, details: &LogDetails) {
         let time = Timestamp::try_from(minipod_clock::now()).unwrap_or_default();
         let [method, host, path] = record.short_texts();

@@ -1,19 +1,19 @@
-//! The metrics in the text format of Prometheus.
+//! Renders the ingress proxy's metrics in the Prometheus text format.
 
 use minipod_component_base::exposition::{self, Exposition, SeriesLabels, cumulative};
 
 use super::stats::{BOUNDS_US, Registry};
 use crate::table::Table;
 
-/// The labels for `NAMESPACE/NAME`. The second label has the name `kind`.
+/// The labels for `NAMESPACE/NAME`. `kind` supplies the name of the second label.
 fn labels(kind: &str, key: &str) -> SeriesLabels {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
-    // The source of a route of the Gateway API is `NAMESPACE/KIND/NAME`.
+    // A Gateway API route is identified as `NAMESPACE/KIND/NAME`.
     let kind = if name.contains('/') { "route" } else { kind };
     exposition::labels(&[("namespace", namespace), (kind, name)])
 }
 
-/// All metrics. An Ingress has series from its first request on. Requests without a route have empty labels.
+/// All metrics. An Ingress has no series until its first request. Requests without a route have empty labels.
 pub fn render(registry: &Registry, table: &Table, connections: usize, lost_lines: u64) -> String {
     let all = registry.all().into_iter().map(|stats| (labels("ingress", stats.source()), stats.counters()));
     let all: Vec<_> = all.filter(|(_, counters)| counters.requests > 0).collect();

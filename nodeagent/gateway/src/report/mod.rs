@@ -1,4 +1,4 @@
-//! The gateway's observability: metrics, access logs, and the control socket that exposes them.
+//! The ingress proxy's observability: metrics, access logs, and the control socket that exposes them.
 
 pub mod control;
 pub mod log_buffer;

@@ -15,13 +15,13 @@ use minipod_routing::control::{AccessLog, AccessLogEntry};
 
 use crate::{message::local_reply::LocalReply, weak_map::WeakMap};
 
-/// The upper bounds of the histogram of durations, in microseconds.
+/// The upper bounds of the duration histogram's buckets, in microseconds.
 pub const BOUNDS_US: [u64; 10] =
     [1_000, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 2_500_000, 10_000_000, 60_000_000];
 /// The memory budget for all access logs. It is divided equally among the namespaces that have had a request, and then
 /// among a namespace's Ingresses.
 const ALL_LOGS_BYTES: usize = 2 << 20;
-/// The largest share: about 1,300 entries.
+/// The maximum size of one log: about 1,300 entries.
 const LOG_BYTES: usize = 256 << 10;
 /// The maximum lengths of the method, the host and the path in an entry, in bytes.
 const TEXT_BYTES: [usize; 3] = [20, 254, 200];
@@ -49,7 +49,7 @@ pub struct Stats {
 /// The counters of one Ingress.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counters {
-    /// The responses with 1xx to 5xx.
+    /// The response counts by status class, 1xx to 5xx.
     pub by_class: [u64; 5],
     /// The non-cumulative histogram buckets for [`BOUNDS_US`].
     pub by_duration: [u64; BOUNDS_US.len()],
@@ -75,7 +75,7 @@ pub struct RequestOutcome {
     pub status: u16,
     /// The endpoint that has responded.
     pub endpoint: Option<SocketAddr>,
-    /// Why the gateway sent a local reply.
+    /// Why the gateway (this proxy) generated the response itself.
     pub reason: &'static str,
 }
 
@@ -150,7 +150,7 @@ impl Entry {
 }
 
 impl Registry {
-    /// The counters of an Ingress. They are new if no route has them.
+    /// Returns the stats of an Ingress, creating them if no route holds them.
     pub fn stats_of(self: &Arc<Self>, source: &str) -> Arc<Stats> {
         let mut all = lock(&self.all);
         all.get(source).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -168,7 +168,7 @@ impl Registry {
         })
     }
 
-    /// The counters of all Ingresses, in the order of their names.
+    /// The counters of all Ingresses, sorted by name.
     pub fn all(&self) -> Vec<Arc<Stats>> {
         lock(&self.all).values().filter_map(Weak::upgrade).collect()
     }

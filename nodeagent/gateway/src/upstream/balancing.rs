@@ -36,7 +36,7 @@ pub fn action(mut action: &Action) -> (&Action, Vec<&ActionWithHeaderEdits>) {
     }
 }
 
-/// The canary, if it gets this request. `token` is that of the sticky cookie.
+/// The canary, if it gets this request. `token` identifies the endpoint that the sticky cookie pins.
 pub fn canary<'a>(forward: &'a Forward, table: &Table, headers: &HeaderMap, token: Option<u64>) -> Option<&'a Canary> {
     let canary = forward.canary.as_ref()?;
     let endpoints = |name: &str| table.backend(name).map_or(&[][..], |backend| &backend.endpoints);
@@ -72,7 +72,7 @@ fn client_preference(canary: &Canary, headers: &HeaderMap) -> Option<bool> {
     by_header.or_else(|| parse_preference(cookies::find(headers, canary.cookie.as_ref()?)?))
 }
 
-/// The token of the endpoint for all requests with the same `parts`. Every gateway chooses the same endpoint. When an
+/// The token of the endpoint for all requests with the same `parts`. Every node chooses the same endpoint. When an
 /// endpoint is added or removed, only its own requests move (rendezvous hashing).
 pub fn hashed(
     endpoints: &[Endpoint],

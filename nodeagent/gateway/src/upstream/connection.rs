@@ -1,4 +1,4 @@
-//! One HTTP/1.1 or HTTP/2 connection from the gateway to an upstream endpoint.
+//! One HTTP/1.1 or HTTP/2 connection from the proxy to an upstream endpoint.
 
 use std::{
     cell::Cell,
@@ -53,13 +53,13 @@ pub struct Http1 {
     waker: Waker,
 }
 
-/// A connection with HTTP/2.
+/// An HTTP/2 connection.
 pub struct Http2 {
     /// Sends requests.
     pub sender: http2::SendRequest<Outgoing>,
     /// When the last request finished.
     pub used_at: Cell<Instant>,
-    /// The concurrent requests that the endpoint allows. 0: the connection takes no more requests.
+    /// How many concurrent requests the endpoint allows. 0: the connection accepts no more requests.
     pub max_streams: Rc<Cell<usize>>,
 }
 
@@ -166,7 +166,7 @@ pub async fn open(
     }
 
     let mut builder = http2::Builder::new(LocalExecutor);
-    // The connection's window has capacity for all streams, so that a slow client cannot stop the responses of others.
+    // The connection's window has capacity for all streams, so that a slow client cannot block the responses of others.
     builder
         .initial_stream_window_size(H2_WINDOW)
         .initial_connection_window_size(H2_WINDOW * H2_STREAMS as u32)

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{socket::Tunnel, timer::DeadlineTimer};
 
-/// The body of a response. It gives its connection back to the pool when it is complete.
+/// The body of a response. It returns its connection to the pool when it is complete.
 pub struct Download {
     incoming: Incoming,
     conn: Option<UpstreamConnection>,
@@ -56,12 +56,12 @@ impl Download {
         self.key = None;
     }
 
-    /// The body as hyper has it.
+    /// The underlying hyper body.
     pub fn incoming(&self) -> &Incoming {
         &self.incoming
     }
 
-    /// The connection after a response with the status 101.
+    /// Takes the connection after a 101 response.
     pub fn take_tunnel(&mut self, idle_timeout: Duration) -> Option<Tunnel> {
         let UpstreamConnection::Http1(mut conn) = self.conn.take()? else { return None };
         conn.drive();

@@ -56,7 +56,7 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// The route's timeouts, falling back to the gateway's defaults.
+    /// The route's timeouts, falling back to the proxy's defaults.
     pub fn new(limits: &Limits, route: Option<&Forward>, is_stream: bool) -> Timeouts {
         let time = |ms: Option<u64>| ms.map(|ms| Duration::from_millis(ms.clamp(1, MAX_TIMEOUT_MS)));
         let connect = time(route.and_then(|route| route.connect_timeout_ms));
@@ -77,11 +77,11 @@ impl Timeouts {
 pub struct Exchange<'a> {
     /// The worker's connections.
     pub pools: &'a Rc<Pools>,
-    /// The backend, if the table has it.
+    /// The backend, if the routing table has it.
     pub backend: Option<&'a Backend>,
     /// The protocol of its endpoints.
     pub protocol: Protocol,
-    /// The token of the endpoint that the client wants.
+    /// Identifies the preferred endpoint, for session affinity.
     pub token: Option<u64>,
     /// The timeouts.
     pub timeouts: Timeouts,
@@ -116,7 +116,7 @@ const fn bad_gateway(reason: &'static str) -> LocalReply {
 }
 
 impl Exchange<'_> {
-    /// The response, and the endpoint that has given it.
+    /// Sends the request. Returns the response, and the endpoint that sent it.
     pub async fn run(&mut self) -> Result<(Response<Download>, Endpoint), LocalReply> {
         let mut local_reply = LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready endpoint");
         let Some(backend) = self.backend else { return Err(local_reply) };
@@ -125,7 +125,7 @@ impl Exchange<'_> {
         let mut failed = Vec::new();
         let mut needs_new_connection = false;
 
-        // A request that makes its endpoint crash must not get to all of them.
+        // A request that crashes its endpoint must not be retried on all of them.
         let mut may_lose_new_connection = true;
         for attempt in 0..MAX_ATTEMPTS {
             let is_avoided = |address| self.pools.is_avoided(address);
@@ -181,7 +181,7 @@ impl Exchange<'_> {
         Err(local_reply)
     }
 
-    /// As [`Exchange::run`], on a connection that is only for this request.
+    /// As [`Exchange::run`], on a dedicated connection.
     pub async fn run_on(
         &mut self,
         stream: TcpStream,
@@ -199,7 +199,7 @@ impl Exchange<'_> {
         Ok((response, endpoint))
     }
 
-    /// Sets the headers for the body and for an upgrade. Returns whether it has asked for an upgrade.
+    /// Sets the headers for the body and for an upgrade. Returns whether an upgrade is requested.
     fn frame(&mut self) -> bool {
         let is_http1 = matches!(self.protocol, Protocol::Http | Protocol::Https);
         hops::set_framing(self.headers, self.method, self.upload.as_ref().map_or(Some(0), Upload::length), is_http1);
@@ -244,7 +244,7 @@ impl Exchange<'_> {
         let request = self.request(endpoint).map_err(|_| AttemptError::Final(LocalReply::misconfigured()))?;
         let result = match conn {
             UpstreamConnection::Http1(conn) => {
-                // The response gets no real waker, so tokio's budget must not delay it.
+                // The response gets no real waker, so tokio's cooperative scheduling budget must not delay it.
                 let mut pending_response = pin!(unconstrained(conn.sender.try_send_request(request)));
                 let mut timer = std::mem::take(&mut conn.timer);
                 let result =

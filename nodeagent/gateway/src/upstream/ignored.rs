@@ -33,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How many source ports to try before the connection fails.
 const PORT_ATTEMPTS: usize = 16;
 
-/// Whether the backend's workload ignores a request. A connection of a TLSRoute has an empty path.
+/// Whether the backend's workload ignores a request. A TLSRoute connection has an empty path.
 pub fn is_ignored(backend: Option<&Backend>, client: IpAddr, path: &str) -> bool {
     let Some(ignored) = backend.and_then(|backend| backend.ignored.as_ref()) else { return false };
     let fits = |entry: &String| entry.strip_suffix('*').map_or(entry == path, |start| path.starts_with(start));
@@ -47,7 +47,7 @@ pub async fn run(
     name: &str,
 ) -> Result<(Response<Download>, Endpoint), LocalReply> {
     let is_read_only = [Method::GET, Method::HEAD].contains(exchange.method) && exchange.upgrade.is_none();
-    // The node may begin to refuse between the connection and the request.
+    // The node may start rejecting packets after the connection is established but before the request is sent.
     let mut may_repeat = is_read_only && exchange.upload.is_none();
     while let Some((stream, endpoint)) = connect(current, name, is_read_only, exchange.pools.limits()).await? {
         match exchange.run_on(stream, endpoint).await {

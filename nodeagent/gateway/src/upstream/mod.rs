@@ -1,4 +1,4 @@
-//! The upstream side of the gateway: sends a request to a backend's endpoint, and streams the response back.
+//! The upstream side of the ingress proxy: sends a request to a backend's endpoint, and streams the response back.
 
 pub mod balancing;
 pub mod connection;
@@ -11,5 +11,5 @@ pub mod stream;
 pub mod upload;
 pub mod wake;
 
-/// The reason for which a body ends early.
+/// Why a body was cut short.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;

@@ -29,7 +29,7 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 /// An endpoint and its protocol.
 pub type PoolKey = (SocketAddr, Protocol);
 
-/// The pooled connections of one worker. They do not depend on the routing table, so a change of a route keeps them.
+/// The pooled connections of one worker. They do not depend on the routing table, so they survive route changes.
 pub struct Pools {
     limits: Limits,
     tls: Connectors,
@@ -63,7 +63,7 @@ impl Pools {
         }
     }
 
-    /// The gateway's limits.
+    /// The proxy's limits and timeouts.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }

@@ -17,9 +17,9 @@ use super::BodyError;
 
 /// The body of a request.
 pub enum RequestBody {
-    /// It comes over HTTP/1.
+    /// An HTTP/1 body.
     Http1(Incoming),
-    /// It comes over HTTP/2.
+    /// An HTTP/2 body.
     Http2 {
         /// The stream.
         stream: Rc<RefCell<RecvStream>>,
@@ -39,7 +39,7 @@ impl RequestBody {
         }
     }
 
-    /// Whether it is certain that no more bytes come.
+    /// Whether the body is known to be complete.
     pub fn has_ended(&self) -> bool {
         match self {
             RequestBody::Http1(incoming) => incoming.is_end_stream(),

@@ -1,7 +1,7 @@
 //! Holds a request while its backend's workload wakes from sleep (scale to zero).
 //!
-//! The gateway triggers the wake-up by connecting to the Service's cluster IP. The node holds that connection, and
-//! wakes the workload if the NetworkPolicies allow it. No request is sent on that connection, because it may lead to an
+//! The proxy triggers the wake-up by connecting to the Service's cluster IP. The node holds that connection, and wakes
+//! the workload if the NetworkPolicies allow it. No request is sent on that connection, because it may lead to an
 //! endpoint that the API server has not validated.
 
 use std::{sync::Arc, time::Duration};
@@ -18,7 +18,7 @@ use crate::{
 /// The delay before the next wake-up connection, after one was accepted or refused.
 const WAKE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// If the backend sleeps, this waits for a table in which it does not, and returns that table.
+/// If the backend is asleep, waits for a routing table in which it is awake, and returns that table.
 pub async fn wait_until_awake(
     current: &CurrentTable,
     table: &Table,

@@ -1,4 +1,4 @@
-//! Backends for the tests.
+//! Mock backends for the ingress proxy's tests.
 
 use std::{
     convert::Infallible,
@@ -35,7 +35,7 @@ pub struct Counts {
     pub connections: AtomicUsize,
     pub closed_connections: AtomicUsize,
     pub requests: AtomicUsize,
-    /// The endless bodies that the gateway has given up.
+    /// How many endless response bodies the proxy has cancelled.
     pub cancelled: AtomicUsize,
 }
 
@@ -113,7 +113,7 @@ pub fn bound() -> TcpSocket {
     socket
 }
 
-/// A server that gives each connection to `script`.
+/// A server that passes each connection to `script`.
 pub fn scripted<F: Future<Output: Send> + Send + 'static>(
     mut script: impl FnMut(TcpStream) -> F + Send + 'static,
 ) -> SocketAddr {
@@ -147,8 +147,8 @@ async fn serve(
     counts.closed_connections.fetch_add(1, Ordering::SeqCst);
 }
 
-/// The end of the path chooses the behaviour. A request's header `reply-NAME` becomes the response's header `NAME`, and
-/// `status-from-BACKEND` its status. The usual body describes the request.
+/// The path suffix selects the behaviour. A request header `reply-NAME` becomes the response header `NAME`, and
+/// `status-from-BACKEND` sets the status. The default body describes the request.
 async fn answer(
     mut request: Request<Incoming>,
     name: &'static str,

@@ -1,4 +1,4 @@
-//! Clients for HTTP/1.1, HTTP/2, TLS, and raw bytes.
+//! Test clients for HTTP/1.1, HTTP/2, TLS, and raw bytes.
 
 use std::{
     convert::Infallible,
@@ -147,7 +147,7 @@ impl Connection {
     }
 }
 
-/// Sends bytes, and returns all that comes until the gateway closes the connection.
+/// Sends bytes, and returns everything received until the server closes the connection.
 pub async fn raw(address: SocketAddr, bytes: impl AsRef<[u8]>) -> String {
     let mut stream = tcp(address).await;
     stream.write_all(bytes.as_ref()).await.expect("a request");
@@ -170,7 +170,7 @@ pub async fn read_head(stream: &mut TcpStream) -> Option<String> {
     Some(head)
 }
 
-/// A connection that has been upgraded to the backend's echo.
+/// A connection that has been upgraded to the backend's echo protocol.
 pub async fn websocket(address: SocketAddr) -> TcpStream {
     let mut stream = tcp(address).await;
     let head = format!("GET /upgrade HTTP/1.1\r\nHost: {HOST}\r\nConnection: keep-alive, Upgrade\r\n");

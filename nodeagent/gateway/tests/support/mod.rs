@@ -1,4 +1,5 @@
-//! Test support: runs a gateway inside the test process, and builds rows for its routing table.
+//! Test support: runs a gateway (the node's ingress proxy) inside the test process, and builds rows for its routing
+//! table. A *site* row holds the routes of one host.
 
 pub mod backend;
 pub mod client;
@@ -166,7 +167,7 @@ impl Gateway {
         self.directory.path().join("table")
     }
 
-    /// Replaces the file. `more` has additional lines.
+    /// Replaces the routing table file. `more` has additional lines.
     pub fn write(&self, rows: &[Row], more: &str) {
         let mut file = table::to_file(rows.iter().map(|row| (row.key(), row.to_json())));
         file.extend(more.as_bytes());
@@ -197,7 +198,7 @@ impl Gateway {
         response
     }
 
-    /// The value of a series, without the start `minipod_gateway_` of its name.
+    /// The value of a metric series, given without its `minipod_gateway_` prefix.
     pub async fn metric(&self, series: &str) -> Option<f64> {
         let start = format!("minipod_gateway_{series} ");
         self.control(&GatewayQuery::Metrics).await.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
