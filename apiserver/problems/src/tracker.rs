@@ -33,7 +33,7 @@ pub struct ProblemReport {
     /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a state
     /// was a problem before, perhaps at another API server, then that problem is not resolved. The list is sorted.
     pub unconfirmed: Vec<ProblemId>,
-    /// The undecided states that were there at the tracker's first evaluation, and whose start no object records. They
+    /// The unconfirmed states that were there at the tracker's first evaluation, and whose start no object records. They
     /// may have lasted for weeks.
     pub unproven: Vec<ProblemId>,
     /// False for some minutes after the start of the API server or a jump of its clock. Stored states may be stale

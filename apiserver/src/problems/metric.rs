@@ -57,10 +57,10 @@ mod tests {
         let namespaces = (0..MAX_NAMESPACES + 7).map(|number| format!("team-{number}"));
         let namespaces = namespaces.chain([String::new(), "team-0".to_owned()]);
         let problems = namespaces.map(|namespace| Problem { namespace, ..Problem::default() }).collect();
-        let registry = render(&FoundProblems { problems, ..FoundProblems::default() });
-        assert_eq!(registry.matches("minipod_problems{").count(), MAX_NAMESPACES + 2);
+        let text = render(&FoundProblems { problems, ..FoundProblems::default() });
+        assert_eq!(text.matches("minipod_problems{").count(), MAX_NAMESPACES + 2);
         for (namespace, count) in [("(other)", 7), ("", 1), ("team-0", 2)] {
-            assert!(registry.contains(&format!("namespace=\"{namespace}\",severity=\"\"}} {count}\n")), "{registry}");
+            assert!(text.contains(&format!("namespace=\"{namespace}\",severity=\"\"}} {count}\n")), "{text}");
         }
     }
 }

@@ -44,7 +44,7 @@ pub struct FoundProblems {
     /// The sorted ids of the states that have not lasted long enough, or that another problem hides. If such a state
     /// was a problem before, then that problem is not resolved.
     pub unconfirmed: Vec<String>,
-    /// The `undecided` states that predate the scanner and have no stored start time. They may have lasted for days.
+    /// The `unconfirmed` states that predate the scanner and have no stored start time. They may have lasted for days.
     pub unproven: Vec<ProblemId>,
     /// Reasons why the list may be incomplete or outdated.
     pub doubts: Vec<String>,
@@ -53,7 +53,7 @@ pub struct FoundProblems {
 }
 
 impl FoundProblems {
-    /// Whether a problem that is neither listed nor undecided can be considered resolved. After startup this stays
+    /// Whether a problem that is neither listed nor unconfirmed can be considered resolved. After startup this stays
     /// false for longer than `doubts` has entries, because the health of the datastore and the other servers must be
     /// relearned.
     #[must_use]
