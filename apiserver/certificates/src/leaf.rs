@@ -96,10 +96,10 @@ pub(crate) fn self_signed(host: &str, now: i64) -> Result<CertificatePair, rcgen
 }
 
 /// The certificate that answers a challenge of TLS-ALPN-01 (RFC 8737).
-pub(crate) fn for_challenge(host: &str, response: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
+pub(crate) fn for_challenge(host: &str, key_authorization: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
     let mut params = params(host, now, 7 * DAY)?;
     params.custom_extensions =
-        vec![CustomExtension::new_acme_identifier(digest(&SHA256, response.as_bytes()).as_ref())];
+        vec![CustomExtension::new_acme_identifier(digest(&SHA256, key_authorization.as_bytes()).as_ref())];
     sign_itself(&params)
 }
 

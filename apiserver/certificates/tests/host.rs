@@ -39,14 +39,14 @@ impl Host {
     }
 
     /// A host whose CA answers as for [`answer_once`]. `URL` in a body stands for the CA's server.
-    pub async fn with_ca(mut response: impl FnMut(&str, &str) -> (String, String) + Send + 'static) -> Host {
+    pub async fn with_ca(mut respond: impl FnMut(&str, &str) -> (String, String) + Send + 'static) -> Host {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
         let (certificate, key) = identity("127.0.0.1");
         let host = Host::new(&format!("{url}/directory"), &certificate, watch::Sender::new(None));
         let tls = acceptor(&certificate, &key, "http/1.1");
-        let mut response = move |path: &str, request: &str| {
-            let (status, body) = response(path, request);
+        let mut respond = move |path: &str, request: &str| {
+            let (status, body) = respond(path, request);
             let body = body.replace("\"URL", &format!("\"{url}"));
             (format!("{status}\r\nreplay-nonce: 1\r\nlocation: {url}{path}"), body)
         };
@@ -54,7 +54,7 @@ impl Host {
             while let Ok((stream, _)) = listener.accept().await {
                 if let Ok(stream) = tls.accept(stream).await {
                     // The client closes the connection if a response is too large.
-                    let _ = answer_once(stream, &mut response).await;
+                    let _ = answer_once(stream, &mut respond).await;
                 }
             }
         });

@@ -29,18 +29,18 @@ pub fn acceptor(chain: &str, key: &str, protocol: &str) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-/// Answers one request. `response` gets the path and the whole request. It returns the status with additional header
+/// Answers one request. `respond` gets the path and the whole request. It returns the status with additional header
 /// lines, and the body.
 pub async fn answer_once(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    response: impl FnOnce(&str, &str) -> (String, String),
+    respond: impl FnOnce(&str, &str) -> (String, String),
 ) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while stream.read_line(&mut head).await? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     (&mut stream).take(length.unwrap_or(0)).read_to_string(&mut head).await?;
-    let (status, body) = response(head.split(' ').nth(1).unwrap_or_default(), &head);
+    let (status, body) = respond(head.split(' ').nth(1).unwrap_or_default(), &head);
     let text = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(text.as_bytes()).await?;
     stream.shutdown().await

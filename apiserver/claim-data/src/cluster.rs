@@ -21,7 +21,7 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::DataRecord,
     claim_work::{CopyName, Inspection},
-    node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
+    node_loss::{MOVE_AFTER_GRACE, is_marked_unreachable},
     v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},
 };
 use serde::Serialize;
@@ -135,7 +135,7 @@ impl Cluster {
     pub(crate) fn check_node(&self, name: &str) -> JobResult<()> {
         match self.cache().get(Kind::Node, name) {
             None => Err(JobError::Wait(format!("node {name} does not exist"))),
-            Some(entry) if entry.object.as_node().is_some_and(is_marked_silent) => {
+            Some(entry) if entry.object.as_node().is_some_and(is_marked_unreachable) => {
                 Err(JobError::Wait(format!("node {name} is silent")))
             }
             Some(_) => Ok(()),

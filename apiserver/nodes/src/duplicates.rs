@@ -20,19 +20,19 @@ pub struct AgentContact {
     pub has_session: bool,
 }
 
-/// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `known` is the
+/// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `stored` is the
 /// Node in the datastore.
-pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
+pub fn rejection_reason(stored: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
     let submitted = request.node.as_ref()?;
-    let other_ids = have_different_ids(known, submitted);
-    let other_agent = is_other_agent(known, request, contact);
+    let other_ids = have_different_ids(stored, submitted);
+    let other_agent = is_other_agent(stored, request, contact);
     if !contact.is_recent || !(other_ids || other_agent) {
         return None;
     }
 
-    let name = &known.meta().name;
+    let name = &stored.meta().name;
     let address = |node: &Node| node.address("InternalIP").unwrap_or("an unknown address").to_owned();
-    let theirs = address(known);
+    let theirs = address(stored);
     let ours = address(submitted);
     if theirs == ours && !other_ids {
         return Some(format!(
@@ -49,18 +49,18 @@ pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentC
 }
 
 /// Whether both Node objects have machine ids, and the ids differ.
-fn have_different_ids(known: &Node, submitted: &Node) -> bool {
+fn have_different_ids(stored: &Node, submitted: &Node) -> bool {
     let machine = |node: &Node| {
         let info = node.status().node_info.as_ref()?;
         Some((info.system_uuid.clone(), info.machine_id.clone()))
     };
-    machine(known).zip(machine(submitted)).is_some_and(|(known, submitted)| known != submitted)
+    machine(stored).zip(machine(submitted)).is_some_and(|(stored, submitted)| stored != submitted)
 }
 
 /// Whether the request comes from neither the node's registered agent nor a restart of that agent. False if either
 /// agent has no id, as in version 0.1.0.
-fn is_other_agent(known: &Node, request: &RegisterRequest, contact: AgentContact) -> bool {
-    let Some(holder) = known.meta().annotations.get(AGENT) else { return false };
+fn is_other_agent(stored: &Node, request: &RegisterRequest, contact: AgentContact) -> bool {
+    let Some(holder) = stored.meta().annotations.get(AGENT) else { return false };
     if request.agent_id.is_empty() || *holder == request.agent_id {
         return false;
     }

@@ -6,10 +6,10 @@ use minipod_proto::{Resource, encryption::RELAY_LABEL, v1::Node};
 
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
-/// The reason why a node may not register with the labels of `submitted`; `None` if it may. `known` is the Node in the
+/// The reason why a node may not register with the labels of `submitted`; `None` if it may. `stored` is the Node in the
 /// datastore. The node may repeat a reserved label that it has already.
-pub fn rejection_reason(known: Option<&Node>, submitted: &Node) -> Option<String> {
-    let is_stored = |key: &String, value| known.is_some_and(|known| known.meta().labels.get(key) == Some(value));
+pub fn rejection_reason(stored: Option<&Node>, submitted: &Node) -> Option<String> {
+    let is_stored = |key: &String, value| stored.is_some_and(|stored| stored.meta().labels.get(key) == Some(value));
     let (key, value) =
         submitted.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;
     Some(format!(

@@ -7,12 +7,13 @@ use minipod_proto::{
 };
 
 /// Whether the node has pods of another cluster. `cluster` is the cluster id in this datastore, or `None` if the
-/// datastore has none. `known` is the Node in the datastore.
-pub fn is_of_other_cluster(cluster: Option<&str>, known: Option<&Node>, request: &RegisterRequest) -> bool {
+/// datastore has none. `stored` is the Node in the datastore.
+pub fn is_of_other_cluster(cluster: Option<&str>, stored: Option<&Node>, request: &RegisterRequest) -> bool {
     let Some(cluster) = cluster else { return false };
     // A node whose uid is in this datastore belongs here, even if the cluster ids differ. A datastore that is restored
     // from a snapshot of version 0.1.0 gets a new cluster id, but keeps the uids of its Node objects.
-    let is_known_here = known.is_some_and(|known| !request.node_uid.is_empty() && known.meta().uid == request.node_uid);
+    let is_known_here =
+        stored.is_some_and(|stored| !request.node_uid.is_empty() && stored.meta().uid == request.node_uid);
     !request.cluster_id.is_empty() && request.cluster_id != cluster && !is_known_here
 }
 
@@ -38,13 +39,13 @@ mod tests {
             (Some("b"), Some("u1"), "a", "u1", false),
             (None, None, "a", "u1", false),
         ] {
-            let known = uid.map(|uid| Node {
+            let stored = uid.map(|uid| Node {
                 metadata: Some(ObjectMeta { uid: uid.into(), ..ObjectMeta::default() }),
                 ..Node::default()
             });
             let request =
                 RegisterRequest { cluster_id: clusters.into(), node_uid: uids.into(), ..RegisterRequest::default() };
-            let found = is_of_other_cluster(cluster, known.as_ref(), &request);
+            let found = is_of_other_cluster(cluster, stored.as_ref(), &request);
             assert_eq!(found, other, "{cluster:?} {uid:?} {clusters} {uids}");
         }
     }

@@ -103,15 +103,15 @@ impl Storage {
     /// As [`Storage::txn`], for all parts together.
     pub async fn txn_each(&self, parts: &[StoreTransaction]) -> Result<Vec<CommitOutcome>, StoreError> {
         let outcomes: Vec<CommitOutcome> = if let Some(embedded) = &self.embedded {
-            let (revision, answer) = transact_embedded(embedded, &embedded::each(parts)).await?;
-            embedded::outcomes(answer, revision).collect()
+            let (revision, txn_response) = transact_embedded(embedded, &embedded::each(parts)).await?;
+            embedded::outcomes(txn_response, revision).collect()
         } else {
             let each: Vec<TxnOp> = parts.iter().map(|part| TxnOp::txn(transaction(part.clone()))).collect();
-            let answer = self.send("write", Request::Write, Txn::new().and_then(each)).await?;
-            let revision = answer.header().map_or(0, |header| header.revision());
-            let responses = answer.op_responses().into_iter();
+            let txn_response = self.send("write", Request::Write, Txn::new().and_then(each)).await?;
+            let revision = txn_response.header().map_or(0, |header| header.revision());
+            let responses = txn_response.op_responses().into_iter();
             let inner = responses.filter_map(|response| match response {
-                TxnOpResponse::Txn(answer) => Some(outcome(&answer, revision)),
+                TxnOpResponse::Txn(txn_response) => Some(outcome(&txn_response, revision)),
                 _ => None,
             });
             inner.collect()

@@ -75,7 +75,7 @@ fn text_of(problem: &Problem) -> String {
 }
 
 fn has_fragments(mut text: &str, fragments: &str) -> bool {
-    fragments.split('…').all(|piece| text.split_once(piece.trim()).map(|(_, rest)| text = rest).is_some())
+    fragments.split('…').all(|fragment| text.split_once(fragment.trim()).map(|(_, rest)| text = rest).is_some())
 }
 
 impl Scenario {
