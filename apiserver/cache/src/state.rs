@@ -577,6 +577,6 @@ fn pod_of(entry: Option<&CachedObject>) -> Option<&Pod> {
 
 /// A node that is not ready for another reason has only the taint.
 fn is_marked_unreachable_node(entry: &CachedObject) -> bool {
-    let is_marked = |node| node_loss::is_marked_unreachable(node) || node_loss::unreachable(node).is_some();
+    let is_marked = |node| node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some();
     entry.summary.is_evicting_node && entry.object.as_node().is_some_and(is_marked)
 }

@@ -21,7 +21,7 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::DataRecord,
     claim_work::{CopyName, Inspection},
-    node_loss::{MOVE_AFTER_GRACE, is_marked_unreachable},
+    node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
     v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},
 };
 use serde::Serialize;
@@ -135,7 +135,7 @@ impl Cluster {
     pub(crate) fn check_node(&self, name: &str) -> JobResult<()> {
         match self.cache().get(Kind::Node, name) {
             None => Err(JobError::Wait(format!("node {name} does not exist"))),
-            Some(entry) if entry.object.as_node().is_some_and(is_marked_unreachable) => {
+            Some(entry) if entry.object.as_node().is_some_and(is_marked_silent) => {
                 Err(JobError::Wait(format!("node {name} is silent")))
             }
             Some(_) => Ok(()),

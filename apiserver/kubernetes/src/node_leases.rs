@@ -16,7 +16,7 @@ use minipod_apiserver_http::{HttpError, ResourceRequest};
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_proto::{
     Kind,
-    node_loss::is_marked_unreachable,
+    node_loss::is_marked_silent,
     v1::{Document, MicroTime, Object, ObjectMeta, OwnerReference, Time, watch_event::Type},
 };
 use serde_json::json;
@@ -92,7 +92,7 @@ impl NodeLeases {
 
         // A freshly started server assumes recent contact with every node, so use the Ready condition of one that is
         // marked unreachable.
-        let renewed_s = match node.condition("Ready").filter(|_| is_marked_unreachable(node)) {
+        let renewed_s = match node.condition("Ready").filter(|_| is_marked_silent(node)) {
             Some(ready) => ready.last_transition_time?.seconds - grace_s,
             None => Time::from(minipod_clock::now() - self.sessions.silence(&entry.key, Instant::now())).seconds,
         };

@@ -5,7 +5,7 @@
 
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{
-    node_loss::is_marked_unreachable,
+    node_loss::is_marked_silent,
     v1::{Node, NodeStatus, ObjectMeta, Time},
 };
 
@@ -16,7 +16,7 @@ pub const CONNECTED_MESSAGE: &str = "the node's agent is connected";
 
 /// For how many seconds the node has been marked as unreachable; `None` if it is not marked.
 pub fn unreachable_seconds(node: &Node, now: Time) -> Option<i64> {
-    let since = node.condition("Ready").filter(|_| is_marked_unreachable(node))?.last_transition_time?;
+    let since = node.condition("Ready").filter(|_| is_marked_silent(node))?.last_transition_time?;
     Some(now.seconds.saturating_sub(since.seconds).max(0))
 }
 

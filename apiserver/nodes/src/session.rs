@@ -41,7 +41,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
     Kind, images,
-    node_loss::{is_marked_unreachable, is_stopped_by_shutdown},
+    node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
         AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
         ServerMessage, Time, WakeRequest, agent_message, server_message, watch_event::Type,
@@ -599,7 +599,7 @@ impl Session<'_> {
     /// another server was about to mark it unreachable before then, that write can no longer succeed.
     async fn is_stored_as_connected(&self) -> bool {
         let cache = &self.shared.registry.cache;
-        let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_unreachable(node);
+        let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_silent(node);
         cache.wait_for_revision(self.guard.revision).await.is_ok()
             && cache.get(Kind::Node, self.node).is_some_and(|entry| entry.object.as_node().is_some_and(is_connected))
     }
@@ -818,7 +818,7 @@ fn next_node_status(old: &Node, reported: Option<&NodeStatus>, table: Option<&Ro
         // The node's last status is still valid, except that the node is reachable again.
         None => {
             let mut status = old.status().clone();
-            if is_marked_unreachable(old) {
+            if is_marked_silent(old) {
                 status.set_condition("Ready", "True", CONNECTED_REASON, CONNECTED_MESSAGE, now);
             }
             status

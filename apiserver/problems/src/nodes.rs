@@ -253,7 +253,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
     let ready = node.condition("Ready");
     let (message, changed) = ready.map_or(("", None), |ready| (&ready.message, ready.last_transition_time));
     let (kind, cause, since) = match node_loss::unreachable(node) {
-        _ if node_loss::is_marked_unreachable(node) || node_loss::is_shut_down(node) => {
+        _ if node_loss::is_marked_silent(node) || node_loss::is_shut_down(node) => {
             (ProblemKind::NodeLost, without_grace(message), changed)
         }
         Some(taint) => {

@@ -23,7 +23,7 @@ use minipod_clock::Timers;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_proto::{
     Kind,
-    node_loss::{self, NODE_NOT_READY, is_marked_unreachable},
+    node_loss::{self, NODE_NOT_READY, is_marked_silent},
     v1::{Node, Object, Pod},
 };
 use prost::Message;
@@ -288,7 +288,7 @@ impl NodeMonitor {
 
     /// Whether a reachable node is still marked unreachable, and this server should clear that.
     fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
-        let is_marked = is_marked_unreachable(node) || node_loss::unreachable(node).is_some();
+        let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
         // Normally the server with the node's session removes the marks. But version 0.1.0 makes a node ready and
         // leaves the taint, so any server may remove the taint of a ready node.
         is_marked && (node.is_ready() || self.sessions.locate(name) == SessionLocation::Here)
@@ -303,7 +303,7 @@ impl NodeMonitor {
             silent_seconds = marked.and_then(|node| outage::unreachable_seconds(node, registry.now()));
             Ok(marked.map_or(UpdateDecision::Keep, |node| {
                 let mut node = node.clone();
-                if is_marked_unreachable(&node) {
+                if is_marked_silent(&node) {
                     node.status_mut().set_condition(
                         "Ready",
                         "True",

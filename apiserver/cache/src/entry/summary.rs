@@ -5,7 +5,7 @@
 //! keep the objects decoded for that, which would take ten times the memory.
 
 use minipod_proto::{
-    node_loss::is_marked_unreachable,
+    node_loss::is_marked_silent,
     references::{Reference, references},
     resize,
     scheduling::NO_EXECUTE,
@@ -120,5 +120,5 @@ impl ObjectSummary {
 }
 
 fn may_evict_pods(node: &Node) -> bool {
-    is_marked_unreachable(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
+    is_marked_silent(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }

@@ -12,7 +12,7 @@ use minipod_proto::{
     claim_data::{DataRecord, KEEP_SECONDS, Spare},
     claims::Directory,
     data_kinds::{self, BackupDestination, BackupPlan, Phase, Progress, Typed},
-    node_loss::is_marked_unreachable,
+    node_loss::is_marked_silent,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 use minipod_volume_binding::LEAVE_CLAIMS;
@@ -187,7 +187,7 @@ fn maintenance_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64
 
 /// Whether a node exists and is reachable.
 pub fn is_reachable(view: &dyn ClusterView, node: &str) -> bool {
-    view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_unreachable(node)))
+    view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
 }
 
 /// Whether a node is cordoned, and its PVCs may follow their pods.

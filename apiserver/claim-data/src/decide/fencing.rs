@@ -35,7 +35,7 @@ pub enum FencingProof {
 pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGroup) -> FencingProof {
     let by_lease = if has_lease_ended { FencingProof::Fenced } else { FencingProof::AfterLease };
     let Some(node) = node else { return by_lease };
-    if !node_loss::is_marked_unreachable(node) {
+    if !node_loss::is_marked_silent(node) {
         return FencingProof::FromAgent;
     }
 

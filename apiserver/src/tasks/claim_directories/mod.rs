@@ -29,7 +29,7 @@ use minipod_apiserver_tunnels::{
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::lock;
 use minipod_proto::{
-    Kind, Resource, claims::Directory, features, node_loss::is_marked_unreachable, v1::PersistentVolumeClaim,
+    Kind, Resource, claims::Directory, features, node_loss::is_marked_silent, v1::PersistentVolumeClaim,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -78,7 +78,7 @@ impl NodeState {
         let node = object.as_node()?;
         Some(NodeState {
             agent: node.meta().annotations.get(AGENT).cloned(),
-            is_unreachable: is_marked_unreachable(node),
+            is_unreachable: is_marked_silent(node),
             lists_directories: node.declares(features::CLAIM_DIRECTORIES),
         })
     }
