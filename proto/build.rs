@@ -1,6 +1,6 @@
 //! Generates Rust code from `proto/minipod/v1/*.proto`: the messages (by prost), the gRPC services (by tonic), and the
 //! schema that the manifest parser checks against. The messages of core.proto also get serde attributes, so that their
-//! JSON has exactly the form of Kubernetes.
+//! JSON matches Kubernetes' exactly.
 
 use std::{
     env, fs,
@@ -29,7 +29,8 @@ const RUST_NAMES: &[(&str, &str)] = &[("podIPs", "pod_ips"), ("hostIPs", "host_i
 /// Protobuf cannot tell an empty `storageClassName` from an absent one. This field is printed in its place.
 const EMPTY_CLASS: &str = "PersistentVolumeClaimSpec.emptyStorageClassName";
 
-/// Fields that exist only in gRPC and in the datastore. JSON and manifests do not have them.
+/// Fields that exist only in gRPC and in the datastore, not in JSON or manifests. `helpers` are injected sidecars,
+/// `gateway` is the built-in reverse proxy, and `movingAddresses` are virtual IPs.
 const NOT_IN_JSON: &[&str] = &[
     "ObjectMeta.traceparent",
     "ObjectMeta.managedFieldsJson",
@@ -166,8 +167,8 @@ const ALWAYS: &[&str] = &[
     "Event.reportingInstance",
 ];
 
-/// Large fields that few objects have. They are put in a `Box`. Otherwise every object would reserve memory for them,
-/// and caches hold many versions of every pod.
+/// Large, rarely set fields, which are boxed. Otherwise every object would reserve memory for them, and caches hold
+/// many versions of every pod.
 const BOXED: &[&str] = &[
     "Container.livenessProbe",
     "Container.readinessProbe",
@@ -262,7 +263,7 @@ fn fail(message: &str) -> ! {
     std::process::exit(1)
 }
 
-/// Fails the build if one of the tables above names a field that core.proto does not have.
+/// Fails the build if one of the tables above lists a field that core.proto does not have.
 fn check_tables(messages: &[DescriptorProto]) {
     for entry in QUANTITIES.iter().chain(ALWAYS).chain(BOXED).chain(NOT_IN_JSON) {
         let (message, field) = entry.split_once('.').expect("Message.field");

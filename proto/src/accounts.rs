@@ -5,16 +5,16 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use crate::v1::{PodSpec, ServiceAccountTokenProjection};
 
-/// The service account that every namespace has. New pods that name no account get this account.
+/// The service account that every namespace has. New pods that specify no account get this account.
 pub const DEFAULT_ACCOUNT: &str = "default";
 /// The directory in which containers find the files `token`, `ca.crt` and `namespace`.
 pub const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// Shortest and longest lifetime of a token, in seconds. The limits are those of Kubernetes.
+/// Minimum and maximum token lifetime in seconds, as in Kubernetes.
 pub const LIFE_S: RangeInclusive<i64> = 600..=1 << 32;
 /// Lifetime of a token without `expirationSeconds`, in seconds.
 pub const DEFAULT_LIFE_S: i64 = 3_600;
 
-/// A token that a pod asks for.
+/// A token that a pod requests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenSpec {
     /// The service that will check the token. Empty for the API server.

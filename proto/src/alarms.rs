@@ -12,7 +12,7 @@ use crate::{data_kinds::Typed, v1::Time};
 pub const URL_KEY: &str = "url";
 pub const TOKEN_KEY: &str = "token";
 pub const CA_KEY: &str = "ca.crt";
-/// The allowed values of `groupSeconds` and `heartbeatSeconds`, and their defaults.
+/// The allowed ranges and defaults of `groupSeconds` and `heartbeatSeconds`.
 pub const GROUP_SECONDS: RangeInclusive<u32> = 1..=60;
 pub const HEARTBEAT_SECONDS: RangeInclusive<u32> = 1..=86_400;
 pub const DEFAULT_GROUP_SECONDS: u32 = 10;
@@ -90,7 +90,7 @@ pub struct Alarm {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub further: Vec<String>,
+    pub further: Vec<String>, // Digests of the additional problems that this alert summarizes.
 }
 
 impl Alarm {

@@ -1,4 +1,4 @@
-//! The release of Kubernetes whose API minipod serves. The build script of minipod-kube-schema reads this file too, and
+//! The Kubernetes release whose API minipod serves. The build script of minipod-kube-schema reads this file too, and
 //! checks that it has the definitions of that release.
 
 /// The minor version: the API is that of Kubernetes 1.`MINOR`.

@@ -1,12 +1,12 @@
-//! AppArmor profiles in annotations of pods. Pods named their profiles like this before Kubernetes 1.30 added the field
-//! appArmorProfile. Kubernetes still reads both.
+//! AppArmor profiles in pod annotations, which is how pods specified them before Kubernetes 1.30 added the
+//! appArmorProfile field. Kubernetes still reads both.
 
 use crate::v1::AppArmorProfile;
 
 /// Prefix of the annotation's key. The container's name follows.
 pub const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// Error message that names the valid values of the annotation.
+/// Error message that lists the valid values of the annotation.
 pub const WANTED: &str = "want runtime/default, unconfined or localhost/PROFILE";
 
 /// Converts an annotation's value to a value of the field appArmorProfile.

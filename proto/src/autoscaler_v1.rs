@@ -1,7 +1,7 @@
 //! Converts the JSON of a HorizontalPodAutoscaler between `autoscaling/v1` and `autoscaling/v2`, the stored version.
 //!
-//! Version 1 has a field only for the use of CPU. As in Kubernetes, annotations carry the rest as JSON text, so that a
-//! client of version 1 loses nothing when it writes an object back.
+//! Version 1 has a field only for CPU utilization. As in Kubernetes, annotations carry the rest as JSON text, so that a
+//! v1 client loses nothing when it writes an object back.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -15,7 +15,7 @@ const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
 const TARGET_CPU: &str = "targetCPUUtilizationPercentage";
 const CURRENT_CPU: &str = "currentCPUUtilizationPercentage";
 
-/// A field of a metric's source that the two versions keep in different places.
+/// A metric source field whose path differs between the two versions.
 struct Moved {
     /// The sources that have the field.
     sources: &'static [&'static str],
@@ -59,7 +59,7 @@ impl Moved {
     }
 }
 
-/// Converts an object of version 2 to version 1.
+/// Converts a v2 object to v1.
 pub fn from_v2(object: &mut Json) {
     set(object, "apiVersion", API_VERSION.into());
     let mut others = Vec::new();
@@ -97,7 +97,7 @@ pub fn from_v2(object: &mut Json) {
     }
 }
 
-/// Converts an object of version 1 to version 2. As in Kubernetes, an annotation that is not JSON is dropped.
+/// Converts a v1 object to v2. As in Kubernetes, an annotation that is not JSON is dropped.
 pub fn to_v2(object: &mut Json) {
     set(object, "apiVersion", "autoscaling/v2".into());
     let [metrics, behavior, current, conditions] = [METRICS, BEHAVIOR, CURRENT_METRICS, CONDITIONS].map(|name| {
@@ -137,7 +137,7 @@ fn cpu_percentage(metric: &Json, value_field: &str) -> Option<Json> {
     source[value_field].get("averageUtilization").filter(|_| source["name"] == "cpu").cloned()
 }
 
-/// A metric of version 2 in the form of version 1.
+/// Converts a v2 metric to v1.
 fn flattened(mut metric: Json, part: Part) -> Json {
     for (name, source) in sources(&mut metric) {
         let mut flat = json!({});
@@ -150,7 +150,7 @@ fn flattened(mut metric: Json, part: Part) -> Json {
     metric
 }
 
-/// A metric of version 1 in the form of version 2.
+/// Converts a v1 metric to v2.
 fn nested(mut metric: Json, part: Part) -> Json {
     for (name, flat) in sources(&mut metric) {
         let mut source = json!({});
@@ -162,7 +162,7 @@ fn nested(mut metric: Json, part: Part) -> Json {
         if part == Part::Spec {
             let types = [("averageUtilization", "Utilization"), ("averageValue", "AverageValue"), ("value", "Value")];
             let found = types.into_iter().find(|(field, _)| !source["target"][field].is_null());
-            // Go writes a value of 0 beside the average of an object.
+            // Go writes `value: 0` next to an object metric's average value.
             if found.is_some_and(|(field, _)| field != "value") && source["target"]["value"] == "0" {
                 take(&mut source, "target.value");
             }
@@ -178,7 +178,7 @@ fn sources(metric: &mut Json) -> impl Iterator<Item = (&String, &mut Json)> {
     metric.as_object_mut().into_iter().flatten().filter(|(_, source)| source.is_object())
 }
 
-/// Kubernetes writes the annotation of the behavior with capital letters, as in `ScaleUp`, and with null.
+/// Kubernetes writes the behavior annotation with capitalized keys, such as `ScaleUp`, and with null values.
 fn with_lower_case_keys(value: Json) -> Json {
     let lower = |name: &str| {
         let mut chars = name.chars();

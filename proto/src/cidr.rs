@@ -1,20 +1,20 @@
-//! Parses ranges of addresses, such as `10.42.0.0/16`. The address may have bits beyond the prefix.
+//! Parses CIDR ranges, such as `10.42.0.0/16`. The address may have host bits set.
 //!
 //! The types come from `ipnet`, but its parser would change the meaning of stored objects: it accepts `010.0.0.0/8`,
-//! and refuses `10.0.0.0/008` and `10.0.0.0/+8`.
+//! and rejects `10.0.0.0/008` and `10.0.0.0/+8`.
 
 use std::net::IpAddr;
 
 pub use ipnet::{IpNet, Ipv4Net};
 
-/// Parses a range of IPv4 or IPv6.
+/// Parses an IPv4 or IPv6 range.
 #[must_use]
 pub fn parse(text: &str) -> Option<IpNet> {
     let (address, prefix_bits) = text.split_once('/')?;
     IpNet::new(address.parse().ok()?, prefix_bits.parse().ok()?).ok()
 }
 
-/// Parses a range of IPv4. `None` also for a range of IPv6.
+/// Parses an IPv4 range. Returns `None` for an IPv6 range.
 #[must_use]
 pub fn parse_v4(text: &str) -> Option<Ipv4Net> {
     match parse(text)? {

@@ -1,5 +1,5 @@
-//! Keeps `storageClassName: ""` apart from an absent class. A PVC with an empty class gets no new volume. It waits for
-//! a PersistentVolume with existing data.
+//! Distinguishes `storageClassName: ""` from an absent class. A PVC with an empty class gets no new volume. It waits
+//! for a PersistentVolume with existing data.
 //!
 //! In protobuf, an empty string and an absent one are the same. So the manifest parser sets the field
 //! `emptyStorageClassName`. It also gives the PVC the annotation [`ANNOTATION`], which has the same meaning in
@@ -17,16 +17,16 @@ use crate::{
 /// Kubernetes' older form of `spec.storageClassName`.
 pub const ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
-/// Annotation of a StatefulSet whose PVCs get the empty or annotated class of their templates. Earlier releases gave
-/// such PVCs a built-in directory volume, and StatefulSets from those releases keep getting directories.
+/// Marks a StatefulSet whose PVCs inherit the empty or annotated class of their templates. Earlier releases gave such
+/// PVCs a built-in volume (a directory on a node), and StatefulSets from those releases keep that behavior.
 const STATED_CLASS: &str = "minipod.dev/stated-storage-class";
 
-/// Whether the JSON form of an object is a PVC that states an empty class.
+/// Whether the JSON object is a PVC with an explicitly empty class.
 pub(crate) fn is_stated_empty(kind: Kind, json: &Json) -> bool {
     kind == Kind::PersistentVolumeClaim && json["spec"]["storageClassName"] == ""
 }
 
-/// Reads the spec of an ephemeral volume's PVC, and keeps an empty class.
+/// Deserializes an ephemeral volume's PVC spec, preserving an empty class.
 pub(crate) fn template_spec<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PersistentVolumeClaimSpec>, D::Error> {
     let Some(json) = Option::<Json>::deserialize(from)? else { return Ok(None) };
     let mut spec = PersistentVolumeClaimSpec::deserialize(&json).map_err(D::Error::custom)?;
@@ -34,7 +34,7 @@ pub(crate) fn template_spec<'de, D: Deserializer<'de>>(from: D) -> Result<Option
     Ok(Some(spec))
 }
 
-/// Records in a PVC that its manifest states an empty class.
+/// Records in a PVC that its manifest specifies an empty class.
 pub(crate) fn mark_empty(object: &mut Object) {
     if let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut object.kind {
         claim.metadata.get_or_insert_default().annotations.entry(ANNOTATION.to_owned()).or_default();
@@ -63,7 +63,7 @@ fn set_mark(meta: &mut ObjectMeta, is_marked: bool) {
     meta.annotations.extend(is_marked.then(|| (STATED_CLASS.to_owned(), "true".to_owned())));
 }
 
-/// Null for any other object.
+/// A StatefulSet's JSON content; null for any other kind.
 fn content_of_set(object: &Object) -> Json {
     let set = object.as_document().filter(|document| document.kind_of() == Some(Kind::StatefulSet));
     set.and_then(|set| set.fields().ok()).map_or(Json::Null, Json::Object)
@@ -91,8 +91,8 @@ pub fn adjust_for_set(set: &ObjectMeta, claim: &mut Object) {
     }
 }
 
-/// The empty classes of a PVC, or of the PVC templates of a StatefulSet. They are valid, but such PVCs get no new
-/// volume.
+/// Reports each empty class in a PVC or in a StatefulSet's PVC templates. These are valid, but no volume is provisioned
+/// for such PVCs.
 pub fn problems(object: &Object) -> Vec<Problem> {
     let mut paths = Vec::new();
     if object.as_claim().is_some() && object.meta().annotations.get(ANNOTATION).is_some_and(String::is_empty) {

@@ -1,10 +1,11 @@
-//! The data record of a PersistentVolumeClaim (PVC) of the built-in provisioner: its copies on nodes, its last backup
-//! and its StorageClass settings. Only the API server writes it. It is JSON in an annotation, because older API servers
-//! would drop a status field.
+//! The replication and backup state (*data record*) of a PersistentVolumeClaim (PVC) that the built-in provisioner
+//! backs with a directory on a node: its copies, last backup and StorageClass settings. Only the API server writes it.
+//! It is JSON in an annotation, because older API servers would drop a status field.
 //!
-//! A *standby copy* is an asynchronous replica on a second node, and *promotion* makes it the primary. Each move,
-//! promotion or restore raises the PVC's *epoch*, which is part of the directory name. A node can therefore stage the
-//! next copy or retain an old one without any pod mounting it: the PVC refers to exactly one directory on one node.
+//! A *standby copy* is an asynchronous replica on a second node, and *promotion* makes it the primary. A PVC with a
+//! standby copy has its own *disk*, a btrfs image file. Each move, promotion or restore increments the PVC's *epoch*,
+//! which is part of the directory name. A node can therefore stage the next copy or retain an old one (a *spare*)
+//! without any pod mounting it: the PVC refers to exactly one directory on one node.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,9 @@ use crate::{
 pub const ANNOTATION: &str = "minipod.dev/data";
 /// A new PVC with this annotation gets no empty directory. Its pods wait for a VolumeRestore.
 pub const AWAIT_RESTORE: &str = "minipod.dev/await-restore";
-/// The reason in the condition `DisruptionTarget` of a pod that is evicted so that its data can move or be restored.
+/// The `DisruptionTarget` reason of a pod that is evicted so that its volume can be moved or restored.
 pub const EVICTION_REASON: &str = "ClaimDataChange";
-/// The condition of a PVC whose disk cannot get the requested size.
+/// The condition of a PVC whose disk cannot grow to the requested size.
 pub const RESIZE_ERROR: &str = "NodeResizeError";
 /// A node keeps a replaced or partial copy for this long.
 pub const KEEP_SECONDS: i64 = 24 * 3600;
@@ -38,7 +39,7 @@ pub struct DataRecord {
     pub epoch: u64,
     /// The highest epoch that any attempt has used.
     pub last_epoch: u64,
-    /// The settings of the class when the PVC was created; `None` for a PVC of an earlier release.
+    /// The StorageClass settings when the PVC was created; `None` if an earlier release created it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<Policy>,
     /// Whether the PVC waits for its initial content, see [`AWAIT_RESTORE`].
@@ -47,20 +48,20 @@ pub struct DataRecord {
     /// A lock: while it is set, no pod that uses the PVC is bound or started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
-    /// The uid of the VolumeMove or VolumeRestore that has made the current epoch.
+    /// The uid of the VolumeMove or VolumeRestore that created the current epoch.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub changed_by: String,
-    /// The uid of the last VolumeRestore that has replaced data. An undo covers all PVCs with the same one.
+    /// The uid of the last VolumeRestore that overwrote data. Undoing it covers all PVCs with the same value.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restored_by: String,
-    /// The epoch of the spare copy with that data. Each attempt of an undo adds an epoch to which it may rename the
-    /// copy.
+    /// The epoch of the spare copy that holds the overwritten data. Each undo attempt appends an epoch to which it may
+    /// rename the copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub undo_epochs: Vec<u64>,
     /// Messages about writes lost in promotions that are not yet reported. Each stays until its Event is stored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub untold_losses: Vec<String>,
-    /// The size that the disk of a PVC with a standby copy enforces; `None` until its node has reported it.
+    /// The size limit that the PVC's disk enforces; `None` until its node has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<u64>,
     /// The newest complete standby copy.
@@ -70,10 +71,10 @@ pub struct DataRecord {
     /// stored again only when one of them fails or finds a change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub standby_idle: bool,
-    /// Why the last attempt to sync the standby copy has failed.
+    /// Why the last standby sync failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub standby_problem: String,
-    /// Why the standby copy is not promoted automatically, although the class asks for that.
+    /// Why the standby copy is not promoted automatically, although the class enables automatic failover.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub no_failover: String,
     /// All other copies that nodes may have: partial, replaced or unused ones.
@@ -82,7 +83,7 @@ pub struct DataRecord {
     /// The newest complete backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<LastBackup>,
-    /// Why the last attempt has not saved the PVC, or why its newest backup cannot be restored.
+    /// Why the last attempt to back up the PVC failed, or why its newest backup cannot be restored.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_problem: String,
 }
@@ -102,11 +103,11 @@ pub struct Policy {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StandbyPolicy {
-    /// The wanted maximum age of the copy.
+    /// The copy's target maximum age.
     pub max_age_seconds: u32,
     /// Whether the API server promotes the copy when the PVC's node is lost.
     pub is_automatic: bool,
-    /// It does so only if the copy was at most this old at the node's last heartbeat.
+    /// Automatic promotion requires that the copy was at most this old at the node's last heartbeat.
     pub max_loss_seconds: u32,
 }
 
@@ -132,7 +133,7 @@ pub struct Hold {
     pub by: String,
     /// Its kind and name, such as `volumemove/data`.
     pub object: String,
-    /// The node that gets the data.
+    /// The target node.
     pub node: String,
     /// The PVC's next epoch.
     pub epoch: u64,
@@ -144,9 +145,9 @@ pub struct Hold {
 pub struct Standby {
     /// The node.
     pub node: String,
-    /// The number of the snapshot. PVCs with equal numbers are from one instant.
+    /// The snapshot number. PVCs with the same number were snapshotted at the same instant.
     pub snapshot: u64,
-    /// The copy has every write before this time.
+    /// The copy contains every write before this time.
     pub time: MicroTime,
 }
 
@@ -167,18 +168,18 @@ pub struct Spare {
     pub epoch: u64,
     /// The origin of the copy.
     pub role: Role,
-    /// The node deletes the copy after this time. `None`: only with the PVC, or when a user asks for it.
+    /// The node deletes the copy after this time. `None`: only with the PVC, or on a user's request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Time>,
     /// The remaining retention, in seconds of cluster uptime. The API server counts it down, and `until` is then only a
     /// forecast. `None` without `until`, and in a record that an earlier release has written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remaining_seconds: Option<i64>,
-    /// The path to which the node has renamed a copy that was the PVC's directory; empty before that.
+    /// The new path of a former primary copy; empty until the node has renamed it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// Whether a restore has replaced the copy, and not a move. `None` in a copy of an earlier release, which no
-    /// retention limit deletes.
+    /// Whether a restore, rather than a move, replaced the copy. `None` for a copy from an earlier release, which is
+    /// exempt from retention limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_restore: Option<bool>,
 }
@@ -186,7 +187,7 @@ pub struct Spare {
 /// The origin of a [`Spare`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// A move or a restore has begun it. A second try continues it.
+    /// An unfinished copy from a move or restore. A retry resumes it.
     #[default]
     Partial,
     /// It was to become the PVC's directory, but the change was not committed.
@@ -195,7 +196,7 @@ pub enum Role {
     Replaced,
     /// It was the PVC's directory before a promotion, and may have writes that the PVC lacks.
     SetAside,
-    /// It is a standby copy that is not complete yet, or is not synced any more.
+    /// A standby copy that is still incomplete or is no longer synced.
     Standby,
 }
 
@@ -207,7 +208,7 @@ pub struct LastBackup {
     pub name: String,
     /// The BackupDestination.
     pub destination: String,
-    /// The backup has every write before this time.
+    /// The backup contains every write before this time.
     pub time: Time,
 }
 
@@ -215,7 +216,7 @@ impl Policy {
     /// The names of all parameters.
     pub const PARAMETERS: [&str; 5] = ["failover", "maxAgeSeconds", "maxLossSeconds", "moveOnDrain", "standby"];
 
-    /// Reads the parameters of a class. Ignores those that it does not know.
+    /// Parses StorageClass parameters, ignoring unknown ones.
     ///
     /// # Errors
     /// The first parameter with an invalid value.
@@ -263,7 +264,8 @@ impl DataRecord {
         self.policy?.standby
     }
 
-    /// Whether the PVC's pods run with a lease, so that the standby copy can be promoted without a user.
+    /// Whether the standby copy can be promoted automatically. The PVC's pods then run under a lease, which stops them
+    /// if their node loses contact with the API servers.
     pub fn fails_over(&self) -> bool {
         self.standby_policy().is_some_and(|policy| policy.is_automatic)
     }
@@ -279,7 +281,7 @@ impl DataRecord {
         }
     }
 
-    /// Whether a spare copy is from a change that a restored datastore does not know.
+    /// Whether a spare copy results from a change that was lost when the datastore was restored.
     #[must_use]
     pub fn is_newer(&self, spare: &Spare) -> bool {
         // A failed undo gives old data a higher epoch.
@@ -287,7 +289,7 @@ impl DataRecord {
         has_later_epoch && spare.role == Role::SetAside && spare.until.is_none()
     }
 
-    /// Adds a spare copy, in place of an earlier entry for the same copy.
+    /// Adds a spare copy, replacing any earlier entry for the same copy.
     pub fn add_spare(&mut self, spare: Spare) {
         self.spares.retain(|other| !other.is_same_copy(&spare));
         self.spares.push(spare);
@@ -300,13 +302,13 @@ impl Spare {
         (self.until, self.remaining_seconds) = (Some(now.plus_seconds(seconds)), Some(seconds));
     }
 
-    /// Whether both entries stand for the same files. A node has only one partial copy of a PVC.
+    /// Whether both entries refer to the same files. A node has only one partial copy of a PVC.
     pub fn is_same_copy(&self, other: &Spare) -> bool {
         self.node == other.node && self.role == other.role && (self.epoch == other.epoch || self.role == Role::Partial)
     }
 }
 
-/// The suffix of the name of a PVC's directory. In epoch 0 it is the PVC's uid, as in earlier releases.
+/// The suffix of a PVC's directory name. In epoch 0 it is the PVC's uid, as in earlier releases.
 pub fn copy_id(uid: &str, epoch: u64) -> String {
     if epoch == 0 { uid.to_owned() } else { format!("{epoch}.{uid}") }
 }
@@ -339,7 +341,7 @@ impl PersistentVolumeClaim {
         self.meta_mut().annotations.insert(ANNOTATION.to_owned(), text);
     }
 
-    /// Gives the record that admission has written into a new PVC the PVC's final uid.
+    /// Writes a new PVC's final uid into the record that admission created.
     pub fn adopt_data(&mut self) {
         if let Some(record) = self.data_of_any_uid() {
             self.set_data(record);
@@ -357,7 +359,7 @@ impl PersistentVolumeClaim {
         size.and_then(|size| u64::try_from(size.value_ceil()).ok()).unwrap_or(0)
     }
 
-    /// The size that the PVC's directory has. It differs from the requested size until a disk has grown.
+    /// The volume's actual capacity. It differs from the requested size until a disk has grown.
     pub fn capacity_bytes(&self) -> u64 {
         self.data().disk_bytes.unwrap_or_else(|| self.size_bytes())
     }
@@ -370,14 +372,14 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// The size of a disk for a copy of the PVC. A lost PVC has no disk that could grow first, so it gets the requested
-    /// size, unless that size has failed already.
+    /// The disk size for a new copy of the PVC. A lost PVC has no disk to expand first, so it gets the requested size,
+    /// unless resizing to it has already failed.
     pub fn new_disk_bytes(&self) -> u64 {
         let may_grow = self.is_lost() && self.resize_problem().is_none();
         self.capacity_bytes().max(if may_grow { self.size_bytes() } else { 0 })
     }
 
-    /// Why the PVC cannot get the size that it requests now.
+    /// Why the PVC cannot be resized to its current request.
     pub fn resize_problem(&self) -> Option<&str> {
         let status = self.status.as_ref()?;
         let tried = status.allocated_resources.get(claims::STORAGE).map(String::as_str);

@@ -2,7 +2,9 @@
 //!
 //! Each operation ([`Work`]) uses its own tunnel, a gRPC stream. Commands from the API server ([`Order`]) and the
 //! agent's [`Report`]s are JSON in `claimWork` frames. Volume data travels in `data` frames, which the API server
-//! forwards between nodes. The module `claim_data` explains epochs and standby copies.
+//! forwards between nodes. A PVC's data is a directory on a node. Its *epoch* is a generation number that each move,
+//! promotion or restore increments. *Sealing* turns a finished copy into the directory for an epoch. A *standby copy*
+//! is an asynchronous replica on a second node, and a PVC that has one is stored on its own *disk*, a btrfs image file.
 #![allow(missing_docs, reason = "the variants describe their fields")]
 
 use std::collections::BTreeMap;
@@ -16,7 +18,7 @@ use crate::{
     v1::PersistentVolumeClaim,
 };
 
-/// Maximum size of a `data` frame of this work. Large frames cost less processor time.
+/// Maximum size of a `data` frame. Large frames cost less CPU time.
 pub const FRAME_BYTES: usize = 256 << 10;
 
 /// In every release, the error of a backup that exceeds its maximum pod freeze time contains this text.
@@ -58,7 +60,7 @@ impl CopyName {
     }
 }
 
-/// A password. Logs do not show it.
+/// A password, which is redacted in logs.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password(pub String);
 
@@ -76,17 +78,18 @@ pub enum Work {
     Send { claim: CopyName },
     /// Receives the passes into the node's partial copy. [`Order::Seal`] comes before the last pass.
     Receive { claim: CopyName },
-    /// Creates snapshots of disks at one instant, and reports [`Report::Snapshots`] with their number. Of the earlier
-    /// snapshots only the `recorded` one and the newest stay.
+    /// Snapshots the disks at the same instant, and reports the snapshot number in [`Report::Snapshots`]. Keeps only
+    /// two earlier snapshots: the newest, and the one that the API server has `recorded`.
     Snapshot { claims: Vec<CopyName>, recorded: u64 },
-    /// Sends a snapshot, as the difference to the newest of `bases` that the node has too.
+    /// Sends a snapshot as a delta against the newest of `bases` that this node also has.
     SendSnapshot { claim: CopyName, snapshot: u64, bases: Vec<u64> },
-    /// Reports [`Report::Snapshots`] with those that the node has, and receives one more until [`Order::EndOfData`].
-    /// Of the earlier snapshots only the `recorded` one and the newest stay.
+    /// Lists the node's snapshots in [`Report::Snapshots`], then receives a new one until [`Order::EndOfData`]. Keeps
+    /// only two earlier snapshots: the newest and the `recorded` one.
     ReceiveSnapshot { claim: CopyName, snapshot: u64, recorded: u64 },
-    /// Makes a snapshot of the standby copy the directory of the epoch `next_epoch`. Reports [`Report::Sealed`].
+    /// Turns a snapshot of the standby copy into the directory for `next_epoch`. Reports [`Report::Sealed`].
     Promote { claim: CopyName, snapshot: u64, next_epoch: u64 },
-    /// Saves PVCs from one instant in the repository at the other end of the tunnel. Reports [`Report::Saved`].
+    /// Writes a point-in-time backup of the PVCs to the repository at the other end of the tunnel. Reports
+    /// [`Report::Saved`].
     Backup { claims: Vec<BackupSource>, backup: String, password: Password, max_pause_ms: u64 },
     /// Restores the PVC `source` of a snapshot into the node's partial copy. Reports [`Report::Passed`], and waits for
     /// [`Order::Seal`].
@@ -95,14 +98,14 @@ pub enum Work {
     ServeDirectory { path: String },
     /// Renames a directory that is no longer the PVC's, and reports its new path in [`Report::Sealed`].
     Retire { claim: CopyName },
-    /// Deletes a spare copy. `present_epoch` is the PVC's; `None` if the PVC is deleted.
+    /// Deletes a copy that no pod mounts. `present_epoch` is the PVC's current epoch, or `None` if the PVC is deleted.
     Remove { claim: CopyName, role: Role, present_epoch: Option<u64> },
-    /// Lets the PVC's disk grow to its `disk_bytes`.
+    /// Expands the PVC's disk to its `disk_bytes`.
     Grow { claim: CopyName },
     /// Finds a replaced copy, which has one of these epochs, and makes it the directory of `next_epoch`. Without
     /// `next_epoch` it renames nothing. Reports [`Report::Sealed`].
     Revive { claim: CopyName, epochs: Vec<u64>, next_epoch: Option<u64> },
-    /// Finds or pulls an image as the start of a pod would. FAILED_PRECONDITION says why the pod could not get it.
+    /// Finds or pulls an image as pod startup would. FAILED_PRECONDITION says why the pod could not get it.
     ProvideImage(WantedImage),
     /// Syncs the PVC's disk, compares the volume with its recorded snapshot, and reports [`Report::Compared`]. If they
     /// are equal, older snapshots are deleted.
@@ -110,7 +113,7 @@ pub enum Work {
     /// Reports [`Report::Standby`]. `current_at_ms` is a time at which the volume was equal to the recorded `snapshot`:
     /// the agent keeps it in memory, and deletes older snapshots. Without that time it changes nothing.
     CheckStandby { claim: CopyName, snapshot: u64, current_at_ms: Option<i64> },
-    /// Reads the whole standby copy from the node's disk, checks its checksums, and reports [`Report::Verified`].
+    /// Reads the whole standby copy from the node's disk, verifies its checksums, and reports [`Report::Verified`].
     VerifyStandby { claim: CopyName },
 }
 
@@ -131,7 +134,7 @@ pub struct BackupSource {
     pub claim: CopyName,
     /// The PVC's snapshot in an earlier backup, whose unchanged files need not be read.
     pub parent: Option<String>,
-    /// The patterns of the paths that the backup leaves out.
+    /// Path patterns to exclude from the backup.
     pub exclude: Vec<String>,
 }
 
@@ -153,7 +156,7 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
     Inspected(Inspection),
-    /// The bytes of the current pass that are done.
+    /// Bytes completed in the current pass.
     Progress {
         bytes: u64,
     },
@@ -164,13 +167,13 @@ pub enum Report {
         path: String,
     },
     Snapshots(Vec<u64>),
-    /// The backup has every write before `time_ms`. The snapshots are in the order of the operation's PVCs.
+    /// The backup contains every write before `time_ms`. The snapshots are in the order of the operation's PVCs.
     Saved {
         time_ms: i64,
         snapshots: Vec<SavedClaim>,
     },
-    /// A restore has found corruption in the repository, and its error follows. `part` is the first byte of the bad
-    /// pack's id, if a pack is the cause.
+    /// A restore has found corruption in the repository, and its error follows. `part` is the first byte of the corrupt
+    /// restic pack's id, if a pack is the cause.
     Damaged {
         part: Option<u8>,
     },
@@ -189,20 +192,21 @@ pub enum Report {
 pub struct StandbyState {
     /// The complete snapshots, in ascending order.
     pub snapshots: Vec<u64>,
-    /// The last time that [`Work::CheckStandby`] has given for the requested snapshot since the agent started.
+    /// The latest timestamp that [`Work::CheckStandby`] has supplied for the requested snapshot since the agent
+    /// started.
     pub current_at_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inspection {
-    /// The free bytes of the disk with the PVCs.
+    /// Free space on the file system that holds the PVCs.
     pub free_bytes: u64,
-    /// Why the node cannot have PVCs with a standby copy.
+    /// Why the node cannot host PVCs with a standby copy.
     pub why_no_disks: Option<String>,
     /// In the order of the operation's PVCs.
     pub claims: Vec<InspectedClaim>,
-    /// The newest complete snapshot that the node's standby copies of all these PVCs have.
+    /// The newest complete snapshot common to the node's standby copies of all these PVCs.
     pub newest_snapshot: Option<u64>,
 }
 
@@ -210,15 +214,14 @@ pub struct Inspection {
 #[serde(default)]
 pub struct InspectedClaim {
     pub exists: bool,
-    /// Whether a pod that has not terminated has the directory.
+    /// Whether a pod that has not terminated uses the directory.
     pub is_used: bool,
-    /// The amount of data. Without the directory, that of the node's partial copy or standby disk.
+    /// The data size. If the directory does not exist, the size of the node's partial copy or standby disk.
     pub bytes: u64,
     pub files: u64,
     /// Whether the measurement has seen all files.
     pub is_complete: bool,
-    /// The size that the PVC's disk enforces; `bytes` then is the amount that counts against it. An earlier agent
-    /// reports none.
+    /// The limit that the PVC's disk enforces; `bytes` is then the usage counted against it. Older agents omit this.
     pub limit_bytes: Option<u64>,
 }
 
@@ -228,12 +231,12 @@ pub struct SavedClaim {
     pub snapshot: String,
     pub bytes: u64,
     pub files: u64,
-    /// The space that a restore needs: without holes, and with each hard link once. An earlier agent reports none.
+    /// The space that a restore needs, excluding sparse holes and counting hard links once. Older agents omit this.
     pub disk_bytes: Option<u64>,
 }
 
-/// The size of the file that holds a PVC with a standby copy. A snapshot can keep as much again as the PVC has, and
-/// btrfs needs space for its metadata.
+/// The image file size for a PVC with a standby copy. A snapshot can double the space used, and btrfs needs more for
+/// its metadata.
 pub fn disk_file_bytes(claim_bytes: u64) -> u64 {
     claim_bytes.saturating_mul(2).saturating_add(256 << 20)
 }
@@ -243,7 +246,7 @@ pub fn encode(message: &impl Serialize) -> Bytes {
 }
 
 /// # Errors
-/// When the other side is of a later release.
+/// The peer runs a newer release.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, tonic::Status> {
     let unknown = |_| tonic::Status::unimplemented("unknown message about a claim's data: upgrade servers and agents");
     serde_json::from_slice(bytes).map_err(unknown)

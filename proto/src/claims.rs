@@ -1,5 +1,6 @@
-//! Constants and accessors for PersistentVolumeClaims (PVCs). A PVC of the built-in class is backed by a directory on
-//! the node of the first pod that uses it. Any other PVC is bound to a PersistentVolume.
+//! Constants and accessors for PersistentVolumeClaims (PVCs). minipod's built-in provisioner (`own` in method names)
+//! backs a PVC with a directory on the node of the first pod that uses it. The PVC's `data()` is its replication and
+//! backup state, not the volume's contents. Any other PVC is bound to a PersistentVolume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +9,12 @@ use crate::{
     v1::{PersistentVolumeClaim, Pod, TypedLocalObjectReference, TypedObjectReference, Volume},
 };
 
-/// Annotation of a PVC: the name of the node that has its directory. Only the API server writes it then. In any other
-/// PVC it names the node for which a provisioner makes the volume, and the provisioner may remove it.
+/// PVC annotation with a node name. For a directory-backed PVC, this node holds the directory, and only the API server
+/// writes the annotation. For any other PVC, it is the node to provision the volume for, and the provisioner may remove
+/// it.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Annotation of a bound PVC: the state of its [`Directory`]. Only the API server writes it. It is not a field of the
-/// status, because API servers of earlier versions would drop such a field.
+/// Annotation of a bound PVC: the state of its [`Directory`]. Only the API server writes it. It is not a status field,
+/// because older API servers would drop such a field.
 pub const DIRECTORY: &str = "minipod.dev/directory";
 /// Values of [`DIRECTORY`] that are not paths.
 const NOT_MADE: &str = "not-made-yet";
@@ -24,17 +26,17 @@ pub const PENDING: &str = "Pending";
 pub const BOUND: &str = "Bound";
 /// The phase of a PVC whose directory, node or PersistentVolume is gone.
 pub const LOST: &str = "Lost";
-/// Maximum number of characters of the PVC's name in the name of its directory. A file name has at most 255 bytes, and
-/// the PVC's name alone may have 253.
+/// How many characters of a PVC's name appear in its directory name. File names are limited to 255 bytes, and the PVC
+/// name alone may take 253.
 const NAME_CHARS: usize = 128;
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
-/// The finalizer of each new PVC. The API server removes it from a deleted PVC that no pod uses. The deletion of a PVC
-/// without it waits for the pods too.
+/// The finalizer on every new PVC. The API server removes it from a deleted PVC once no pod uses it. Deletion waits for
+/// the pods even without the finalizer.
 pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// Access mode: any number of pods may use the PVC, all on one node.
 pub const ONE_NODE: &str = "ReadWriteOnce";
-/// Access mode: one pod of the whole cluster may use the PVC. The next pod waits until that pod has terminated.
+/// Access mode: one pod in the whole cluster may use the PVC. The next pod waits until that pod has terminated.
 pub const ONE_POD: &str = "ReadWriteOncePod";
 /// The access modes with which several nodes may use a volume at once.
 pub const MANY_NODES: [&str; 2] = ["ReadOnlyMany", "ReadWriteMany"];
@@ -44,7 +46,7 @@ pub const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", ONE_NODE, 
 pub const PROVISIONER: &str = "minipod.dev/local-path";
 /// The built-in storage class. k3s uses the same name for directories on a node.
 pub const CLASS: &str = "local-path";
-/// The default volume mode, and the only one of a directory.
+/// The default volume mode, and the only one that a directory supports.
 pub const FILESYSTEM: &str = "Filesystem";
 /// Name of the resource that a PVC requests: its size.
 pub const STORAGE: &str = "storage";
@@ -52,9 +54,9 @@ pub const STORAGE: &str = "storage";
 /// The recorded state of a PVC's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directory<'a> {
-    /// The PVC has no node, or an API server of an earlier version has bound it.
+    /// The PVC has no node, or an older API server bound it.
     Unknown,
-    /// Nothing shows yet that the node has made the directory.
+    /// There is no evidence yet that the node has created the directory.
     NotMade,
     /// The PVC has had a directory, or may have had one, but no node has reported its path.
     Made,
@@ -62,8 +64,8 @@ pub enum Directory<'a> {
     At(&'a str),
 }
 
-/// The name of a PVC's directory. `uid` is a [`claim_data::copy_id`]. It alone would be unique. The namespace and the
-/// name help people to find the directory. None of them can contain an underscore.
+/// The name of a PVC's directory. `uid` is a [`claim_data::copy_id`], which is unique by itself; the namespace and name
+/// help people find the directory. None of the parts can contain an underscore.
 pub fn directory_name(namespace: &str, name: &str, uid: &str) -> String {
     format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>())
 }
@@ -78,7 +80,7 @@ pub fn lost(claim: &str, node: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is Lost: node {node} is gone, or no longer has the claim's directory")
 }
 
-/// The name of the PVC of a volume of the type `persistentVolumeClaim` or `ephemeral`.
+/// The PVC name for a `persistentVolumeClaim` or `ephemeral` volume.
 pub fn of_volume(pod: &Pod, volume: &Volume) -> Option<String> {
     match &volume.persistent_volume_claim {
         Some(source) => Some(source.claim_name.clone()),
@@ -86,12 +88,12 @@ pub fn of_volume(pod: &Pod, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Names of all PVCs of a pod, with those of its ephemeral volumes.
+/// The names of all PVCs that a pod uses, including those of ephemeral volumes.
 pub fn all_of_pod(pod: &Pod) -> BTreeSet<String> {
     pod.spec().volumes.iter().filter_map(|volume| of_volume(pod, volume)).collect()
 }
 
-/// Whether this is the name of the PVC of one of the pod's ephemeral volumes.
+/// Whether the named PVC belongs to one of the pod's ephemeral volumes.
 pub fn is_ephemeral(pod: &Pod, claim: &str) -> bool {
     let name = claim.strip_prefix(pod.name()).and_then(|rest| rest.strip_prefix('-'));
     pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some() && Some(volume.name.as_str()) == name)
@@ -100,7 +102,7 @@ pub fn is_ephemeral(pod: &Pod, claim: &str) -> bool {
 /// Checks that an ephemeral volume does not get a PVC that only happens to have its name.
 ///
 /// # Errors
-/// The message for users, if the pod must not use the PVC.
+/// A user-facing message if the pod must not use the PVC.
 pub fn check_owner(pod: &Pod, claim: &PersistentVolumeClaim) -> Result<(), String> {
     if is_ephemeral(pod, claim.name()) && claim.meta().controller().is_none_or(|owner| owner.uid != pod.uid()) {
         return Err(format!("PVC {} was not created for pod {} (pod is not owner)", claim.key(), pod.key()));
@@ -108,7 +110,7 @@ pub fn check_owner(pod: &Pod, claim: &PersistentVolumeClaim) -> Result<(), Strin
     Ok(())
 }
 
-/// Names of the PVCs that outlive the pod, each once. [`all_of_pod`] has the PVCs of ephemeral volumes too.
+/// The distinct names of the PVCs that outlive the pod. [`all_of_pod`] also includes those of ephemeral volumes.
 pub fn of_pod(pod: &Pod) -> BTreeSet<&str> {
     let sources = pod.spec().volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
     sources.map(|source| source.claim_name.as_str()).collect()
@@ -119,8 +121,7 @@ pub fn size(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.get(STORAGE).map(String::as_str)
 }
 
-/// Error message for a pod that has to wait for a PVC of the access mode [`ONE_POD`]. `pod` is the other pod, which
-/// uses the PVC now.
+/// Error message for a pod that waits because another pod, `pod`, is using a [`ONE_POD`] PVC.
 pub fn taken(claim: &str, pod: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is used by pod {pod:?}, and its access mode {ONE_POD} allows one pod")
 }
@@ -135,7 +136,7 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
     let has_empty_class = spec.empty_storage_class_name.is_some() && spec.storage_class_name.is_empty();
     spec.empty_storage_class_name = has_empty_class.then(String::new);
 
-    // dataSource is the older form of dataSourceRef, and cannot name another namespace.
+    // dataSource is the older form of dataSourceRef, and cannot refer to another namespace.
     match (spec.data_source.clone(), spec.data_source_ref.clone()) {
         (Some(TypedLocalObjectReference { api_group, kind, name }), None) => {
             spec.data_source_ref = Some(TypedObjectReference { api_group, kind, name, namespace: String::new() });
@@ -147,7 +148,7 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
     }
 }
 
-/// The first field of the PVC's spec that a new, empty directory would not satisfy.
+/// The first spec field that a new, empty directory would not satisfy.
 fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let has_other_class = !claim.has_own_provisioner();
@@ -164,7 +165,7 @@ fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
 }
 
 impl PersistentVolumeClaim {
-    /// The storage class. It is empty if the PVC asks for a volume without a class.
+    /// The storage class. It is empty if the PVC requests a volume without a class.
     pub fn class(&self) -> &str {
         match &self.spec {
             Some(spec) if !spec.storage_class_name.is_empty() => &spec.storage_class_name,
@@ -173,8 +174,8 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// Gives a new PVC the class of its annotation [`claim_class::ANNOTATION`], unless the spec has a class. A stored
-    /// PVC's annotation has no effect, because earlier releases gave such PVCs a directory.
+    /// Sets a new PVC's class from [`claim_class::ANNOTATION`], unless the spec has a class. A stored PVC's annotation
+    /// has no effect, because earlier releases gave such PVCs a directory.
     pub fn take_annotated_class(&mut self) {
         let Some(class) = self.meta().annotations.get(claim_class::ANNOTATION).cloned() else { return };
         let spec = self.spec.get_or_insert_default();
@@ -189,7 +190,7 @@ impl PersistentVolumeClaim {
         self.spec.as_ref().map_or("", |spec| &spec.volume_name)
     }
 
-    /// The name of the PersistentVolume that stands for the PVC's directory.
+    /// The name of the PersistentVolume that represents the PVC's directory.
     pub fn own_volume_name(&self) -> String {
         format!("pvc-{}", self.uid())
     }
@@ -205,7 +206,7 @@ impl PersistentVolumeClaim {
         matches!(class, "" | CLASS) || self.data().policy.is_some()
     }
 
-    /// Whether the PVC gets no directory, whatever its spec is.
+    /// Whether the PVC is barred from getting a directory, regardless of its spec.
     pub fn is_barred_from_directory(&self) -> bool {
         self.meta().annotations.get(DIRECTORY).is_some_and(|state| state == NONE)
     }
@@ -215,7 +216,7 @@ impl PersistentVolumeClaim {
         self.meta_mut().annotations.insert(DIRECTORY.to_owned(), NONE.to_owned());
     }
 
-    /// The node for which a PVC that is not a directory gets its PersistentVolume.
+    /// The node for which a PersistentVolume is provisioned. For a directory-backed PVC, use `node` instead.
     pub fn selected_node(&self) -> Option<&str> {
         self.meta().annotations.get(SELECTED_NODE).map(String::as_str).filter(|_| self.is_barred_from_directory())
     }
@@ -273,7 +274,8 @@ impl PersistentVolumeClaim {
         match self.meta().annotations.get(DIRECTORY).map(String::as_str) {
             Some(NOT_MADE) => Directory::NotMade,
             Some(MADE) => Directory::Made,
-            // An earlier API server keeps the annotation of an exported PVC, which then names another PVC's path.
+            // An older API server keeps the annotation when an exported PVC is re-created, so the path may belong to
+            // another PVC.
             Some(path) if is_path_for(path, self.uid()) => Directory::At(path),
             _ => Directory::Unknown,
         }
@@ -284,7 +286,7 @@ impl PersistentVolumeClaim {
         self.status.as_ref().is_some_and(|status| status.phase == LOST)
     }
 
-    /// Whether the PVC's node may make a new, empty directory for it.
+    /// Whether the PVC's node may create a new, empty directory for it.
     pub fn may_get_directory(&self) -> bool {
         self.is_directory() && !self.is_lost() && matches!(self.directory(), Directory::Unknown | Directory::NotMade)
     }
@@ -317,7 +319,8 @@ impl PersistentVolumeClaim {
         self.place(node.as_deref());
     }
 
-    /// Copies the node, the directory, its record and the phase from the stored PVC. No update can change them.
+    /// Copies the node, the directory, the replication and backup state and the phase from the stored PVC. No update
+    /// can change them.
     pub fn keep_place_of(&mut self, stored: &PersistentVolumeClaim) {
         let annotations = &mut self.meta_mut().annotations;
         for name in [DIRECTORY, claim_data::ANNOTATION] {

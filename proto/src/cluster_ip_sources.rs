@@ -1,6 +1,6 @@
-//! The source ranges from which machines outside an encrypted cluster may connect to cluster IPs.
+//! The source ranges from which machines outside a cluster with WireGuard encryption may connect to cluster IPs.
 //!
-//! The setting is an annotation. API servers of earlier releases store it too, so it can be set before an upgrade.
+//! The setting is an annotation. Older API servers store it too, so it can be set before an upgrade.
 
 use crate::{
     cidr::{self, IpNet, Ipv4Net},
@@ -10,7 +10,7 @@ use crate::{
 
 /// The namespace that has the [`ANNOTATION`].
 pub const NAMESPACE: &str = "kube-system";
-/// Its value lists IPv4 ranges or addresses, separated by commas.
+/// A comma-separated list of IPv4 ranges or addresses.
 pub const ANNOTATION: &str = "minipod.dev/cluster-ip-source-ranges";
 
 /// The parsed [`ANNOTATION`].

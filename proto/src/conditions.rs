@@ -1,20 +1,20 @@
 //! Decides who may write each condition of a pod. The writers are the agent on the pod's node, the API server (when it
-//! binds or evicts the pod, or a resize has to wait) and the clients that set readiness gates. No writer changes the
+//! binds or evicts the pod, or defers a resize) and the clients that set readiness gates. No writer changes the
 //! conditions of another writer.
 
 use crate::{disruption::DISRUPTION_TARGET, resize, sleep, v1::PodCondition};
 
-/// Condition of a pod while its containers are killed in order to start all of them again (KEP-5532).
+/// Condition of a pod while its containers are killed in order to restart all of them (KEP-5532).
 pub const ALL_RESTARTING: &str = "AllContainersRestarting";
 
 /// The reason in a node's Ready condition when the node's pods belong to a different cluster than the API server that
 /// it is connected to.
 pub const OTHER_CLUSTER: &str = "OtherCluster";
 
-/// The annotation of a node whose pod addresses are outside of the cluster's range. Its value is that range.
+/// Annotation on a node whose pod CIDR is outside the cluster CIDR. Its value is the cluster CIDR.
 pub const OUTSIDE_OF_RANGE: &str = "minipod.dev/outside-of-range";
 
-/// The message of a node's condition Ready The reason [`OTHER_CLUSTER`].
+/// The message in a node's Ready condition for the reason [`OTHER_CLUSTER`].
 #[must_use]
 pub fn of_other_cluster(node: &str) -> String {
     format!(
@@ -23,7 +23,8 @@ pub fn of_other_cluster(node: &str) -> String {
     )
 }
 
-/// Conditions of a pod that only its node writes. If a report lacks one of them, the condition no longer holds.
+/// Pod conditions that only the node writes. The `sleep` condition marks an idle pod. If a report omits one of
+/// them, the condition no longer holds.
 const NODE_OWNED: [&str; 7] = [
     "PodReadyToStartContainers",
     "Initialized",
@@ -41,8 +42,8 @@ pub fn is_for_node(kind: &str) -> bool {
     NODE_OWNED.contains(&kind) || kind == DISRUPTION_TARGET
 }
 
-/// A pod's conditions after a report of its node. The node's own conditions come from the report. All other conditions
-/// stay as they are stored, because the agent may have reported an old copy of them.
+/// Merges a node's status report into a pod's conditions. The node's own conditions come from the report. All other
+/// conditions stay as they are stored, because the agent may have reported a stale copy of them.
 #[must_use]
 pub fn after_report(stored: &[PodCondition], mut reported: Vec<PodCondition>) -> Vec<PodCondition> {
     reported.retain(|condition| is_for_node(&condition.r#type));
@@ -70,12 +71,12 @@ mod tests {
 
         for (stored, reported, after) in [
             ("PodScheduled=True", "Ready=False", "Ready=False PodScheduled=True"),
-            // The agent has an old copy of a readiness gate, or does not know the gate.
+            // The agent has a stale copy of a readiness gate, or does not know the gate.
             ("Ready=False example.com/up=True", "Ready=True example.com/up=False", "Ready=True example.com/up=True"),
             ("example.com/up=True", "Ready=False", "Ready=False example.com/up=True"),
             // The report repeats conditions of other writers that are no longer stored. They do not come back.
             ("", "Ready=True example.com/up=True PodResizePending=True", "Ready=True"),
-            // The report lacks conditions of the node. They no longer hold.
+            // The report omits node-owned conditions, so they are removed.
             ("PodResizeInProgress=True AllContainersRestarting=True Ready=True", "Ready=True", "Ready=True"),
             // Both the API server and the node write this condition.
             ("DisruptionTarget=True", "Ready=True", "Ready=True DisruptionTarget=True"),

@@ -1,12 +1,12 @@
 //! Container ids. Each run of a container has its own id, which collectors use to correlate pod status, logs and
-//! metrics.
+//! metrics. Injected sidecars report their runs in `status.helpers`.
 
 use sha2::{Digest, Sha256};
 
 use crate::Resource;
 use crate::v1::{ContainerStatus, Pod};
 
-/// The beginning of an id in a pod's status.
+/// The id prefix in a pod's status.
 pub const SCHEME: &str = "minipod://";
 
 /// The form of an id.
@@ -14,12 +14,13 @@ pub const SCHEME: &str = "minipod://";
 pub enum IdForm {
     /// 64 hexadecimal digits, as in other runtimes.
     Digest,
-    /// `UID/NAME/ATTEMPT`. A run that an earlier agent has started keeps this form.
+    /// `UID/NAME/ATTEMPT`. A run that an older agent started keeps this form.
     Path,
 }
 
 impl IdForm {
-    /// The id without [`SCHEME`]. For an injected sidecar, `name` is its versioned container name.
+    /// The id without [`SCHEME`]. For an injected sidecar, `name` is its container name on the node, which differs for
+    /// each version.
     pub fn id(self, pod_uid: &str, name: &str, attempt: impl std::fmt::Display) -> String {
         let path = format!("{pod_uid}/{name}/{attempt}");
         match self {
@@ -29,13 +30,14 @@ impl IdForm {
     }
 }
 
-/// The container's name on the node and the number of its run, if the id has the form [`IdForm::Path`].
+/// The container's name on the node and its run number, if the id has the form [`IdForm::Path`].
 pub fn split_path(id: &str) -> Option<(&str, i32)> {
     let (rest, attempt) = id.strip_prefix(SCHEME)?.rsplit_once('/')?;
     Some((rest.rsplit_once('/')?.1, attempt.parse().ok()?))
 }
 
-/// The name on the node and the number of the run that a status of this pod describes. `None` before the first run.
+/// The container's name on the node and its run number, for one of the pod's container statuses. `None` before the
+/// first run.
 pub fn run_of<'a>(pod: &'a Pod, status: &'a ContainerStatus) -> Option<(&'a str, i32)> {
     split_path(&status.container_id).or_else(|| {
         let id = status.container_id.strip_prefix(SCHEME)?;

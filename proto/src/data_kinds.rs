@@ -1,5 +1,9 @@
-//! The kinds with which users move, back up and restore the data of PVCs, as Rust types.
-//! `libs/kube-schema/own/volumes.proto` describes each field.
+//! Rust types for the kinds that move, back up and restore PVC data. `libs/kube-schema/own/volumes.proto` describes
+//! each field.
+//!
+//! A *plan* specifies what to back up and when. A *destination* is a node directory or S3 bucket with one backup
+//! repository per namespace and one for the cluster, and *care* is its daily maintenance. A move can also *promote* a
+//! PVC's *standby* copy, an asynchronous replica on a second node.
 #![allow(missing_docs, reason = "volumes.proto describes the fields")]
 
 use std::collections::BTreeMap;
@@ -30,20 +34,20 @@ pub const DEFAULT_KEEP: u32 = 7;
 pub const MAX_KEEP: u32 = 10_000;
 pub const MAX_PAUSE_SECONDS: u32 = 3_600;
 pub const MAX_HOOK_SECONDS: u32 = 86_400;
-/// The upper limit of each list of hooks.
+/// The maximum length of each hook list.
 pub const MAX_HOOKS: usize = 100;
-/// The namespace of the Secrets of all destinations.
+/// The namespace that holds every destination's Secrets.
 pub const SECRETS_NAMESPACE: &str = "kube-system";
-/// The key of the password in the Secret [`password_secret`].
+/// The password's key in the Secret [`password_secret`].
 pub const PASSWORD_KEY: &str = "password";
-/// The key in that Secret with the passwords of single namespaces, one per line. A destination that has this key and no
-/// [`PASSWORD_KEY`] is read-only, and restores only those namespaces.
+/// The key in that Secret with the passwords of individual namespaces, one per line. A destination that has this key
+/// and no [`PASSWORD_KEY`] is read-only, and restores only those namespaces.
 pub const NAMESPACE_PASSWORDS_KEY: &str = "namespace-passwords";
 /// The keys in the Secret of an S3 destination. The last one is optional.
 pub const S3_KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "ca.crt"];
-/// An additional optional key in that Secret, for temporary keys.
+/// An additional optional key in that Secret, for temporary credentials.
 pub const S3_TOKEN_KEY: &str = "AWS_SESSION_TOKEN";
-/// The files of a backup: a namespace's objects as JSON, one a line, and the cluster's datastore, keys and passwords.
+/// The files of a backup: a namespace's objects as JSON, one per line, and the cluster's datastore, keys and passwords.
 pub const OBJECTS_FILE: &str = "objects.jsonl";
 pub const STORE_FILE: &str = "store.db";
 pub const KEYS_FILE: &str = "store.db.keys";
@@ -54,13 +58,13 @@ pub fn password_secret(destination: &str) -> String {
     format!("backup-password-{destination}")
 }
 
-/// The destination with this name, among all of the cluster. The name `default` also stands for the only destination,
-/// because a tenant may lack permission to list the destinations.
+/// Finds a destination by name. If the cluster has only one, `default` also matches it, because a tenant may lack
+/// permission to list destinations.
 pub fn find_destination<'a, T>(all: &'a [T], name: &str, name_of: impl Fn(&T) -> &str) -> Option<&'a T> {
     all.iter().find(|destination| name_of(destination) == name || (name == "default" && all.len() == 1))
 }
 
-/// The option of `minictl backup` that names a namespace, or the cluster for the empty one.
+/// The `minictl backup` flag that selects a namespace, or the whole cluster if `namespace` is empty.
 pub fn scope_option(namespace: &str) -> String {
     if namespace.is_empty() { "--cluster".to_owned() } else { format!("-n {namespace}") }
 }
@@ -75,7 +79,7 @@ pub struct Typed<Spec, Status> {
 }
 
 impl<Spec: DeserializeOwned + Default, Status: DeserializeOwned + Default> Typed<Spec, Status> {
-    /// `None` if the object is not a valid document.
+    /// `None` unless the object has valid JSON content for this type.
     pub fn read(object: &Object) -> Option<Self> {
         object.as_document()?.read().ok()
     }
@@ -156,7 +160,7 @@ pub struct Progress {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The work has not begun, or waits for something that the message names.
+    /// The operation has not started or is blocked; the message says why.
     #[default]
     Waiting,
     Copying,
@@ -192,7 +196,7 @@ pub struct DestinationSpec {
 }
 
 impl DestinationSpec {
-    /// Whether the plans of a namespace may write here. The empty namespace stands for the cluster.
+    /// Whether a namespace's plans may write here. An empty namespace means the cluster.
     pub fn admits(&self, namespace: &str) -> bool {
         namespace.is_empty() || self.namespaces.is_empty() || self.namespaces.iter().any(|name| name == namespace)
     }
@@ -210,24 +214,25 @@ pub struct CareRecord {
     /// When maintenance last verified part of the stored data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
-    /// The stored files are in 256 parts, by the first byte of their hash. The next maintenance run begins with this
-    /// part.
+    /// The stored files are divided into 256 parts by the first byte of their hash. The next maintenance run begins
+    /// with this part.
     pub next_part: u8,
     /// For each repository whose maintenance has failed, the number of parts before `next_part` that are not read yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unread_parts: BTreeMap<String, u16>,
     /// The size of all repositories at the last maintenance run.
     pub used_bytes: u64,
-    /// Why the last maintenance run has failed.
+    /// Why the last maintenance run failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
-    /// For each repository with damage, a sentence that names the backups. The empty key is the cluster's repository.
+    /// For each damaged repository, a message that lists the affected backups. The empty key is the cluster's
+    /// repository.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damage: BTreeMap<String, String>,
 }
 
 impl BackupDestination {
-    /// The destination's record; an empty one if it has none.
+    /// The destination's maintenance record; empty if it has none.
     pub fn care(&self) -> CareRecord {
         let record = self.metadata.annotations.get(CARE).and_then(|json| serde_json::from_str::<CareRecord>(json).ok());
         record.filter(|record| record.uid == self.metadata.uid).unwrap_or_default()
@@ -297,18 +302,18 @@ pub struct Exclusion {
 }
 
 impl PlanSpec {
-    /// The exclusions that concern a PVC. The empty PVC stands for the whole namespace.
+    /// The exclusions that apply to a PVC, or to the whole namespace if `claim` is empty.
     fn exclusions<'a>(&'a self, namespace: &'a str, claim: &'a str) -> impl Iterator<Item = &'a Exclusion> {
         let fits = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
         self.exclude.iter().filter(move |rule| fits(&rule.namespace, namespace) && fits(&rule.claim, claim))
     }
 
-    /// Whether the plan leaves out all data of a PVC. The empty PVC stands for the whole namespace.
+    /// Whether the plan excludes an entire PVC, or the whole namespace if `claim` is empty.
     pub fn excludes(&self, namespace: &str, claim: &str) -> bool {
         self.exclusions(namespace, claim).any(|rule| rule.path.is_empty())
     }
 
-    /// The patterns of the paths that the plan leaves out of a PVC.
+    /// The path patterns that the plan excludes from a PVC.
     pub fn excluded_paths(&self, namespace: &str, claim: &str) -> Vec<String> {
         self.exclusions(namespace, claim).map(|rule| rule.path.clone()).filter(|path| !path.is_empty()).collect()
     }
@@ -367,7 +372,7 @@ pub struct PlanStatus {
 pub struct Author {
     pub name: String,
     pub groups: Vec<String>,
-    /// The uid of a service account. Another account of the same name is another author.
+    /// The uid, for a service account. A re-created account with the same name is a different author.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uid: String,
 }
@@ -389,7 +394,7 @@ impl BackupPlan {
             && claim.controller().is_none_or(|owner| owner.kind != Kind::Pod.name())
     }
 
-    /// Why the plan cannot use its destination. `all` has the destinations of the cluster.
+    /// Why the plan cannot use its destination. `all` lists the cluster's destinations.
     pub fn destination_obstacle(&self, all: &[BackupDestination]) -> Option<String> {
         let name = &self.spec.destination;
         match find_destination(all, name, |destination| &destination.metadata.name) {
@@ -399,7 +404,7 @@ impl BackupPlan {
         }
     }
 
-    /// The time after which the plan's next backup counts as overdue. `None` for a plan without a running schedule.
+    /// The time after which the plan's next backup counts as overdue. `None` for a plan without an active schedule.
     pub fn overdue_at(&self) -> Option<Time> {
         let due = self.status.due_at.filter(|_| !self.spec.schedule.is_empty() && !self.spec.suspend)?;
         Some(due.plus_seconds(self.spec.overdue_seconds.unwrap_or(3_600).into()))
@@ -418,15 +423,16 @@ impl BackupSummary {
             || self.claims.iter().any(|claim| !claim.damage.is_empty())
     }
 
-    /// Whether the backup has all that its plan asked for, without known damage.
+    /// Whether the backup contains everything its plan specified, with no known damage.
     pub fn is_complete(&self) -> bool {
-        // Earlier releases have only this mark for a backup of the cluster in which a namespace has failed.
+        // In earlier releases, this flag is the only sign that a namespace failed in a cluster backup.
         let lacks_namespace = self.is_partial && self.plan.starts_with(Kind::ClusterBackupPlan.name());
         self.missing.is_empty() && !lacks_namespace && !self.is_damaged()
     }
 }
 
-/// The newest copy of a PVC without known damage, with its backup. `all` has the order of the API server's list.
+/// The newest copy of a PVC without known damage, with its backup. `all` must be in the order that the API server
+/// returned.
 pub fn newest_good_copy<'a>(
     all: &'a [BackupSummary],
     claim: &str,

@@ -24,7 +24,7 @@ fn default_for(key: &str) -> Toleration {
     }
 }
 
-/// Whether a toleration is the default for this key, perhaps with other seconds.
+/// Whether a toleration is the default for this key, ignoring `tolerationSeconds`.
 fn has_default_form(toleration: &Toleration, key: &str) -> bool {
     toleration.key == key && toleration.operator == EXISTS && toleration.effect == NO_EXECUTE
 }
@@ -38,7 +38,7 @@ fn added_positions(spec: &PodSpec) -> [Option<usize>; 2] {
 }
 
 impl PodSpec {
-    /// The tolerations that count: all but the defaults that the API server has added.
+    /// The tolerations in effect: all but the defaults that the API server has added.
     pub fn effective_tolerations(&self) -> impl Iterator<Item = &Toleration> {
         let added = added_positions(self);
         let all = self.tolerations.iter().enumerate();
@@ -46,7 +46,7 @@ impl PodSpec {
     }
 }
 
-/// Gives a new pod each default for which it has no toleration of its own.
+/// Adds each default to a new pod, unless it has its own toleration for that taint.
 pub fn add(spec: &mut PodSpec) {
     for key in KEYS {
         let applies = |one: &Toleration| {
@@ -71,8 +71,8 @@ pub fn remove(spec: &mut PodSpec) {
     }
 }
 
-/// Prepares an update: puts back the defaults that `new` lacks. A default whose seconds were changed counts as
-/// user-specified. `new` must have the additions of `old`.
+/// Prepares an update: restores the defaults that `new` lacks. A default whose seconds were changed counts as
+/// user-specified. `new` must have the same `additions` as `old`.
 pub(crate) fn carry_over(old: &PodSpec, new: &mut PodSpec) {
     for (key, position) in KEYS.into_iter().zip(added_positions(old)) {
         let Some(position) = position else { continue };
@@ -94,7 +94,7 @@ pub(crate) fn carry_over(old: &PodSpec, new: &mut PodSpec) {
 mod tests {
     use super::*;
 
-    /// `KEY` or `KEY=SECONDS` for each toleration. The keys of the defaults lack their prefix.
+    /// Builds a spec from `KEY` or `KEY=SECONDS` entries. The default keys are written without their prefix.
     fn spec(text: &str) -> PodSpec {
         let one = |word: &str| {
             let (key, seconds) = word.split_once('=').unwrap_or((word, ""));
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn default_tolerations_are_in_the_spec_but_have_no_effect() {
         const BOTH: &str = "not-ready=300 unreachable=300";
-        // The pod as it is created, an update, and then all tolerations and the effective ones.
+        // Columns: tolerations at creation, in the update, stored afterwards, and in effect.
         for (created, sent, all, effective) in [
             ("", "", BOTH, ""),
             ("", BOTH, BOTH, ""),

@@ -1,7 +1,8 @@
 //! Fills in the same defaults as Kubernetes when an object is created. All later code can rely on complete objects.
 //!
 //! Applying the defaults a second time changes nothing. The API server sets the values that depend on other objects
-//! (the priority from a PriorityClass) or on the time.
+//! (the priority from a PriorityClass) or on the time. Kinds that are stored as JSON (`Document`) get no field defaults
+//! here.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +18,11 @@ use crate::{
     },
 };
 
-/// The namespace of objects whose manifest names none.
+/// The namespace of objects whose manifest specifies none.
 pub const NAMESPACE: &str = "default";
 /// The key of a label that every namespace has. The label's value is the namespace's name.
 const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
-/// The scheduler of pods whose manifest names none.
+/// The scheduler of pods whose manifest specifies none.
 pub const SCHEDULER: &str = "default-scheduler";
 
 /// Fills in the defaults of any kind of object, including its apiVersion, kind and namespace.
@@ -53,8 +54,8 @@ pub fn apply(object: &mut Object) {
     }
 }
 
-/// Gives a namespace the label with its name, so that selectors can select it by name (KEP-2161). Does nothing while
-/// the namespace has no name. The API server calls this again after it has made a name from generateName.
+/// Labels a namespace with its name, so that selectors can select it by name (KEP-2161). Does nothing while the
+/// namespace has no name. The API server calls this again after generating a name from generateName.
 pub fn label_namespace(namespace: &mut Namespace) {
     if let Some(meta) = namespace.metadata.as_mut().filter(|meta| !meta.name.is_empty()) {
         meta.labels.insert(NAMESPACE_LABEL.to_owned(), meta.name.clone());
@@ -68,7 +69,7 @@ fn apply_secret(secret: &mut Secret) {
     secret.r#type.set_if_unset("Opaque");
 }
 
-/// Pods may use all of a node's capacity, unless the node states a smaller allocatable amount.
+/// Pods may use all of a node's capacity, unless the node reports a smaller allocatable amount.
 fn apply_node_status(status: &mut NodeStatus) {
     for (name, amount) in &status.capacity {
         status.allocatable.entry(name.clone()).or_insert_with(|| amount.clone());
@@ -152,7 +153,7 @@ fn pod_level_requests(spec: &mut PodSpec) {
     requests_from_limits(resources);
 }
 
-/// As in Kubernetes, an amount of CPU is rounded up to whole thousandths.
+/// As in Kubernetes, CPU amounts are rounded up to whole millicores.
 fn round_cpu(resources: &mut ResourceRequirements) {
     for text in [resources.limits.get_mut(CPU), resources.requests.get_mut(CPU)].into_iter().flatten() {
         if let Some(amount) = text.parse::<Quantity>().ok().filter(|it| it.sign() > 0 && !it.is_whole_in(1000)) {
@@ -229,7 +230,7 @@ fn volume(volume: &mut Volume) {
     }
 
     if let Some(template) = volume.ephemeral.as_mut().and_then(|source| source.volume_claim_template.as_mut()) {
-        // Go's clients always send the metadata, and must not change the pod by that.
+        // Go clients always send the metadata, which must not count as a change to the pod.
         template.metadata.get_or_insert_default();
         template.spec.get_or_insert_default().volume_mode.set_if_unset(crate::claims::FILESYSTEM);
     }

@@ -1,3 +1,5 @@
+//! Tests the defaults that are applied to new objects.
+
 use super::*;
 use crate::{
     manifest::{parse, to_yaml},

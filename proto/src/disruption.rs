@@ -1,10 +1,10 @@
-//! Arithmetic of PodDisruptionBudgets (policy/v1). A budget limits how many pods of an application may be unavailable
-//! at the same time because of evictions, preemptions and rollouts of injected sidecars. Pure functions.
+//! Pure calculations for PodDisruptionBudgets (policy/v1). A budget limits how many pods of an application may be
+//! unavailable at the same time because of evictions, preemptions and rollouts of injected sidecars.
 //!
 //! A percentage and `maxUnavailable` refer to the number of *expected* pods. For the pods of a controller such as a
 //! Deployment, the API server takes that number from the controller's replicas. Other pods count as they exist,
 //! including those that are terminating. If nothing replaces such pods after an eviction, `minAvailable: 50%` lets 4
-//! pods become 2, and later 1. For them, only a `minAvailable` that is a number keeps a fixed minimum.
+//! pods become 2, and later 1. For them, only an integer `minAvailable` keeps a fixed minimum.
 
 use std::fmt;
 
@@ -20,12 +20,12 @@ use crate::{
 pub const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 /// Condition of a pod that was chosen for eviction or preemption.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
-/// Default policy for pods that run and are not ready: they may be evicted only while the budget has as many healthy
-/// pods as it needs.
+/// Default policy for running but unready pods: they may be evicted only while the budget has as many healthy pods as
+/// it needs.
 pub const IF_HEALTHY_BUDGET: &str = "IfHealthyBudget";
-/// Policy for pods that run and are not ready: they may always be evicted.
+/// Policy for running but unready pods: they may always be evicted.
 pub const ALWAYS_ALLOW: &str = "AlwaysAllow";
-/// Time for which a recount keeps an entry of `status.disruptedPods`, as in Kubernetes.
+/// How long an entry stays in `status.disruptedPods`, as in Kubernetes.
 const DISRUPTED_S: u64 = 120;
 
 /// A number of pods, or a percentage of them.
@@ -38,10 +38,10 @@ pub enum Amount {
 }
 
 impl Amount {
-    /// Reads `3` or `"25%"`.
+    /// Parses `3` or `"25%"`.
     ///
     /// # Errors
-    /// The value is neither a number from 0 on nor a percentage up to 100%. The error describes the valid values.
+    /// The value is neither a non-negative number nor a percentage up to 100%. The error describes the valid values.
     pub fn read(value: &IntOrString) -> Result<Amount, &'static str> {
         const WANTED: &str = "want a number of pods from 0 on, or a percentage from \"0%\" to \"100%\"";
         match &value.value {
@@ -56,7 +56,7 @@ impl Amount {
         }
     }
 
-    /// The number of pods that this amount means if there are `all` pods.
+    /// Resolves this amount to a pod count, out of `all` pods.
     pub fn of(self, all: i32) -> i32 {
         match self {
             Amount::Count(count) => count,
@@ -117,7 +117,7 @@ pub struct Standing {
     pub allowed: i32,
 }
 
-/// A budget's decision about the eviction of one of its pods.
+/// A budget's decision on evicting one of its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Allowed. The eviction does not reduce the number of healthy pods.
@@ -141,7 +141,7 @@ impl Scope {
     /// namespace.
     ///
     /// # Errors
-    /// The selector is invalid. Validation refuses such a budget.
+    /// The selector is invalid. Validation rejects such a budget.
     pub fn of(budget: &PodDisruptionBudget) -> Result<Scope, SelectorError> {
         let selector = budget.spec().selector.as_ref().map(LabelSelector::from_message).transpose()?;
         Ok(Scope { namespace: crate::Resource::namespace(budget).to_owned(), selector })
@@ -164,18 +164,19 @@ impl Scope {
     }
 }
 
-/// Whether a pod counts as healthy: it is ready, is not terminating, has not terminated, and is not in the observation
-/// period of a sidecar rollout.
+/// Whether a pod counts as healthy: it is ready, is not terminating, has not terminated, and is not being observed
+/// after a sidecar update.
 pub fn is_healthy(pod: &Pod) -> bool {
     pod.condition_true("Ready") && !pod.is_terminating() && !pod.is_terminal() && !is_on_trial(pod)
 }
 
-/// Whether a rollout has updated one of the pod's injected sidecars, and the update may still make the pod unready.
+/// Whether a rollout has just updated one of the pod's injected sidecars (`helpers`), and the update may still make the
+/// pod unready.
 pub fn is_on_trial(pod: &Pod) -> bool {
     pod.spec().current_helpers().any(|sidecar| sidecar.on_trial)
 }
 
-/// Whether a pod may be evicted whatever its budgets say: it is pending, has terminated, or is terminating already.
+/// Whether a pod may be evicted regardless of its budgets: it is pending, has terminated, or is terminating already.
 pub fn goes_freely(pod: &Pod) -> bool {
     pod.is_terminal() || pod.is_terminating() || pod.phase() == crate::Phase::Pending
 }
@@ -219,7 +220,7 @@ impl Standing {
         self
     }
 
-    /// The budget's status with these numbers. The conditions and the disrupted pods that clients have written stay.
+    /// The budget's status with these counts. Preserves the conditions and disrupted pods that clients have written.
     pub fn status(&self, budget: &PodDisruptionBudget, now: Time) -> PodDisruptionBudgetStatus {
         let generation = crate::Resource::meta(budget).generation;
         let PodDisruptionBudgetStatus { mut conditions, mut disrupted_pods, .. } =

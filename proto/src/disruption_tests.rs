@@ -1,3 +1,5 @@
+//! Tests PodDisruptionBudget counts and eviction decisions (`judge`, `Verdict`).
+
 use super::*;
 use crate::Resource;
 
@@ -30,8 +32,8 @@ fn pods(letters: &str) -> Vec<Pod> {
     letters.chars().map(pod).collect()
 }
 
-/// Columns: minAvailable, maxUnavailable, policy and pods; then expected/healthy/desired/allowed; then the decisions
-/// about a ready pod, one that is not ready, and a pending one.
+/// The expected budget state (`Standing`) for each case. Columns: minAvailable, maxUnavailable, policy and pods; then
+/// expected/healthy/desired/allowed; then the eviction decisions for a ready, an unready and a pending pod.
 const STANDINGS: &str = "
     2     -     -            rrr    3/3/2/1   counts  free    free
     2     -     -            rr     2/2/2/0   refused free    free

@@ -42,7 +42,7 @@ impl Document {
         Ok(Document { api_version, kind, metadata, content, collection: String::new() })
     }
 
-    /// Creates a document from a type that has the JSON form of the object.
+    /// Creates a document from any type that serializes to the object's JSON.
     ///
     /// # Errors
     /// The value cannot be written as JSON, see [`Document::from_json`].
@@ -50,7 +50,7 @@ impl Document {
         Document::from_json(serde_json::to_value(value)?)
     }
 
-    /// Reads the object into a type that has its JSON form.
+    /// Deserializes the object into any type with matching JSON.
     ///
     /// # Errors
     /// The content is invalid, or does not fit the type.
@@ -71,7 +71,7 @@ impl Document {
         serde_json::from_str(&self.content)
     }
 
-    /// The number of contents that [`Document::fields`] has parsed on this thread. Tests use it to limit this work.
+    /// How many times [`Document::fields`] has parsed content on this thread. Tests assert upper bounds on it.
     #[doc(hidden)]
     pub fn parse_count() -> u64 {
         PARSES.get()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Nanoseconds of each unit. Longer names come first, such as `ms` before `m`, because the first match wins.
+/// Nanoseconds per unit. Longer names come first, such as `ms` before `m`, because the first match wins.
 const UNITS: [(&str, u128); 9] = [
     ("ns", 1),
     ("us", 1_000),

@@ -8,7 +8,7 @@ use crate::{
 
 /// The label with which an administrator allows (`true`) or forbids (`false`) a node to be a relay.
 pub const RELAY_LABEL: &str = "minipod.dev/relay";
-/// The default UDP port of a node for WireGuard.
+/// A node's default WireGuard UDP port.
 pub const DEFAULT_PORT: u16 = 7657;
 /// Maximum number of entries in [`NodeNetwork::addresses`].
 pub const MAX_ADDRESSES: usize = 4;
@@ -57,8 +57,8 @@ impl Node {
         self.status().network.as_deref()
     }
 
-    /// Whether the node's agent can encrypt. An API server of an earlier release drops `status.network` when it writes
-    /// a node, and keeps the features.
+    /// Whether the node's agent can encrypt. An older API server drops `status.network` when it writes a node, but
+    /// keeps the declared features.
     #[must_use]
     pub fn can_encrypt(&self) -> bool {
         self.network().is_some() || self.declares(features::ENCRYPTION)
@@ -77,8 +77,8 @@ impl Node {
     }
 }
 
-/// Whether a node may pass on the packets of other nodes: as [`RELAY_LABEL`] says, or else if its machine has an API
-/// server. The role `control-plane` does not count, because a node can give it to itself.
+/// Whether a node may forward other nodes' packets. [`RELAY_LABEL`] decides if it is set; otherwise nodes that also run
+/// an API server are relays. The `control-plane` role is ignored, because a node can assign it to itself.
 #[must_use]
 pub fn is_relay(node: &Node) -> bool {
     match node.meta().labels.get(RELAY_LABEL) {
@@ -93,8 +93,8 @@ pub fn is_absent(node: &Node) -> bool {
     node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some()
 }
 
-/// One word for the paths from a node to the others: `broken`, `plain`, `relayed` or `encrypted`. The first word that
-/// fits counts, and one path is enough for `broken` and `relayed`.
+/// A one-word summary of a node's paths to the other nodes: `broken`, `plain` (unencrypted), `relayed` or `encrypted`.
+/// The first match wins, and a single path is enough for `broken` or `relayed`.
 #[must_use]
 pub fn network_word(node: &Node) -> &'static str {
     if node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "True") {

@@ -11,7 +11,7 @@ pub const KUBELET: &str = "kubelet";
 /// The part of minipod that records an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reporter {
-    /// The agent of a node.
+    /// A node agent.
     Agent,
     /// A scheduler that has not reported its name.
     Scheduler,
@@ -34,8 +34,8 @@ impl Reporter {
         }
     }
 
-    /// The component that does this work in Kubernetes, for an event with this reason about an object of this kind.
-    /// Work that Kubernetes does not have keeps the former name.
+    /// The Kubernetes component that would report an event with this reason for this kind. Events without a Kubernetes
+    /// equivalent keep the former name.
     #[must_use]
     pub fn name(self, kind: Kind, reason: &str) -> &'static str {
         match (self, kind, reason) {

@@ -1,33 +1,34 @@
-//! Feature names that a node agent lists in `status.declaredFeatures`. Those about node failure are in
-//! [`crate::node_loss`].
+//! The features that a node agent, minipod's kubelet, lists in `status.declaredFeatures`. Those about node failure are
+//! in [`crate::node_loss`].
 
-/// The node's agent lists the directories of its PVCs, and creates one only for a PVC that never had one.
+/// The agent lists the directories that back its local PVCs, and creates one only for a PVC that never had one.
 pub const CLAIM_DIRECTORIES: &str = "ClaimDirectories";
-/// The node's agent supports the call `Inspections.Node`.
+/// The agent supports the `Inspections.Node` RPC.
 pub const INSPECTION: &str = "Inspection";
-/// The node's agent adds, replaces and removes the injected sidecars of a running pod.
+/// The agent adds, replaces and removes injected sidecars (`helpers` in the API) in running pods.
 pub const HELPERS: &str = "Helpers";
-/// The node's agent mounts PersistentVolumes, and the volumes `nfs`, `csi` and `ephemeral`.
+/// The agent mounts PersistentVolumes, and `nfs`, `csi` and `ephemeral` volumes.
 pub const PERSISTENT_VOLUMES: &str = "PersistentVolumes";
-/// The node's agent moves, saves and restores the data of PVCs, and knows the epochs of their directories.
+/// The agent moves, backs up and restores PVC data, and understands the generation numbers in PVC directory names.
 pub const CLAIM_WORK: &str = "ClaimWork";
-/// The node's agent runs a gateway while the cluster has routes.
+/// The agent runs the gateway, the built-in reverse proxy, while the cluster has routes.
 pub const GATEWAY: &str = "Gateway";
-/// The node's gateway also listens at the ports that the gateway's Service targets.
+/// The node's gateway also listens on the ports that the gateway's Service targets.
 pub const GATEWAY_SERVICE: &str = "GatewayService";
-/// The node's agent can encrypt the packets between nodes, and reports `status.network`.
+/// The agent can encrypt node-to-node traffic, and reports `status.network`.
 pub const ENCRYPTION: &str = "Encryption";
-/// With encryption, the node's agent closes cluster IPs to other machines, see [`crate::cluster_ip_sources`].
+/// With encryption on, the agent blocks access to cluster IPs from outside machines, see [`crate::cluster_ip_sources`].
 pub const NETWORK_BOUNDARY: &str = "NetworkBoundary";
-/// The node's agent changes `spec.resources` of a running pod. Kubernetes' nodes declare the same name.
+/// The agent changes `spec.resources` of a running pod. Kubernetes' nodes declare the same name.
 pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
-/// The node's agent resizes an init container that is not a sidecar. Kubernetes' nodes declare the same name.
+/// The agent resizes an init container that is not a sidecar. Kubernetes' nodes declare the same name.
 pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers";
-/// The node's agent gives volumes their initial content, see [`crate::fill`].
+/// The agent populates volumes with initial content, see [`crate::fill`].
 pub const FILL_VOLUMES: &str = "FillVolumes";
-/// The node's agent keeps, sends and fetches cluster images.
+/// The agent stores, serves and fetches cluster images: uploaded images that nodes replicate without a registry.
 pub const CLUSTER_IMAGES: &str = "ClusterImages";
-/// The node's agent keeps the logs of deleted pods, see [`crate::kept_logs`].
+/// The agent retains the logs of deleted pods, see [`crate::kept_logs`].
 pub const KEPT_LOGS: &str = "KeptLogs";
-/// The node's agent compares a volume with its snapshot, and checks and verifies standby copies.
+/// The agent compares a volume with its snapshot, and checks and verifies standby copies (volume replicas on a second
+/// node).
 pub const STANDBY_CHECKS: &str = "StandbyChecks";

@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::v1::ObjectMeta;
 
-/// The annotation of a pod. Its value is a JSON object with a [`FillSource`] for each volume's name, such as
-/// `{"data": "Image"}`.
+/// The pod annotation. Its value is a JSON object with a [`FillSource`] for each volume name, such as `{"data":
+/// "Image"}`.
 pub const ANNOTATION: &str = "minipod.dev/fill-volumes";
 
-/// The reason with which the containers of a pod wait for an upload.
+/// The containers' waiting reason until the upload arrives.
 pub const AWAITS_UPLOAD: &str = "AwaitingUpload";
 
 /// The origin of a volume's initial content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum FillSource {
-    /// The files and the owner that the image has at the path where a container mounts the volume.
+    /// Copy the image's files and ownership from the path where a container mounts the volume.
     Image,
     /// A client sends the files, see [`CopyStart::volume`](crate::v1::CopyStart::volume). The pod waits for them.
     Upload,
 }
 
-/// The volumes that a pod wants filled, by their names.
+/// The volumes that a pod wants filled, by name.
 ///
 /// # Errors
-/// A sentence for users, if the annotation has another form.
+/// A user-facing message if the annotation is malformed.
 pub fn wanted(pod: &ObjectMeta) -> Result<BTreeMap<String, FillSource>, String> {
     let Some(text) = pod.annotations.get(ANNOTATION) else { return Ok(BTreeMap::new()) };
     serde_json::from_str(text)

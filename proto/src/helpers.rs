@@ -1,9 +1,10 @@
 //! Injected sidecars: the containers that a pod gets from [Sidecar objects](crate::sidecars). Public names call them
 //! `helpers`.
 //!
-//! `spec.helpers` lists every *version* of an injected sidecar that may be running. Kubernetes clients do not know that
-//! field, so [`show`] mirrors the current versions into `initContainers` and `volumes`, and lists these copies in
-//! [`ANNOTATION`].
+//! `spec.helpers` lists every *version* of an injected sidecar that may be running. Each version has its own container
+//! name on the node (its *run name*), so two can overlap during an update (a *handover*). Kubernetes clients do not
+//! know that field, so [`show`] mirrors the current versions into `initContainers` and `volumes`, and lists these
+//! copies in [`ANNOTATION`].
 
 use std::collections::BTreeSet;
 
@@ -15,9 +16,9 @@ use crate::{
     v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
 };
 
-/// The annotation of a pod that lists its injected sidecars, as JSON.
+/// The pod annotation that lists its injected sidecars, as JSON.
 pub const ANNOTATION: &str = "minipod.dev/sidecars";
-/// The reason in the status of a version whose turn to start has not come.
+/// The status reason of a version that is waiting for its turn to start.
 pub const POD_INITIALIZING: &str = "PodInitializing";
 /// The reason of a version that the node is preparing or starting.
 pub const CREATING: &str = "ContainerCreating";
@@ -27,7 +28,7 @@ pub const HANDING_OVER: &str = "HandingOver";
 /// The role of an injected sidecar's version during an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The version that shall run.
+    /// The desired version.
     Current,
     /// Runs until the current version takes over.
     Predecessor,
@@ -72,7 +73,8 @@ impl PodHelper {
 }
 
 impl PinnedImage {
-    /// Whether both pin the same image name to different content. One digest has a different id on each architecture.
+    /// Whether both pin the same image name to different content. One digest has a different image id on each
+    /// architecture.
     pub fn contradicts(&self, other: &PinnedImage) -> bool {
         self.name == other.name && self.id != other.id && (self.digest.is_empty() || self.digest != other.digest)
     }
@@ -101,7 +103,7 @@ impl PodSpec {
 }
 
 impl Pod {
-    /// The ports of all containers. An injected sidecar has those of its old version for as long as only that one is
+    /// The ports of all containers. An injected sidecar contributes its old version's ports while only that version is
     /// ready.
     pub fn serving_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let spec = self.spec();
@@ -115,7 +117,7 @@ impl Pod {
 }
 
 impl PodStatus {
-    /// The node's report on a version.
+    /// The status that the node reports for a version.
     pub fn of_helper(&self, sidecar: &PodHelper) -> Option<&PodHelperStatus> {
         self.helpers.iter().find(|status| status.run_name == sidecar.run_name)
     }
@@ -158,7 +160,8 @@ pub fn hide(pod: &mut Pod) {
     spec.volumes.retain(|volume| !volumes.contains(&volume.name));
 }
 
-/// Copies the current versions into the fields that Kubernetes' clients know. The pod must not have such copies.
+/// Copies the current versions into the fields that Kubernetes' clients know. The pod must not already have such
+/// copies.
 pub fn show(pod: &mut Pod) {
     let spec = pod.spec_mut();
     spec.helpers.sort_by(|a, b| (a.position, &a.source).cmp(&(b.position, &b.source)));
@@ -178,7 +181,7 @@ pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodHelper>)) {
     show(pod);
 }
 
-/// Puts the containers of these versions before or after the pod's own init containers, and adds their volumes.
+/// Inserts the containers of these versions before or after the pod's own init containers, and adds their volumes.
 pub fn add_to_spec(spec: &mut PodSpec, sidecars: &[PodHelper]) {
     let containers = |starts_with_app: bool| -> Vec<Container> {
         let chosen = sidecars.iter().filter(|sidecar| sidecar.starts_with_app == starts_with_app);

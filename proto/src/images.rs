@@ -6,10 +6,10 @@ use crate::{
     v1::{Container, Node, Object, PinnedImage, PodSpec, Volume},
 };
 
-/// The reason of a node's event about an image that it has removed.
+/// The event reason with which a node reports that it removed an image.
 pub const REMOVED: &str = "ImageRemoved";
 
-/// A string that is equal for all spellings of a reference. For a reference with a digest, it is that digest.
+/// A normalized key that is the same for all spellings of a reference. If the reference has a digest, that is the key.
 pub fn key(reference: &str) -> String {
     if let Some((_, digest)) = reference.split_once('@') {
         return digest.to_owned();
@@ -41,7 +41,8 @@ fn of_parts<'a>(
     of_containers.chain(of_volumes.map(|image| (image.reference.as_str(), image.pull_policy.as_str())))
 }
 
-/// The [`key`] of each image that a pod, a workload's template or a Sidecar names.
+/// The [`key`] of each image that a pod, a workload's template or a Sidecar (an object that injects a container into
+/// pods) refers to.
 pub fn keys_in(object: &Object) -> Vec<String> {
     let mut keys = Vec::new();
     let template = templates::pod_of(object);
@@ -59,7 +60,7 @@ pub fn keys_in(object: &Object) -> Vec<String> {
     keys
 }
 
-/// The [`key`] of each image of a pod, and of the contents that its injected sidecars are pinned to.
+/// The [`key`] of each image in a pod, including the exact images that its injected sidecars (`helpers`) are pinned to.
 pub fn keys_of_spec(spec: &PodSpec) -> Vec<String> {
     let mut keys: Vec<String> = of_spec(spec).map(|(image, _)| key(image)).collect();
     for pin in spec.helpers.iter().filter_map(|sidecar| sidecar.pinned_image.as_ref()) {
@@ -74,7 +75,7 @@ pub fn keys_of_revision(revision: &Revision) -> Vec<String> {
     named.chain(revision.image.iter().flat_map(keys_of_pin)).collect()
 }
 
-/// A node of another architecture has the same digest, but another id.
+/// On another architecture, the image has the same digest but a different id.
 fn keys_of_pin(pin: &PinnedImage) -> Vec<String> {
     [&pin.id, &pin.digest].into_iter().filter(|key| !key.is_empty()).cloned().collect()
 }

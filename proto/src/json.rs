@@ -1,4 +1,4 @@
-//! Functions that serde calls for the generated types. `build.rs` names them in the types' serde attributes.
+//! Functions that serde calls for the generated types. `build.rs` refers to them in the types' serde attributes.
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ pub fn workload(kind: &str, name: &str) -> String {
 }
 
 impl FindGonePodsRequest {
-    /// Whether the pod has the name and the workload that the request asks for. The caller checks the namespace.
+    /// Whether the pod matches the request's name and workload filters. The caller checks the namespace.
     pub fn selects(&self, pod: &GonePod) -> bool {
         (self.pod.is_empty() || self.pod == pod.name)
             && (self.workload.is_empty() || pod.workloads.contains(&self.workload))
@@ -24,7 +24,7 @@ impl FindGonePodsRequest {
 }
 
 impl GonePodList {
-    /// Sorts the pods, the newest first, and omits the oldest beyond [`LISTED_PODS`].
+    /// Sorts the pods newest first, and omits the oldest beyond [`LISTED_PODS`].
     pub fn shorten(&mut self) {
         self.pods.sort_by_cached_key(|pod| (Reverse(pod.ended_ms()), pod.uid.clone()));
         let before = self.pods.len();
@@ -39,7 +39,7 @@ impl GonePodList {
 }
 
 impl GonePod {
-    /// The container with this name. An empty name stands for the default container.
+    /// The container with this name. An empty name selects the default container.
     pub fn container(&self, name: &str) -> Option<&GoneContainer> {
         let name = if name.is_empty() { &self.default_container } else { name };
         self.containers.iter().find(|container| container.name == name)
@@ -53,7 +53,7 @@ impl GonePod {
         last.unwrap_or_else(|| self.removed_at.unwrap_or_default().unix_ms())
     }
 
-    /// How the pod has terminated, in a few words. The text comes from a node, so escape it.
+    /// How the pod terminated, in a few words. The text comes from a node, so escape it.
     pub fn ending(&self) -> String {
         let failed = |run: &&KeptRun| run.has_failed;
         let default = self.container("");
@@ -77,7 +77,7 @@ impl GoneContainer {
 }
 
 impl KeptRun {
-    /// How the run has terminated, such as `exit code 137 (OOMKilled)`.
+    /// How the run terminated, such as `exit code 137 (OOMKilled)`.
     pub fn ending(&self) -> String {
         match (self.exit_code, self.reason.as_str()) {
             (None, _) => "exit code unknown".to_owned(),

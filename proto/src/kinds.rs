@@ -1,5 +1,6 @@
-//! The table of all kinds of objects. To add a kind, add a row here. A kind's fields are defined in core.proto or
-//! documents.proto. Otherwise the crate minipod-kube-schema has them, mostly from Kubernetes' own definitions.
+//! The table of all object kinds. To add a kind, add a row here. A kind's fields are defined in core.proto,
+//! documents.proto or the minipod-kube-schema crate, which mostly uses Kubernetes' own definitions. Objects that are
+//! stored as JSON rather than protobuf are called *documents*.
 
 use std::fmt;
 
@@ -21,14 +22,14 @@ struct Row {
 enum Scope {
     /// Each object belongs to a namespace.
     Namespaced,
-    /// The objects are for the whole cluster.
+    /// The objects are cluster-scoped.
     Cluster,
 }
 
-/// The form of the objects in the datastore.
+/// How objects are encoded in the datastore.
 #[derive(PartialEq, Eq)]
 enum Storage {
-    /// A message of core.proto, for the objects that schedulers and agents handle by the thousand.
+    /// A protobuf message from core.proto, for the objects that schedulers and agents handle by the thousand.
     Typed,
     /// A [`Document`](crate::v1::Document), whose content is JSON.
     Json,
@@ -57,14 +58,14 @@ macro_rules! kinds {
         #[allow(missing_docs)]
         pub enum Kind {
             $($kind,)*
-            /// Stands for all kinds that users define with a CustomResourceDefinition.
+            /// Any kind defined by a CustomResourceDefinition.
             Custom,
         }
 
         impl Kind {
-            /// All kinds of objects, without [`Kind::Custom`].
+            /// All kinds of objects, excluding [`Kind::Custom`].
             pub const ALL: [Kind; $count] = [$(Kind::$kind,)*];
-            /// The number of kinds, with [`Kind::Custom`].
+            /// The number of kinds, including [`Kind::Custom`].
             pub const COUNT: usize = $count + 1;
         }
 
@@ -173,7 +174,7 @@ impl Kind {
         self.row().name
     }
 
-    /// The plural name, as in store keys and REST paths.
+    /// The plural name, as in datastore keys and REST paths.
     pub fn plural(self) -> &'static str {
         self.row().plural
     }
@@ -203,7 +204,7 @@ impl Kind {
         self.row().storage == Storage::Json
     }
 
-    /// Whether this crate has no schema for the kind's fields. Then the crate checks only the metadata of an object.
+    /// Whether this crate has no schema for the kind's fields. If so, it checks only an object's metadata.
     pub fn is_open(self) -> bool {
         self.is_document() && crate::schema::message(self.name()).is_none()
     }
@@ -243,7 +244,7 @@ impl Kind {
         Kind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// The kind with this singular, plural or short name, in upper or lower case.
+    /// The kind with this singular, plural or short name, ignoring case.
     pub fn parse(text: &str) -> Option<Kind> {
         let text = text.to_ascii_lowercase();
         Kind::ALL.into_iter().find(|kind| {
@@ -253,7 +254,7 @@ impl Kind {
         })
     }
 
-    /// The reason why minipod lacks a kind of Kubernetes. At present this is always `None`.
+    /// Why minipod does not support a Kubernetes kind. Currently always `None`.
     pub fn missing(_text: &str) -> Option<&'static str> {
         None
     }
@@ -266,7 +267,7 @@ impl Kind {
         match self {
             Kind::Namespace | Kind::Service => names::dns_label(name),
             Kind::CertificateSigningRequest | Kind::IPAddress | Kind::APIService => names::path_segment(name),
-            // The name of an event begins with that of its object, which may be of any kind.
+            // An event's name starts with the name of its object, which may be of any kind.
             Kind::Event => names::path_segment(name),
             // Kubernetes' own roles have names such as `system:node`.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding => names::path_segment(name),

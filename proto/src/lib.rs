@@ -1,4 +1,4 @@
-//! The API of minipod: its objects, which have the form of Kubernetes v1 objects, and its gRPC services.
+//! The minipod API: its objects, which have the form of Kubernetes v1 objects, and its gRPC services.
 //!
 //! The same types, [`v1`], are used for gRPC, the datastore and manifests. prost generates them from
 //! `proto/minipod/v1/*.proto`. `build.rs` adds serde attributes from the same descriptors, so that JSON and YAML have
@@ -10,18 +10,18 @@
 //! 3. [`validate`] checks it. Then the API server stores it.
 //!
 //! Other modules:
-//! - [`unsupported`] lists the fields of Kubernetes that minipod refuses.
+//! - [`unsupported`] lists the Kubernetes fields that minipod rejects.
 //! - [`selector`], [`scheduling`] and [`rules`] match pods with nodes and with each other. The API server and the
 //!   scheduler share this code.
-//! - [`quantity`] and [`resources`] compute with amounts of resources, [`resize`] with changes of a running pod's
-//!   resources, and [`disruption`] with disruption budgets.
+//! - [`quantity`] and [`resources`] do resource arithmetic, [`resize`] covers in-place pod resizes, and [`disruption`]
+//!   disruption budgets.
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
 //! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
 //! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the injected sidecars that pods get from
 //!   them.
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
-//! - [`encryption`] has the stages of the encrypted network, and decides which nodes are relays.
+//! - [`encryption`] defines the stages of enabling WireGuard, and which nodes may relay traffic for others.
 //! - [`kept_logs`] has the records of deleted pods with retained logs.
 //! - [`releases`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
 //!   failure.

@@ -1,4 +1,4 @@
-//! Checks the form of names (RFC 1123, Kubernetes' label syntax).
+//! Validates name formats (RFC 1123, Kubernetes' label syntax).
 
 /// Result of a check. `Err` describes the valid form.
 pub type Check = Result<(), &'static str>;
@@ -55,7 +55,7 @@ pub fn path_segment(text: &str) -> Check {
     require(ok && !text.contains(char::is_control), PATH_SEGMENT)
 }
 
-/// Checks the value of a label.
+/// Checks a label value.
 pub fn label_value(text: &str) -> Check {
     require(text.is_empty() || is_label_part(text), LABEL_VALUE)
 }
@@ -69,7 +69,7 @@ pub fn qualified_name(text: &str) -> Check {
     require(ok, QUALIFIED)
 }
 
-/// Checks the name of a port (RFC 6335).
+/// Checks a port name (RFC 6335).
 pub fn port_name(text: &str) -> Check {
     let has_letter = text.bytes().any(|byte| byte.is_ascii_lowercase());
     require(text.len() <= 15 && is_dns_part(text) && has_letter && !text.contains("--"), PORT_NAME)
@@ -80,7 +80,7 @@ pub fn env_name(text: &str) -> Check {
     require(!text.is_empty() && text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'='), ENV_NAME)
 }
 
-/// Checks a key in a ConfigMap or Secret. The key becomes the name of a file in volumes.
+/// Checks a key in a ConfigMap or Secret. The key becomes a file name in volumes.
 pub fn config_key(text: &str) -> Check {
     let ok = (1..=253).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))

@@ -1,9 +1,9 @@
 //! Decides what happens to the pods of a node that is lost or has a NoExecute taint. The API server acts on these
 //! decisions, and `minictl why` shows them. `docs/guides/lost-nodes.md` has the reasons.
 //!
-//! A node is *unreachable* (`silent` in names) when no heartbeat has come for the time in the API server's flag
-//! `--node-grace`. A *movable* pod then starts on another node. It must never run twice, so it has a *deadline* at
-//! which its own node terminates it. Each heartbeat that an API server confirms extends the deadline.
+//! A node is *unreachable* (`silent` in names) when no heartbeat has arrived within the API server's `--node-grace`. A
+//! *movable* pod then starts on another node. It must never run twice, so it has a *deadline* at which its own node
+//! terminates it. Each heartbeat that an API server confirms extends the deadline, which makes it a *lease*.
 
 use std::time::Duration;
 
@@ -13,39 +13,39 @@ use crate::{
     v1::{Node, OwnerReference, Pod, PodStatus, Taint, Time},
 };
 
-/// The annotation with which a pod asks to be moved.
+/// The annotation with which a pod opts in to being moved.
 pub const ANNOTATION: &str = "minipod.dev/on-node-loss";
 /// The only value of [`ANNOTATION`].
 pub const MOVE: &str = "Move";
-/// The condition that the API server gives to a new pod with the annotation. Only pods with this condition move, so the
+/// The condition that the API server sets on a new pod with the annotation. Only pods with this condition move, so the
 /// annotation has no effect on a pod that version 0.1.0 has stored.
 pub const MOVABLE: &str = "minipod.dev/Movable";
 /// Key of the NoExecute taint of an unreachable node.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// Key of the taint by which an administrator says that a node's machine is off.
+/// Key of the taint with which an administrator declares a node powered off.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The entry in `status.declaredFeatures` by which a node promises to give every movable pod a deadline.
 pub const DEADLINES: &str = "PodDeadlines";
-/// The reason in the conditions, container states and events of a node whose machine shuts down, and of its pods.
+/// The reason used in node and pod conditions, container states and events while a node shuts down.
 pub const SHUTDOWN: &str = "NodeShutdown";
-/// The reason that the API server gives the condition Ready of a pod whose node is unreachable.
+/// The reason that the API server sets in a pod's Ready condition when its node is unreachable.
 pub const NODE_NOT_READY: &str = "NodeNotReady";
 
-/// The containers of a movable pod get SIGTERM this long after the node's grace period has ended. That period
+/// The containers of a movable pod get SIGTERM this long after the node's grace period expires. That period
 /// (`--node-grace`) begins at the last confirmed heartbeat.
 pub const TERM_AFTER_GRACE: Duration = Duration::from_secs(7);
-/// The containers get SIGKILL this long after the node's grace period has ended.
+/// The containers get SIGKILL this long after the node's grace period expires.
 pub const KILL_AFTER_GRACE: Duration = Duration::from_secs(10);
-/// The API server may move the pod this long after the node's grace period has ended.
+/// The API server may move the pod this long after the node's grace period expires.
 pub const MOVE_AFTER_GRACE: Duration = Duration::from_secs(12);
 
-/// The entry in `status.declaredFeatures` that exempts one pod from [`DEADLINES`]. An older version of minipod has
-/// started this pod without a deadline, so it must not move.
+/// The entry in `status.declaredFeatures` that exempts one pod from [`DEADLINES`]. An older version of minipod started
+/// this pod without a deadline, so it must not move.
 pub fn without_deadline(uid: &str) -> String {
     format!("{DEADLINES}/Except/{uid}")
 }
 
-/// The value of the pod's [`ANNOTATION`].
+/// The node-loss behavior that the pod requests: the value of its [`ANNOTATION`].
 pub fn wish(pod: &Pod) -> Option<&str> {
     pod.meta().annotations.get(ANNOTATION).map(String::as_str)
 }
@@ -58,8 +58,8 @@ pub fn admit(pod: &mut Pod, now: Time) {
     }
 }
 
-/// Records at the binding of a pod whether it has PVCs that several nodes may use at once, and no others. Such PVCs do
-/// not keep the pod on a lost node. Their access modes never change.
+/// Records at bind time whether the pod has PVCs and all of them allow access from several nodes. Such PVCs do not pin
+/// the pod to a lost node. Their access modes are immutable.
 pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
     if are_shared != has_shared_claims(pod) {
         pod.spec_mut().additions.get_or_insert_default().shared_claims = are_shared;
@@ -69,8 +69,8 @@ pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
     }
 }
 
-/// Lets a pod whose PVCs fail over run with a lease (a renewable deadline). Its PVCs still keep it on a lost node,
-/// until their standby copies are promoted.
+/// Requires a lease for a pod whose PVCs fail over automatically. The PVCs still pin it to a lost node until their
+/// replicas on another node are promoted.
 pub fn require_lease(pod: &mut Pod, now: Time) {
     pod.set_condition(MOVABLE, "True", "", "", now);
 }
@@ -113,7 +113,7 @@ pub fn unreachable(node: &Node) -> Option<&Taint> {
     node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && can_evict(taint))
 }
 
-/// Gives the node the taint of an unreachable node, unless it has that taint.
+/// Adds the unreachable taint, unless the node already has it.
 pub fn set_unreachable(node: &mut Node, now: Time) {
     if unreachable(node).is_none() {
         let taints = &mut node.spec_mut().taints;
@@ -124,7 +124,7 @@ pub fn set_unreachable(node: &mut Node, now: Time) {
     }
 }
 
-/// Removes the taint of an unreachable node.
+/// Removes the unreachable taint.
 pub fn clear_unreachable(node: &mut Node) {
     node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || !can_evict(taint));
 }
@@ -139,9 +139,9 @@ pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
     }
 }
 
-/// How many seconds the pod tolerates a taint, and the two start times from both of which that period must elapse: when
-/// the taint was added, and when the pod was scheduled. `None` if the pod tolerates the taint forever, or if the taint
-/// has no `timeAdded`. The first matching toleration counts, as in Kubernetes.
+/// How many seconds the pod tolerates a taint, plus two timestamps: when the taint was added and when the pod was
+/// scheduled. The period must have elapsed since both. `None` if the pod tolerates the taint forever, or if the taint
+/// has no `timeAdded`. The first matching toleration wins, as in Kubernetes.
 pub fn tolerance(pod: &Pod, taint: &Taint) -> Option<(i64, [Time; 2])> {
     let added = taint.time_added?;
     let Some(toleration) = pod.spec().effective_tolerations().find(|toleration| covers(toleration, taint)) else {
@@ -157,7 +157,7 @@ fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
     Some(std::cmp::max_by_key(bound, added, Time::unix_ms).plus_seconds(seconds))
 }
 
-/// The node's taints that evict pods. [`UNREACHABLE`] is not among them, because [`leaves_at`] decides about it.
+/// The node's taints that evict pods. [`UNREACHABLE`] is not among them, because [`leaves_at`] handles it.
 pub fn evicting_taints(node: &Node) -> impl Iterator<Item = &Taint> {
     node.spec().taints.iter().filter(|taint| can_evict(taint) && taint.key != UNREACHABLE)
 }
@@ -178,13 +178,13 @@ pub enum Stays {
     Ended,
     /// The pod has a PVC that only one node may use.
     HasClaim,
-    /// The pod has not asked to be moved.
+    /// The pod has not opted in to being moved.
     NotAsked,
-    /// The pod has the annotation but not the condition [`MOVABLE`], because version 0.1.0 has created it.
+    /// The pod has the annotation but not the condition [`MOVABLE`], because version 0.1.0 created it.
     OldPod,
     /// The node runs the pod without a deadline, so the pod may still be running there.
     NoDeadline,
-    /// The pod tolerates the taint for ever: its toleration has no `tolerationSeconds`.
+    /// The pod tolerates the taint forever: its toleration has no `tolerationSeconds`.
     Tolerates,
 }
 
@@ -228,18 +228,18 @@ pub fn replaced_at(pod: &Pod, taint: &Taint) -> Result<Time, Stays> {
     }
 }
 
-/// Whether the node's agent has announced that its machine shuts down, and has not started again since then.
+/// Whether the node agent has announced a shutdown and has not restarted since.
 pub fn is_shut_down(node: &Node) -> bool {
     node.condition("Ready").is_some_and(|ready| ready.reason == SHUTDOWN)
 }
 
-/// Whether an agent reports with this status that the pod has no process any more because the machine shuts down. The
-/// agent has then given up the pod's lease, its permission to run the pod until the deadline.
+/// Whether this status reports that a node shutdown has stopped all of the pod's processes. The agent has then released
+/// the pod's lease.
 pub fn is_stopped_by_shutdown(status: &PodStatus) -> bool {
     status.conditions.iter().any(|one| one.r#type == "PodReadyToStartContainers" && one.reason == SHUTDOWN)
 }
 
-/// Whether the pod leaves a node that shuts down as soon as its containers have terminated. `false` means that the pod
+/// Whether, during a node shutdown, the pod moves as soon as its containers have terminated. `false` means that the pod
 /// tolerates the loss of its node for some time, and moves only if the node stays down for longer.
 ///
 /// # Errors

@@ -1,4 +1,5 @@
-//! Tables of the decisions about the pods of lost and tainted nodes.
+//! Table tests of what happens to pods on lost and tainted nodes. A *movable* pod restarts elsewhere when its node is
+//! lost. So that it never runs twice, its own node kills it at a *deadline* that confirmed heartbeats keep extending.
 
 use super::*;
 use crate::{defaults, manifest, validate};

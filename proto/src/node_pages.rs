@@ -1,12 +1,12 @@
 //! The endpoints (*pages*) of the kubelet HTTP API that a node serves. All are read-only.
 
-/// The port at which clients of Kubernetes expect a kubelet.
+/// The port on which Kubernetes clients expect a kubelet.
 pub const KUBELET_PORT: u16 = 10250;
 
 /// An endpoint of the kubelet API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Page {
-    /// The metrics of the agent and of volumes.
+    /// Node agent and volume metrics.
     Metrics,
     /// The metrics of cgroups and network interfaces.
     Cadvisor,
@@ -25,7 +25,7 @@ pub enum Page {
 }
 
 impl Page {
-    /// All pages.
+    /// All endpoints.
     pub const ALL: [Page; 8] = [
         Page::Metrics,
         Page::Cadvisor,
@@ -37,10 +37,10 @@ impl Page {
         Page::Health,
     ];
 
-    /// The page at a path, which may end with a slash.
+    /// The endpoint for a path, which may end with a slash.
     ///
     /// # Errors
-    /// When nodes have no such page. The message lists the pages.
+    /// There is no such endpoint. The message lists the valid ones.
     pub fn at(path: &str) -> Result<Page, String> {
         let wanted = path.strip_suffix('/').unwrap_or(path);
         Page::ALL.into_iter().find(|page| page.path() == wanted).ok_or_else(|| {
@@ -49,7 +49,7 @@ impl Page {
         })
     }
 
-    /// The path at a kubelet.
+    /// The endpoint's URL path.
     pub fn path(self) -> &'static str {
         match self {
             Page::Metrics => "/metrics",
@@ -72,8 +72,8 @@ impl Page {
         }
     }
 
-    /// The subresources of `nodes` that give access to the page at the node's own port. The verb `get` on one of them
-    /// is enough. The narrowest comes first.
+    /// The subresources of `nodes` that grant access to the endpoint on the node's own port. The verb `get` on one of
+    /// them is enough. The narrowest comes first.
     pub fn subresources(self) -> &'static [&'static str] {
         match self {
             Page::Metrics | Page::Cadvisor | Page::Resource | Page::Probes | Page::Slis => &["metrics"],

@@ -1,4 +1,5 @@
-//! Functions that all kinds of objects have, and typed access to some of their fields.
+//! Methods common to all object kinds, and typed accessors for some fields. Core kinds such as Pod are protobuf
+//! messages; all others are stored as JSON in a `Document`.
 
 use std::{fmt, sync::LazyLock};
 
@@ -17,7 +18,7 @@ static NO_POD_STATUS: LazyLock<PodStatus> = LazyLock::new(PodStatus::default);
 static NO_NODE_SPEC: LazyLock<NodeSpec> = LazyLock::new(NodeSpec::default);
 static NO_NODE_STATUS: LazyLock<NodeStatus> = LazyLock::new(NodeStatus::default);
 
-/// Functions that every kind of object has.
+/// Methods common to every object kind.
 pub trait Resource: prost::Message + Default + Clone + Into<Object> + TryFrom<Object, Error = Object> {
     /// The kind of these objects.
     const KIND: Kind;
@@ -149,8 +150,8 @@ macro_rules! resources {
                 }
             }
 
-            /// Encodes the object in the form of the datastore: only the inner message, such as a Pod. The enclosing
-            /// `Object` message is left out, because the key in the datastore already names the kind.
+            /// Encodes the object for storage: only the inner message, such as a Pod. The enclosing `Object` message is
+            /// left out, because the datastore key already identifies the kind.
             pub fn encode_inner(&self) -> Vec<u8> {
                 match &self.kind {
                     $(Some(object::Kind::$kind(inner)) => prost::Message::encode_to_vec(inner),)*
@@ -221,7 +222,7 @@ impl Object {
 
     /// The JSON form of the object.
     pub fn to_json(&self) -> serde_json::Value {
-        // This cannot fail, because all maps of objects have strings as keys.
+        // This cannot fail, because all maps have string keys.
         serde_json::to_value(self).unwrap_or_default()
     }
 
@@ -274,7 +275,7 @@ pub enum Phase {
     Pending,
     /// The pod is bound, and containers run or will run again.
     Running,
-    /// All containers have terminated with success and will not start again.
+    /// All containers have exited successfully and will not restart.
     Succeeded,
     /// All containers have terminated, at least one with a failure.
     Failed,
@@ -319,15 +320,15 @@ impl fmt::Display for Phase {
     }
 }
 
-/// When a container that has terminated starts again.
+/// When a terminated container is restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum RestartPolicy {
     /// The container restarts whenever it exits.
     #[default]
     Always,
-    /// The container starts again only after a failure.
+    /// The container restarts only after a failure.
     OnFailure,
-    /// The container never starts again.
+    /// The container never restarts.
     Never,
 }
 
@@ -347,7 +348,7 @@ impl RestartPolicy {
 pub const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 impl Pod {
-    /// The container that a user means without naming one: that of kubectl's annotation, else the first.
+    /// The container to use when none is specified: the one in kubectl's annotation, or else the first.
     pub fn default_container(&self) -> &str {
         let annotated = self.meta().annotations.get("kubectl.kubernetes.io/default-container");
         let first = self.spec().containers.first().map(|container| &container.name);
@@ -417,8 +418,7 @@ impl Pod {
 }
 
 impl PodSpec {
-    /// The pod's restart policy. It is Always if the spec has no policy or an invalid policy. Validation refuses an
-    /// invalid policy.
+    /// The pod's restart policy; Always if it is unset or invalid (which validation rejects).
     pub fn restart_policy(&self) -> RestartPolicy {
         RestartPolicy::parse(&self.restart_policy).unwrap_or_default()
     }
@@ -434,7 +434,8 @@ impl PodSpec {
     }
 
     /// The container ports that have a hostPort. As in Kubernetes, those of init containers count only for sidecars,
-    /// because other init containers exit before the pod runs.
+    /// because other init containers exit before the pod runs. Includes the ports of injected sidecars (`helpers`) that
+    /// are being replaced.
     pub fn host_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
         let ports = sidecars.chain(&self.containers).flat_map(|container| &container.ports);
@@ -496,15 +497,15 @@ impl EphemeralContainer {
 }
 
 impl Container {
-    /// Whether this init container is a sidecar, which keeps running beside the app containers. The result has a
-    /// meaning only for `initContainers`.
+    /// Whether this init container is a sidecar, which keeps running beside the app containers. The result is
+    /// meaningful only for `initContainers`.
     pub fn is_sidecar(&self) -> bool {
         self.restart_policy == "Always"
     }
 }
 
 impl Volume {
-    /// The field of each type of volume, and whether it is set.
+    /// Each volume source's field name, and whether it is set.
     pub(crate) fn source_types(&self) -> [(&'static str, bool); 11] {
         [
             ("hostPath", self.host_path.is_some()),

@@ -1,7 +1,7 @@
 //! The constant defaults that a PodSpec gets both in a Pod and in a template. [`crate::defaults`] sets them in Pods,
 //! and `minipod-kube-schema` sets them in the JSON of templates.
 //!
-//! A change here changes the hash of templates, and so makes workloads replace their pods at an upgrade.
+//! A change here alters template hashes, so workloads would replace their pods on upgrade.
 
 use crate::v1;
 
@@ -27,7 +27,8 @@ impl<T: SetDefaults> SetDefaults for Option<T> {
     }
 }
 
-/// Makes [`ALL`] and the implementations of `SetDefaults` from one table, so that a Pod needs no conversion to JSON.
+/// Generates [`ALL`] and the implementations of `SetDefaults` from one table, so that a Pod needs no conversion to
+/// JSON.
 macro_rules! defaults {
     ($($type:ident $message:literal { $($member:ident $field:literal = $value:literal),* $(,)? })*) => {
         /// All the defaults.

@@ -1,5 +1,5 @@
 //! Keeps the NetworkPolicies in the form that API servers send to nodes. Both sides apply the same changes to a
-//! [`PolicySet`].
+//! [`PolicySet`]. A *group* holds the addresses of the pods that a rule selects as peers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use crate::{
     v1::{PodSpec, PolicyChanges, SelectingPolicy, policy_changes::Group, selecting_policy::Port},
 };
 
-/// The packed [`Member`]s of a group, in the order of their addresses.
+/// The packed [`Member`]s of a group, sorted by address.
 pub type Members = Arc<BTreeSet<u64>>;
 
 /// A pod in a group of peers, or one of its ports.
@@ -21,7 +21,7 @@ pub type Members = Arc<BTreeSet<u64>>;
 pub struct Member {
     /// The pod's address.
     pub address: Ipv4Addr,
-    /// The number of the port's IP protocol; 0 for the whole pod.
+    /// The port's IP protocol number; 0 for the whole pod.
     pub protocol: u8,
     /// The port; 0 for the whole pod.
     pub port: u16,
@@ -33,7 +33,7 @@ impl Member {
         Member { address, protocol: 0, port: 0 }
     }
 
-    /// The form in messages and in [`Members`].
+    /// The packed encoding used on the wire and in [`Members`].
     pub fn pack(self) -> u64 {
         (u64::from(self.address.to_bits()) << 24) | (u64::from(self.protocol) << 16) | u64::from(self.port)
     }
@@ -53,7 +53,7 @@ impl Member {
     }
 }
 
-/// A port of a container that has a name.
+/// A named container port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedPort {
     name: String,
@@ -62,7 +62,8 @@ pub struct NamedPort {
 }
 
 impl NamedPort {
-    /// The named ports of a pod. While an injected sidecar is updated, a name maps to its number in each version.
+    /// The named ports of a pod. While an injected sidecar (`spec.helpers`) is being updated, a name maps to its number
+    /// in each version.
     pub fn all_of(spec: &PodSpec) -> Vec<NamedPort> {
         let shown = || spec.all_containers().flat_map(|container| &container.ports);
         let of_versions = spec.helpers.iter().flat_map(crate::v1::PodHelper::ports);
@@ -74,17 +75,17 @@ impl NamedPort {
         named.collect()
     }
 
-    /// The port as a member with this address, if one of a rule's ports names it.
+    /// The port as a member with this address, if one of a rule's ports refers to it by name.
     pub fn wanted_by(&self, ports: &[Port], address: Ipv4Addr) -> Option<Member> {
         let names_it = |port: &Port| port.name == self.name && protocol_number(&port.protocol) == Some(self.protocol);
         ports.iter().any(names_it).then_some(Member { address, protocol: self.protocol, port: self.number })
     }
 }
 
-/// The protocols of ports, with their numbers in IP.
+/// The port protocols and their IP protocol numbers.
 pub const PROTOCOLS: [(&str, u8); 3] = [("TCP", 6), ("UDP", 17), ("SCTP", 132)];
 
-/// The number in IP of a port's protocol. An empty name means TCP.
+/// The IP protocol number for a protocol name. An empty name means TCP.
 pub fn protocol_number(name: &str) -> Option<u8> {
     let name = if name.is_empty() { "TCP" } else { name };
     PROTOCOLS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number)
@@ -148,7 +149,7 @@ impl PolicySet {
         }
     }
 
-    /// The message that makes any set equal to this one.
+    /// A full snapshot: applying it makes any set equal to this one.
     pub fn complete(&self) -> PolicyChanges {
         let groups = self.groups.iter().map(|(id, members)| Group {
             id: *id,
@@ -169,7 +170,7 @@ impl PolicySet {
         self.policies.is_empty()
     }
 
-    /// The policies of a namespace, in the order of their names.
+    /// The policies of a namespace, sorted by name.
     pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &Policy> + use<'_> {
         // `0` is the character after `/`.
         self.policies.range(format!("{namespace}/")..format!("{namespace}0")).map(|(_, policy)| policy)
@@ -180,7 +181,7 @@ impl PolicySet {
         self.groups.get(&id).cloned().unwrap_or_default()
     }
 
-    /// The members of the groups that have names.
+    /// The members of each named group.
     pub fn named_groups(&self) -> BTreeMap<String, Members> {
         self.names.iter().map(|(name, id)| (name.clone(), self.members(*id))).collect()
     }

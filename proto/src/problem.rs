@@ -8,7 +8,7 @@ use serde::Serialize;
 /// One problem: where it is, and what would be valid there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Line of the manifest, from 1; 0 if the object does not come from a string.
+    /// The 1-based manifest line; 0 if the object was not parsed from text.
     pub line: u32,
     /// Path of the field, such as `spec.containers[0].image`; empty for the whole object.
     pub path: String,
@@ -27,7 +27,7 @@ impl Problem {
         Problem::new(path, format!("found {}: {wanted}", quoted(value.as_ref())))
     }
 
-    /// A problem in Kubernetes' form: the phrase of the reason, then the details, if there are any.
+    /// A problem in Kubernetes' format: the reason's phrase, followed by any details.
     pub fn with_reason(path: impl Into<String>, reason: Reason, details: impl fmt::Display) -> Problem {
         let details = details.to_string();
         let separator = if details.is_empty() { "" } else { ": " };
@@ -39,19 +39,19 @@ impl Problem {
         Problem::with_reason(path, Reason::Required, advice)
     }
 
-    /// A field has an invalid value. `rule` begins with Kubernetes' words for the rule, if tools may look for them.
+    /// A field has an invalid value. `rule` begins with Kubernetes' wording where tools may match on it.
     pub fn invalid(path: impl Into<String>, value: impl Serialize, rule: impl fmt::Display) -> Problem {
         Problem::with_reason(path, Reason::Invalid, format!("{}: {rule}", shown(value)))
     }
 
-    /// A field has none of its few allowed values.
+    /// A field's value is not one of the allowed values.
     pub fn not_supported(path: impl Into<String>, value: impl Serialize, allowed: &[&str]) -> Problem {
         let allowed: Vec<String> = allowed.iter().map(|value| quoted(value)).collect();
         let details = format!("{}: supported values: {}", shown(value), allowed.join(", "));
         Problem::with_reason(path, Reason::NotSupported, details)
     }
 
-    /// A value that must be unique is there twice.
+    /// A value that must be unique appears twice.
     pub fn duplicate(path: impl Into<String>, value: impl Serialize) -> Problem {
         Problem::with_reason(path, Reason::Duplicate, shown(value))
     }
@@ -61,29 +61,29 @@ impl Problem {
         Problem::with_reason(path, Reason::Forbidden, rule)
     }
 
-    /// An update changes a field that never changes. `value` is the new value.
+    /// An update changes an immutable field. `value` is the new value.
     pub fn immutable(path: impl Into<String>, value: impl Serialize) -> Problem {
         Problem::invalid(path, value, "field is immutable: keep the value, or delete the object and create it again")
     }
 }
 
-/// The kinds of problems that Kubernetes tells apart. The message of a [`Problem`] begins The reason's phrase.
+/// Kubernetes' field error types. A [`Problem`]'s message starts with the reason's phrase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
     /// The field is missing.
     Required,
-    /// The value is wrong.
+    /// The value is invalid.
     Invalid,
-    /// The value is none of a few allowed ones.
+    /// The value is not one of the allowed values.
     NotSupported,
-    /// The value is there twice.
+    /// The value appears twice.
     Duplicate,
     /// The field must not be set or changed in this situation.
     Forbidden,
-    /// The value names something that does not exist.
+    /// The value refers to something that does not exist.
     NotFound,
-    /// The text is too long.
+    /// The string is too long.
     TooLong,
     /// The list has too many elements.
     TooMany,
@@ -101,7 +101,7 @@ impl Reason {
         Reason::TooMany,
     ];
 
-    /// The words with which Kubernetes begins the message.
+    /// The message prefix that Kubernetes uses.
     pub fn phrase(self) -> &'static str {
         self.words().0
     }
@@ -111,7 +111,7 @@ impl Reason {
         self.words().1
     }
 
-    /// The reason with whose phrase a message begins.
+    /// The reason whose phrase starts this message.
     pub fn of_message(message: &str) -> Option<Reason> {
         let phrase = message.split_once(": ").map_or(message, |(phrase, _)| phrase);
         Reason::ALL.into_iter().find(|reason| reason.phrase() == phrase)
@@ -228,7 +228,7 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// Puts a string in quotes. A string of more than 60 characters is truncated.
+/// Quotes a string, truncating it to 60 characters.
 pub(crate) fn quoted(text: &str) -> String {
     const MAX_CHARS: usize = 60;
     match text.char_indices().nth(MAX_CHARS) {
@@ -237,7 +237,7 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-/// The candidate that the user probably meant. It differs only in upper and lower case, or in a few letters.
+/// The candidate that the user probably meant. It differs only in case or in a few letters.
 pub fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
     // A string this long is not a misspelled name, and comparing it with every candidate would be slow.
     if text.len() > 64 {
@@ -261,8 +261,8 @@ pub fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -
         .map(|(_, best)| best)
 }
 
-/// Number of insertions, deletions, replacements and swaps of neighbours that turn one text into the other (optimal
-/// string alignment).
+/// Number of insertions, deletions, substitutions and adjacent transpositions that turn one string into the other
+/// (optimal string alignment).
 fn distance(one: &str, other: &str) -> usize {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let (mut before, mut last): (Vec<usize>, Vec<usize>) = (Vec::new(), (0..=other.len()).collect());

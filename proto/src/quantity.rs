@@ -2,21 +2,21 @@
 //!
 //! A quantity is kept as a whole number of nano-units (billionths of a unit). Its magnitude is at most 2^63 - 1 whole
 //! units. Parsing and the canonical form follow `k8s.io/apimachinery/pkg/api/resource`, with one difference: Kubernetes
-//! silently reduces a quantity that is too large to the limit, and here it is an error.
+//! silently clamps an oversized quantity, whereas here it is an error.
 
 use std::{cmp::Ordering, fmt, str::FromStr};
 
 const NANOS: i128 = 1_000_000_000;
 /// Largest magnitude, in nano-units.
 const LIMIT: i128 = i64::MAX as i128 * NANOS;
-/// Maximum number of digits after the point. Nobody needs more digits, and with this limit the arithmetic for exact
-/// rounding fits into 128 bits.
+/// Maximum number of digits after the decimal point. Nobody needs more digits, and with this limit the arithmetic for
+/// exact rounding fits into 128 bits.
 const FRACTION_DIGITS: usize = 18;
 
 /// An invalid quantity, or a sum that is out of range.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// The text does not have the form of a number.
+    /// The string is not a number.
     #[error(
         "{0:?} is not a quantity: want a number with an optional suffix (n u m k M G T P E Ki Mi Gi Ti Pi Ei or e3)"
     )]
@@ -32,7 +32,7 @@ pub enum QuantityError {
     /// The magnitude is larger than 2^63 - 1 whole units.
     #[error("quantity {0:?} is too large: the limit is 9223372036854775807")]
     TooLarge(String),
-    /// The number has too many digits after the point.
+    /// The number has too many digits after the decimal point.
     #[error("quantity {0:?} has more than {FRACTION_DIGITS} digits after the point")]
     TooPrecise(String),
     /// A sum or difference is out of range.

@@ -17,7 +17,8 @@ pub enum Reference {
 }
 
 /// All objects that the pod refers to: the ConfigMaps and Secrets of its environment variables and volumes (optional
-/// ones too), the Secrets with registry credentials, and the PVCs of its volumes.
+/// ones too), the Secrets with registry credentials, and the PVCs of its volumes. This includes every version of its
+/// injected sidecars (`spec.helpers`).
 #[must_use]
 pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let mut all = BTreeSet::new();
@@ -28,7 +29,7 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     spec.ordinary_volumes().chain(from_sidecars).for_each(|volume| of_volume(volume, &mut all));
     all.extend(crate::claims::all_of_pod(pod).into_iter().map(Reference::Claim));
 
-    // An empty name is not a reference. Validation refuses it.
+    // An empty name is not a reference. Validation rejects it.
     all.retain(|one| {
         let (Reference::ConfigMap(name) | Reference::Secret(name) | Reference::Claim(name)) = one;
         !name.is_empty()

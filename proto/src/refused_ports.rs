@@ -1,8 +1,9 @@
-//! The values of `RefusedPort.request`: the ways in which a Service can be exposed beyond its cluster IP.
+//! The ways a Service can be exposed beyond its cluster IP. When a node refuses to open a Service's port, it reports
+//! one of these in `RefusedPort.request`.
 
-/// A `nodePort`, at all addresses of each node.
+/// A `nodePort`, on all addresses of each node.
 pub const NODE_PORT: &str = "NodePort";
-/// A port of a LoadBalancer, at all addresses of each node.
+/// A LoadBalancer port, on all addresses of each node.
 pub const LOAD_BALANCER: &str = "LoadBalancer";
-/// A port at one of the `externalIPs`.
+/// A port on one of the `externalIPs`.
 pub const EXTERNAL_IP: &str = "ExternalIP";

@@ -15,11 +15,11 @@ use crate::{
     v1::{LogsRequest, ObjectMeta},
 };
 
-/// The annotation with which a Deployment asks for guarded rollouts.
+/// The annotation that opts a Deployment in to guarded rollouts.
 pub const RELEASE: &str = "minipod.dev/release";
 /// The only value of [`RELEASE`].
 pub const GUARDED: &str = "Guarded";
-/// The annotation with the ConfigMaps and Secrets whose changes trigger no rollout, such as
+/// The annotation that lists the ConfigMaps and Secrets whose changes trigger no rollout, such as
 /// `Secret/tls,ConfigMap/flags`.
 pub const IGNORES: &str = "minipod.dev/release-ignores";
 /// The annotation that lets a failed rollout roll back although its pods have PVCs: `true` or `false`.
@@ -31,12 +31,12 @@ pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
 
 /// The marker annotation that activates [`RELEASE`]. The API server adds it when a client writes the Deployment.
 pub const ENFORCED: &str = "minipod.dev/release-enforced";
-/// The annotation of a Deployment with its [`ReleaseVerdict`] in JSON. Only the controller can write it.
+/// The Deployment annotation that holds its [`ReleaseVerdict`] in JSON. Only the controller can write it.
 pub const RECORD: &str = "minipod.dev/release-record";
 /// Annotation of a ReplicaSet that is still under observation: the maximum number of ready pods that its status may
 /// show.
 pub const READY_LIMIT: &str = "minipod.dev/ready-limit";
-/// The condition of a Deployment that shows the result to people. Its reason is a [`ReleasePhase`].
+/// The Deployment condition that shows the result to users. Its reason is a [`ReleasePhase`].
 pub const CONDITION: &str = "Released";
 /// A pseudo container name. In a log request for a [`FailedPod`], it selects the last lines that the API server has
 /// saved.
@@ -44,7 +44,7 @@ pub const LAST_LINES: &str = "@release";
 
 /// The default of [`WATCH`].
 pub const DEFAULT_WATCH_S: u32 = 5;
-/// The highest value of [`WATCH`].
+/// The maximum value of [`WATCH`].
 pub const MAX_WATCH_S: u32 = 3600;
 
 /// The annotations of a guarded Deployment.
@@ -67,7 +67,7 @@ impl ReleaseSettings {
         })
     }
 
-    /// The invalid values of [`RELEASE`], [`WATCH`] and [`BACK_WITH_CLAIMS`].
+    /// Validation errors for the values of [`RELEASE`], [`WATCH`] and [`BACK_WITH_CLAIMS`].
     #[must_use]
     pub fn problems(annotations: &BTreeMap<String, String>) -> Vec<Problem> {
         let mut problems = Vec::new();
@@ -93,7 +93,7 @@ pub fn path_of(annotation: &str) -> String {
     format!("metadata.annotations[{annotation}]")
 }
 
-/// Whether a Deployment has [`RELEASE`], with or without effect.
+/// Whether a Deployment has [`RELEASE`], whether or not it has been activated.
 #[must_use]
 pub fn asks_for_guard(deployment: &ObjectMeta) -> bool {
     deployment.annotations.get(RELEASE).is_some_and(|text| text == GUARDED)
@@ -147,19 +147,19 @@ impl ReleasePhase {
     }
 }
 
-/// The pod that has made a rollout fail.
+/// The pod that caused a rollout to fail.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailedPod {
-    /// The pod's name. The pod is gone after a rollout has rolled back.
+    /// The pod's name. A rollback deletes the pod.
     pub name: String,
     /// The container that failed.
     pub container: String,
 }
 
 impl FailedPod {
-    /// The request for the container's last lines. It needs permission to read the pod's logs, and works also when the
-    /// pod is gone.
+    /// A request for the container's last log lines. It requires permission to read the pod's logs, and works even
+    /// after the pod is deleted.
     #[must_use]
     pub fn last_lines_request(&self, namespace: &str) -> LogsRequest {
         let namespace = namespace.to_owned();
@@ -169,7 +169,7 @@ impl FailedPod {
     }
 }
 
-/// The result of a Deployment's newest rollout. It is about the current spec when `status.observedGeneration` has
+/// The result of a Deployment's newest rollout. It describes the current spec once `status.observedGeneration` has
 /// reached the generation. The condition `SourcesSettled` says which ConfigMaps and Secrets the controller has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -181,10 +181,10 @@ pub struct ReleaseVerdict {
     /// The name of the last ReplicaSet that has passed its observation period. It is empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stable: String,
-    /// Why the rollout has failed. The text has no output of a container.
+    /// Why the rollout failed. Never includes container output.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
-    /// The pod of `cause`. A rollout that admission refuses has none.
+    /// The pod that `cause` refers to; `None` if admission rejected the rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_pod: Option<FailedPod>,
 }

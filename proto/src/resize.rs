@@ -1,15 +1,15 @@
-//! Changes of a running pod's CPU and memory, called resizes (KEP-1287). This module computes the resources that count
-//! as used by a pod during a resize. It also keeps a node's report from overwriting a decision of the API server.
+//! In-place resizes of a running pod's CPU and memory (KEP-1287). This module computes the resources that count as used
+//! by a pod during a resize. It also keeps a node's report from overwriting the API server's decision.
 //!
 //! A container's resources are in three places. `spec` has the *desired* resources. In the container's status,
 //! `allocatedResources` has those that the API server has *granted*, and `resources` has those that are *in effect* on
 //! the node. The status of the pod has the same two fields for the pod as a whole. They count only for a resource that
-//! `spec.resources` names (KEP-5419).
+//! `spec.resources` lists (KEP-5419).
 //!
 //! The API server grants a resize if the node has enough free capacity, and sets the condition [`PENDING`] until then.
-//! The API server decides by the node's *ledger*: the stored record of what the node has and what its pods use. The
-//! write that grants a resize sets the condition [`IN_PROGRESS`]. The node reports it until the granted resources are
-//! in effect.
+//! It checks the node's resource *ledger*, the stored record of the node's capacity and its pods' requests. The write
+//! that grants a resize sets the condition [`IN_PROGRESS`]. The node reports it until the granted resources are in
+//! effect.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ type Quantities = BTreeMap<String, String>;
 pub const PENDING: &str = "PodResizePending";
 /// Reason of the condition [`PENDING`]: the node does not have enough free capacity now.
 pub const DEFERRED: &str = "Deferred";
-/// Reason of the condition [`PENDING`]: the resize can never fit on the node. The API server refuses such a resize,
+/// Reason of the condition [`PENDING`]: the resize can never fit on the node. The API server rejects such a resize,
 /// unless the node shrinks at that moment. Earlier releases stored it.
 pub const INFEASIBLE: &str = "Infeasible";
 /// Condition of a pod with a resize that its node is carrying out. The reason `Error` says that the node cannot do it
@@ -116,13 +116,13 @@ fn largest<'a>(
     Ok(desired)
 }
 
-/// The pod's requests, with the largest of the granted, in-force and desired amounts. If `with_spec` is false, the
+/// The pod's requests, with the largest of the granted, effective and desired amounts. If `with_spec` is false, the
 /// desired CPU and memory of a resize do not count.
 fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
     let all = requests_by(pod.spec(), crate::helpers::outgoing_requests(pod.spec())?, &|container: &Container| {
         let desired = container_requests(container)?;
-        // The status of an injected sidecar may be that of its outgoing version.
+        // The status of an injected sidecar (`helper`) may be that of its outgoing version.
         let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());
         let Some(found) = found else { return Ok(desired) };
         let in_force = found.resources.as_ref().map(|all| &all.requests);
@@ -136,7 +136,7 @@ fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceErr
     largest_pod_level(pod, all, with_spec)
 }
 
-/// Like [`largest_requests`], for those of the pod's requests `all` that come from `spec.resources`.
+/// Like [`largest_requests`], for the entries in `all` that come from `spec.resources`.
 fn largest_pod_level(pod: &Pod, all: Resources, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
     // Earlier releases stored no `allocatedResources`, and their ledgers have the amounts of the spec.
@@ -158,14 +158,14 @@ pub fn is_settled(pod: &Pod) -> bool {
         && (spec.resources.is_none() || pod_requests(spec).is_ok_and(is_as_stated))
 }
 
-/// The requests of a pod as a whole with its overhead, as `status.allocatedResources` has them.
+/// The pod's total requests including overhead, as reported in `status.allocatedResources`.
 #[must_use]
 pub fn pod_allocation(spec: &PodSpec) -> BTreeMap<String, String> {
     as_written(pod_requests(spec).unwrap_or_default(), spec.resources.as_ref().map(|own| &own.requests), spec)
 }
 
-/// The CPU and memory of a pod as a whole with its overhead, as `status.resources` has them while no resize is under
-/// way. The pod has a limit if `spec.resources` names one, or if every container has one.
+/// The pod's total CPU and memory including overhead, as reported in `status.resources` when no resize is in progress.
+/// The pod has a limit if `spec.resources` sets one, or if every container has one.
 #[must_use]
 pub fn pod_resources(spec: &PodSpec) -> ResourceRequirements {
     let own = spec.resources.as_deref();
@@ -179,8 +179,8 @@ pub fn pod_resources(spec: &PodSpec) -> ResourceRequirements {
     ResourceRequirements { limits, requests }
 }
 
-/// The quantities of a pod's sums. An amount that comes from `pod_level` keeps its text: the sum is rounded up to whole
-/// bytes, and clients compare the status with the spec.
+/// Formats a pod's totals as quantities. An amount that comes from `pod_level` keeps its original spelling: the sum is
+/// rounded up to whole bytes, and clients compare the status with the spec.
 fn as_written(sums: Resources, pod_level: Option<&Quantities>, spec: &PodSpec) -> Quantities {
     let mut all = Resources { pods: 0, ..sums }.to_map();
     for (name, text) in pod_level.into_iter().flatten().filter(|(name, _)| !spec.overhead.contains_key(*name)) {
@@ -194,7 +194,7 @@ fn as_written(sums: Resources, pod_level: Option<&Quantities>, spec: &PodSpec) -
 /// The status of a container, if the granted requests or those in effect differ from the desired ones.
 fn differing_status<'a>(status: &'a PodStatus, container: &Container) -> Option<&'a ContainerStatus> {
     // Without `allocatedResources`, nothing has changed since the pod was bound, so the spec counts. This rule must not
-    // change: the stored ledgers were computed with this rule.
+    // change: the stored ledgers were computed with it.
     let found = container_status(status, &container.name).filter(|one| !one.allocated_resources.is_empty())?;
     let actual = found.resources.as_ref().map(|all| &all.requests);
     let stated = container.resources.as_ref().map(|all| &all.requests);
@@ -214,7 +214,7 @@ pub fn is_resizable(resource: &str) -> bool {
     matches!(resource, CPU | MEMORY)
 }
 
-/// Replaces those resources of a container that `change` names.
+/// Overwrites the container resources that `change` specifies.
 pub fn merge(container: &mut Container, change: &ResourceRequirements) {
     overwrite(container.resources.get_or_insert_default(), change);
 }
@@ -224,7 +224,7 @@ fn overwrite(own: &mut ResourceRequirements, change: &ResourceRequirements) {
     own.requests.extend(change.requests.clone());
 }
 
-/// Replaces those resources of a pod and of its containers that the request names.
+/// Overwrites the pod and container resources that the request specifies.
 pub fn merge_request(spec: &mut PodSpec, request: &ResizeRequest) {
     if let Some(change) = &request.resources {
         overwrite(spec.resources.get_or_insert_default(), change);
@@ -301,8 +301,8 @@ fn fill_zero_allocations(status: &mut PodStatus, pod: &Pod) {
     }
 }
 
-/// Corrects a status that the node reported. The API server alone decides about the condition [`PENDING`] and the
-/// allocated resources, so this function takes both from `pod`, the stored pod.
+/// Corrects a status that the node reported. The API server owns the condition [`PENDING`] and the allocated resources,
+/// so this function takes both from `pod`, the stored pod.
 pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     let pending_condition = pending(pod);
     reported.conditions.retain(|condition| condition.r#type != PENDING);
@@ -328,7 +328,7 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     }
 
     if pending_condition.is_some() {
-        // A container that the report lacks keeps its allocated resources.
+        // A container missing from the report keeps its allocated resources.
         for (stored_list, list) in [
             (&old.init_container_statuses, &mut reported.init_container_statuses),
             (&old.container_statuses, &mut reported.container_statuses),
@@ -344,8 +344,8 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     }
 }
 
-/// Keeps the condition [`IN_PROGRESS`] if the node made its report before it knew of the granted resize. Clients treat
-/// a pod without a condition as resized.
+/// Keeps the condition [`IN_PROGRESS`] if the node sent its report before it saw the granted resize. Clients treat a
+/// pod without a condition as resized.
 fn keep_progress(pod: &Pod, reported: &mut PodStatus) {
     let Some(stored) = pod.condition(IN_PROGRESS) else { return };
     let is_ending = pod.is_terminating() || crate::Phase::from(reported.phase.as_str()).is_terminal();
@@ -353,14 +353,14 @@ fn keep_progress(pod: &Pod, reported: &mut PodStatus) {
         return;
     }
 
-    // The grant of a resize that has waited does not change the generation.
+    // Granting a deferred resize does not change the generation.
     if (1..stored.observed_generation).contains(&reported.observed_generation) || has_old_amounts(pod.spec(), reported)
     {
         reported.conditions.push(stored.clone());
     }
 }
 
-/// Whether the pod as a whole or a running container has other resources in effect than the spec names.
+/// Whether the resources in effect for the pod or a running container differ from the spec.
 fn has_old_amounts(spec: &PodSpec, status: &PodStatus) -> bool {
     let differ = |names: &[&str], desired: &Quantities, in_force: &Quantities| {
         let [desired, in_force] = [desired, in_force].map(|map| Resources::from_map(map).unwrap_or_default());
@@ -460,7 +460,7 @@ mod tests {
     #[test]
     fn a_resizing_pod_is_charged_the_maximum_that_may_be_in_effect() {
         // Inputs: the CPU in the spec, the allocated CPU, the CPU in effect, and the reason of `PENDING`. Results, in
-        // thousandths: the CPU of `bound_requests` and of `scheduled_requests`.
+        // millicores: the CPU of `bound_requests` and of `scheduled_requests`.
         for (spec, allocated, actual, pending, bound, scheduled) in [
             ("1", "", "", "", 1000, 1000),
             ("1", "1", "1", "", 1000, 1000),
@@ -514,7 +514,7 @@ mod tests {
         resized.status_mut().set_condition(PENDING, "True", INFEASIBLE, "", crate::v1::Time::default());
 
         // Version 0.1.0 stored neither a status nor allocated resources. The ledger contains the spec of such a pod, so
-        // it counts with that until the next report corrects the status.
+        // it is charged that amount until the next report corrects the status.
         let stored = pod("3", "", "", INFEASIBLE);
         for (pod, before) in [(resized, 0), (stored, 3000)] {
             assert_eq!(bound_requests(&pod).unwrap().cpu_milli, before);
@@ -562,7 +562,7 @@ mod tests {
             ("4", "1100m", "1100m", DEFERRED, (1100, 4100, 4100, false)),
             ("4", "2100m", "1100m", DEFERRED, (2100, 4100, 4100, false)),
             ("4", "1100m", "2100m", INFEASIBLE, (2100, 2100, 2100, false)),
-            // An earlier release has stored the resize of a container.
+            // An earlier release stored a container resize.
             ("4", "", "", DEFERRED, (4100, 4100, 4100, false)),
         ] {
             let pod = whole(desired, allocated, in_force, pending);

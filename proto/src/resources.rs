@@ -25,7 +25,7 @@ pub fn is_extended(name: &str) -> bool {
 /// An amount of every resource. Absent extended resources are 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resources {
-    /// Thousandths of a CPU.
+    /// CPU, in millicores.
     pub cpu_milli: i64,
     /// Memory, in bytes.
     pub memory_bytes: i64,
@@ -45,7 +45,7 @@ pub enum ResourceError {
     Quantity {
         /// Name of the resource.
         resource: String,
-        /// The error of the quantity.
+        /// The parse error.
         source: QuantityError,
     },
     /// A sum does not fit into an `i64`.
@@ -80,7 +80,7 @@ impl Resources {
             .collect()
     }
 
-    /// Amount of one resource (CPU in thousandths).
+    /// Amount of one resource (CPU in millicores).
     pub fn get(&self, resource: &str) -> i64 {
         match resource {
             CPU => self.cpu_milli,
@@ -91,7 +91,7 @@ impl Resources {
         }
     }
 
-    /// Sets the amount of one resource (CPU in thousandths).
+    /// Sets the amount of one resource (CPU in millicores).
     pub fn set(&mut self, resource: &str, amount: i64) {
         match resource {
             CPU => self.cpu_milli = amount,
@@ -161,7 +161,7 @@ impl Resources {
     }
 }
 
-/// A resource that a node has too little of. CPU is in thousandths.
+/// A resource that a node has too little of. CPU is in millicores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortfall {
     /// Name of the resource.
@@ -179,7 +179,7 @@ impl fmt::Display for Shortfall {
     }
 }
 
-/// Canonical text of an amount (CPU in thousandths): bytes in powers of 1024, the rest in powers of ten.
+/// Canonical text of an amount (CPU in millicores): bytes in powers of 1024, the rest in powers of ten.
 pub fn amount_text(resource: &str, amount: i64) -> String {
     match resource {
         CPU => Quantity::from_milli(amount).to_string(),
@@ -308,7 +308,7 @@ pub enum QosClass {
     Guaranteed,
     /// A container has requests or limits, but the pod is not Guaranteed.
     Burstable,
-    /// No container has requests or limits of CPU or memory.
+    /// No container has CPU or memory requests or limits.
     BestEffort,
 }
 

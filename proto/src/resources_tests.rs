@@ -1,3 +1,5 @@
+//! Tests pod resource totals, node fit and QoS classes.
+
 use super::*;
 use crate::v1::Pod;
 
@@ -20,7 +22,7 @@ fn spec(init: &[(&str, &str, bool)], apps: &[(&str, &str)]) -> PodSpec {
     spec
 }
 
-/// Init containers (CPU, memory, whether a sidecar), apps (CPU, memory), CPU sum in thousandths, memory sum.
+/// Init containers (CPU, memory, whether a sidecar), apps (CPU, memory), CPU sum in millicores, memory sum.
 type Case<'a> = (&'a [(&'a str, &'a str, bool)], &'a [(&'a str, &'a str)], i64, i64);
 
 #[test]

@@ -1,7 +1,7 @@
-//! Rules between pods: pod affinity, pod anti-affinity and topology spread constraints. A rule selects pods and limits
-//! how many of them may be in the topology domain that a new pod goes to. A topology domain is a group of nodes with
-//! the same value of a label, such as a zone. The functions here are pure. The scheduler uses them to choose nodes, and
-//! the API server uses them to check every binding.
+//! Inter-pod scheduling rules: pod affinity, pod anti-affinity and topology spread constraints. A rule selects pods and
+//! limits how many of them may be in the topology domain that a new pod is placed in. A topology domain is a group of
+//! nodes with the same value of a label, such as a zone. The functions here are pure. The scheduler uses them to choose
+//! nodes, and the API server uses them to check every binding.
 //!
 //! As in Kubernetes, required terms and `DoNotSchedule` must hold when a pod is bound. Nothing checks them again later.
 
@@ -19,7 +19,7 @@ use crate::{
 /// Labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
-/// An invalid rule. Validation should have refused it.
+/// An invalid rule. Validation should have rejected it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     /// A label selector is invalid.
@@ -29,7 +29,7 @@ pub enum RuleError {
         pod: String,
         /// The field in the pod's spec.
         field: &'static str,
-        /// The error of the selector.
+        /// The selector error.
         source: SelectorError,
     },
     /// A rule has no topology key.
@@ -40,12 +40,12 @@ pub enum RuleError {
         /// The field in the pod's spec.
         field: &'static str,
     },
-    /// A number is out of its range.
+    /// A number is out of range.
     #[error("pod {pod}: topologySpreadConstraints: {field} is {value}: want at least 1")]
     Spread {
         /// The pod, as `namespace/name`.
         pod: String,
-        /// The field of the number: `maxSkew` or `minDomains`.
+        /// The field: `maxSkew` or `minDomains`.
         field: &'static str,
         /// The invalid value.
         value: i32,
@@ -264,7 +264,7 @@ impl Inclusion {
     }
 }
 
-/// The rules of one pod about other pods, in the order of the pod's spec.
+/// One pod's inter-pod rules, in spec order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rules {
     /// Required affinity. For each term, a selected pod must be in the same domain.
@@ -305,15 +305,15 @@ impl Rules {
     }
 }
 
-/// Limits of a rule for a topology domain. A pod may go to the domain if the number of selected pods there, without the
-/// pod itself, is within the limits.
+/// A rule's limits for a topology domain. A pod may be placed there if the number of selected pods, excluding the pod
+/// itself, is within the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// Minimum number of selected pods.
     pub least: i64,
     /// Maximum number of selected pods.
     pub most: i64,
-    /// Whether the pod may go to a node without the topology label.
+    /// Whether the pod may be placed on a node without the topology label.
     pub missing: bool,
 }
 
@@ -344,7 +344,7 @@ impl Bounds {
         }
     }
 
-    /// Whether the pod may go to a domain with `count` selected pods. `None`: the node has no topology label.
+    /// Whether the pod may be placed in a domain with `count` selected pods. `None`: the node has no topology label.
     #[inline]
     pub fn admit(&self, count: Option<i64>) -> bool {
         count.map_or(self.missing, |count| self.least <= count && count <= self.most)

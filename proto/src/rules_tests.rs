@@ -1,3 +1,5 @@
+//! Tests pod affinity, anti-affinity and topology spread rules. In a rule, `who` is the set of pods that it selects.
+
 use super::*;
 use crate::v1::{
     LabelSelector as Message, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinity,

@@ -113,7 +113,7 @@ impl fmt::Display for MicroTime {
     }
 }
 
-/// Seconds and nanoseconds of an RFC 3339 text.
+/// Parses an RFC 3339 timestamp into seconds and nanoseconds.
 fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
     let bytes = text.as_bytes();
     let number = |from: usize, to: usize| -> Option<i64> {
@@ -133,7 +133,7 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
     }
 
     let days = days_from_civil(year, month, day);
-    // The round trip through `civil_from_days` refuses dates that do not exist. A leap second (`:60`) is valid, and
+    // The round trip through `civil_from_days` rejects dates that do not exist. A leap second (`:60`) is valid, and
     // counts as the second before it, as on most clocks.
     if civil_from_days(days) != (year, month, day) || hour > 23 || minute > 59 || second > 60 {
         return None;

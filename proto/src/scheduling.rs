@@ -1,7 +1,7 @@
 //! Matches pods with nodes: tolerations with taints, and node selectors with labels. The functions are pure, and the
 //! scheduler uses them to filter nodes.
 //!
-//! The semantics are those of Kubernetes. A requirement that validation refuses, such as an operator with the invalid
+//! The semantics are those of Kubernetes. A requirement that validation rejects, such as an operator with invalid
 //! values, matches nothing.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
 /// Effect of a taint: like `NO_SCHEDULE`, and running pods that do not tolerate the taint are evicted, see
 /// [`crate::node_loss`].
 pub const NO_EXECUTE: &str = "NoExecute";
-/// Key of a taint that stands for `spec.unschedulable`: a pod that tolerates it may go to an unschedulable node.
+/// Key of a taint that represents `spec.unschedulable`: a pod that tolerates it may be placed on an unschedulable node.
 pub const TAINT_UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The only field that matchFields supports.
 pub const FIELD_NODE_NAME: &str = "metadata.name";
@@ -61,7 +61,7 @@ pub fn untolerated<'a>(taints: &'a [Taint], tolerations: &[Toleration]) -> Optio
         .find(|taint| !tolerates(tolerations, taint))
 }
 
-/// Whether a pod with these tolerations may go to a node that is marked unschedulable.
+/// Whether a pod with these tolerations may be placed on a node that is marked unschedulable.
 pub fn tolerates_unschedulable(tolerations: &[Toleration]) -> bool {
     let taint = Taint { key: TAINT_UNSCHEDULABLE.to_owned(), effect: NO_SCHEDULE.to_owned(), ..Taint::default() };
     tolerates(tolerations, &taint)

@@ -1,3 +1,5 @@
+//! Tests matching tolerations against taints, and node selectors against labels.
+
 use super::*;
 
 fn toleration(text: &str) -> Toleration {

@@ -5,7 +5,7 @@
 pub struct Message {
     /// Name in the .proto file, for example `PodSpec`.
     pub name: &'static str,
-    /// The fields, in the order of their declaration.
+    /// The fields, in declaration order.
     pub fields: &'static [Field],
 }
 
@@ -43,9 +43,9 @@ pub enum Value {
     Bytes,
     /// A string or a number.
     Quantity,
-    /// A timestamp in the format of RFC 3339.
+    /// An RFC 3339 timestamp.
     Time,
-    /// A timestamp in the format of RFC 3339, with microseconds.
+    /// An RFC 3339 timestamp with microseconds.
     MicroTime,
     IntOrString,
     Message(&'static Message),

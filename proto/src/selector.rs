@@ -23,7 +23,7 @@ pub enum SelectorError {
         /// The text that would be valid there.
         wanted: &'static str,
     },
-    /// A string in the selector cannot be the key or value of a label.
+    /// A string in the selector is not a valid label key or value.
     #[error("selector: {what} {value:?}: {wanted}")]
     Label {
         /// `key` or `value`.
@@ -208,10 +208,10 @@ pub struct LabelSelector {
 }
 
 impl LabelSelector {
-    /// Parses text such as `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<2`. Empty string selects everything.
+    /// Parses text such as `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<2`. An empty string selects everything.
     ///
     /// # Errors
-    /// A syntax error, or a key or value that no label can have.
+    /// A syntax error, or an invalid label key or value.
     pub fn parse(text: &str) -> Result<LabelSelector, SelectorError> {
         let mut parser = Parser { text, offset: 0 };
         let mut requirements = Vec::new();
@@ -233,7 +233,7 @@ impl LabelSelector {
     /// nothing, and the caller has to handle that case.
     ///
     /// # Errors
-    /// An unknown operator, the wrong number of values, or a key or value that no label can have.
+    /// An unknown operator, the wrong number of values, or an invalid label key or value.
     pub fn from_message(message: &v1::LabelSelector) -> Result<LabelSelector, SelectorError> {
         let mut requirements = Vec::with_capacity(message.match_labels.len() + message.match_expressions.len());
         for (key, value) in &message.match_labels {
@@ -261,7 +261,7 @@ impl LabelSelector {
     /// Adds `key in (value)` or, with `negate`, `key notin (value)`, for matchLabelKeys and mismatchLabelKeys.
     ///
     /// # Errors
-    /// A key or value that no label can have.
+    /// An invalid label key or value.
     pub fn and(mut self, key: &str, value: &str, negate: bool) -> Result<LabelSelector, SelectorError> {
         let operator = if negate { Operator::NotIn } else { Operator::In };
         self.requirements.push(Requirement::new(key, operator, vec![value.to_owned()])?);
@@ -418,7 +418,7 @@ fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
     let mut fields: Vec<(&'static str, FieldReader)> =
         vec![("metadata.name", |object| object.meta().name.as_str().into())];
 
-    // As in Kubernetes, most kinds without a namespace have an empty one.
+    // As in Kubernetes, most cluster-scoped kinds have this field too, with an empty value.
     if !matches!(kind, Kind::Node | Kind::Namespace) {
         fields.push(("metadata.namespace", |object| object.meta().namespace.as_str().into()));
     }
@@ -508,7 +508,7 @@ fn event_source(event: &v1::Event) -> &str {
     if component.is_empty() { &event.reporting_component } else { component }
 }
 
-/// Whether the field names the reporter of an event, and the two values are its former and its current name.
+/// Whether the field is an event's reporter, and the two values are its legacy and current names.
 fn names_same_reporter(object: &Object, field: &str, found: &str, wanted: &str) -> bool {
     let Some(object::Kind::Event(event)) = &object.kind else { return false };
     matches!(field, "source" | "reportingComponent") && event_sources::are_synonyms(found, wanted, event)
@@ -516,7 +516,7 @@ fn names_same_reporter(object: &Object, field: &str, found: &str, wanted: &str) 
 
 impl FieldSelector {
     /// Parses text such as `spec.nodeName=node-a,status.phase!=Running`. In a value, a backslash must escape each ',',
-    /// '=' and '\'. Empty string selects everything.
+    /// '=' and '\'. An empty string selects everything.
     ///
     /// # Errors
     /// A syntax error, or a field that this kind cannot be selected by.
@@ -529,7 +529,7 @@ impl FieldSelector {
         FieldSelector::parse_for_documents(kind, text, paths)
     }
 
-    /// Like [`FieldSelector::parse`], for objects that are stored as JSON. `paths` names additional selectable fields
+    /// Like [`FieldSelector::parse`], for objects that are stored as JSON. `paths` lists additional selectable fields
     /// in that JSON, such as `spec.color`.
     ///
     /// # Errors
@@ -568,7 +568,7 @@ impl FieldSelector {
         self.terms.is_empty()
     }
 
-    /// The number of the selector's comparisons.
+    /// The number of comparisons.
     pub fn comparisons(&self) -> usize {
         self.terms.len()
     }

@@ -1,3 +1,5 @@
+//! Tests parsing and matching of label and field selectors.
+
 use super::*;
 use crate::v1::{
     Event, EventSource, LabelSelectorRequirement, Node, NodeSpec, ObjectReference, Pod, PodSpec, PodStatus,
@@ -6,7 +8,7 @@ use crate::v1::{
 const LABELS: &str = include_str!("../testdata/label-selectors.txt");
 const FIELDS: &str = include_str!("../testdata/field-selectors.txt");
 
-/// Lines of a table without comments, as trimmed columns.
+/// A table's non-comment lines, split into trimmed columns.
 fn rows(table: &str) -> impl Iterator<Item = Vec<&str>> {
     let lines = table.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split('|').map(str::trim).collect())

@@ -12,7 +12,7 @@ impl Object {
 }
 
 impl Pod {
-    /// Frees the unused capacity of the pod's lists. Call this for pods that stay in memory for long.
+    /// Frees the unused capacity of the pod's lists. Call this for long-lived pods.
     ///
     /// A decoder pushes items one by one, and the first push makes a `Vec` reserve space for four. So a pod with one
     /// container wastes the space of three more.
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn rare_pod_fields_cost_one_pointer_when_unset() {
-        // Caches keep many versions of every pod, so large fields that few pods have are in a box (BOXED in build.rs).
+        // Caches keep many versions of every pod, so large fields that few pods have are boxed (BOXED in build.rs).
         assert!(size_of::<Container>() <= 640, "{}", size_of::<Container>());
         assert!(size_of::<Object>() <= 2_048, "{}", size_of::<Object>());
     }

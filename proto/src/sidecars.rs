@@ -1,5 +1,6 @@
 //! The kinds Sidecar and ClusterSidecar as Rust types. Such an object [injects a sidecar](crate::helpers) into the pods
-//! that it selects. `libs/kube-schema/own/sidecar.proto` describes each field.
+//! that it selects. `Attach` says whether already running pods get it too, and `Handover` whether an update stops the
+//! old container first or overlaps it with the new one. `libs/kube-schema/own/sidecar.proto` describes each field.
 #![allow(missing_docs, reason = "sidecar.proto describes the fields")]
 
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ pub struct Sidecar {
 }
 
 impl Sidecar {
-    /// `None` if the document is of another kind, or is invalid.
+    /// Parses a JSON-encoded object. `None` if it is of another kind, or is invalid.
     pub fn read(document: &Document) -> Option<Sidecar> {
         document.kind_of().filter(|kind| KINDS.contains(kind))?;
         document.read().ok()
@@ -52,7 +53,7 @@ pub struct Spec {
     pub paused: bool,
 }
 
-/// The fields of the spec whose change begins a rollout.
+/// The spec fields that trigger a rollout when they change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Template {
@@ -158,7 +159,7 @@ pub enum Phase {
     Failed,
 }
 
-/// Why a selected pod lacks a ready injected sidecar of the wanted revision.
+/// Why a selected pod lacks a ready injected sidecar of the desired revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PodProblem {

@@ -18,30 +18,30 @@ use crate::{
 
 /// Workload annotation: the idle time after which it sleeps.
 pub const AFTER: &str = "minipod.dev/sleep-after";
-/// The annotation of a workload with its [`Depth`].
+/// Workload annotation: the sleep mode, a [`Depth`].
 pub const DEPTH: &str = "minipod.dev/sleep-depth";
-/// The annotation of a workload with the time for which a connection waits for a pod. The EndpointSlices of its
-/// Services get it too.
+/// Workload annotation: how long a connection waits for a pod. It is copied to the EndpointSlices of the workload's
+/// Services.
 pub const WAKE_TIMEOUT: &str = "minipod.dev/wake-timeout";
-/// The annotation of a pod with its [`PodSleep`].
+/// Pod annotation that holds its [`PodSleep`].
 pub const OF_POD: &str = "minipod.dev/sleep";
 
-/// The condition of a workload. Its reason is a [`State`].
+/// The workload condition. Its reason is a [`State`].
 pub const CONDITION: &str = "Sleeping";
-/// The condition of a pod. While it is true, its reason is [`Depth::pod_reason`].
+/// The pod condition. While it is true, its reason is [`Depth::pod_reason`].
 pub const POD_CONDITION: &str = "minipod.dev/Sleeping";
 /// The reason of [`POD_CONDITION`] and of an event, if the node cannot put the idle pod to sleep.
 pub const FAILED: &str = "SleepFailed";
-/// The start of a message that says who has woken a pod or a workload.
+/// The prefix of a message that says who woke a pod or workload.
 pub const WOKEN_BY: &str = "woken by ";
 
-/// The highest value of [`AFTER`].
+/// The maximum value of [`AFTER`].
 pub const MAX_AFTER_S: u32 = 7 * 86_400;
-/// The highest value of [`WAKE_TIMEOUT`]. A client on Linux gives up after 127 s.
+/// The maximum value of [`WAKE_TIMEOUT`]. A client on Linux gives up after 127 s.
 pub const MAX_WAKE_TIMEOUT_S: u32 = 120;
 const DEFAULT_WAKE_TIMEOUT_S: u32 = 60;
 
-/// The effect of sleep on the pods.
+/// The sleep mode: what happens to idle pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Depth {
     /// The processes stay in memory, and do not run.
@@ -52,7 +52,7 @@ pub enum Depth {
 }
 
 impl Depth {
-    /// The reason of [`POD_CONDITION`] while nobody uses the pod.
+    /// The reason of [`POD_CONDITION`] while the pod is idle.
     #[must_use]
     pub fn pod_reason(self) -> &'static str {
         match self {
@@ -61,14 +61,14 @@ impl Depth {
         }
     }
 
-    /// Whether the pod's node reports that the pod is idle at this depth.
+    /// Whether the pod's node reports that the pod is idle in this mode.
     #[must_use]
     pub fn is_reached_by(self, pod: &Pod) -> bool {
         pod.condition(POD_CONDITION).is_some_and(|it| it.status == "True" && it.reason == self.pod_reason())
     }
 }
 
-/// The annotations of a workload.
+/// A workload's parsed sleep annotations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// [`AFTER`], rounded up.
@@ -130,7 +130,8 @@ pub struct PodSleep {
     pub after_seconds: Option<u32>,
     /// With [`Depth::Stop`] the node only reports that the pod is unused.
     pub depth: Depth,
-    /// A new pod is ready only when it accepts connections at these ports, because clients may already wait for it.
+    /// A new pod is ready only when it accepts connections on these ports, because clients may already be waiting for
+    /// it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
     /// Traffic that does not count as activity.
@@ -225,7 +226,7 @@ impl State {
 pub struct Sleeping {
     /// Its reason.
     pub state: State,
-    /// The start of the state, in whole seconds.
+    /// When the state was entered, in whole seconds.
     pub since: Time,
     /// Its message.
     pub message: String,
@@ -239,7 +240,7 @@ impl Sleeping {
         Some(Sleeping { state: State::parse(reason)?, since, message: message.to_owned() })
     }
 
-    /// The conditions of a workload's status after a wake. `None` unless its pods are stopped or about to stop.
+    /// A workload's conditions after it is woken. `None` unless its pods are stopped or about to stop.
     #[must_use]
     pub fn conditions_after_wake(status: &serde_json::Value, message: &str, now: Time) -> Option<serde_json::Value> {
         Sleeping::of(status).filter(|stored| stored.state.is_stopping())?;

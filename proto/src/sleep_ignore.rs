@@ -16,21 +16,21 @@ use crate::{
     v1::{ObjectMeta, Pod},
 };
 
-/// The annotation of a workload with numbers and names of its pods' ports.
+/// Workload annotation: the pod ports to ignore, by number or name.
 pub const PORTS: &str = "minipod.dev/sleep-ignore-ports";
-/// The annotation of a workload with paths of requests to the gateway.
+/// Workload annotation: the request paths to ignore at the gateway, each node's built-in reverse proxy.
 pub const PATHS: &str = "minipod.dev/sleep-ignore-paths";
-/// The annotation of a workload with [`Client`]s.
+/// Workload annotation: the [`Client`]s to ignore.
 pub const CLIENTS: &str = "minipod.dev/sleep-ignore-clients";
 /// The marker that activates these annotations. The API server adds it when a client writes them.
 pub const ENFORCED: &str = "minipod.dev/sleep-ignore-enforced";
-/// The annotation of an EndpointSlice with its [`ServiceSleep`].
+/// EndpointSlice annotation that holds its [`ServiceSleep`].
 pub const OF_SLICE: &str = "minipod.dev/sleep-ignored";
-/// The name of the group of all gateways in a [`PolicySet`](crate::policies::PolicySet). The group of
-/// [`Client::Pods`] has the client's text as its name.
+/// The name of the address group for all gateways in a [`PolicySet`](crate::policies::PolicySet). The group for a
+/// [`Client::Pods`] entry is named after the entry itself.
 pub const GATEWAYS: &str = "gateways";
 
-/// The longest value of one annotation. Each pod of the workload gets a copy.
+/// The maximum length of one annotation. Each pod of the workload gets a copy.
 pub const MAX_BYTES: usize = 4_096;
 
 const WANT_PORT: &str = "want the number or the name of a container's port, such as 9100 or metrics";
@@ -54,7 +54,7 @@ pub struct Ignored {
 }
 
 impl Ignored {
-    /// The entries that have an effect on a workload. An annotation with an invalid entry has none.
+    /// The entries in effect for a workload. One invalid entry disables its whole annotation.
     #[must_use]
     pub fn of(workload: &ObjectMeta) -> Ignored {
         if !workload.annotations.contains_key(ENFORCED) {
@@ -76,8 +76,8 @@ impl Ignored {
         self.ports.is_empty() && self.paths.is_empty() && self.clients.is_empty()
     }
 
-    /// The numbers of the ports in this pod, with all versions of its injected sidecars. A name that the pod lacks has
-    /// none.
+    /// Resolves the ports to numbers for this pod, including all versions of its injected sidecars (`helpers`). Unknown
+    /// port names are skipped.
     #[must_use]
     pub fn ports_of(&self, pod: &Pod) -> Vec<u16> {
         let sidecars = pod.spec().helpers.iter().filter_map(|sidecar| sidecar.container.as_ref());
@@ -91,7 +91,7 @@ impl Ignored {
 /// An entry of [`CLIENTS`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Client {
-    /// An address, with the length of the range's prefix.
+    /// An address and a prefix length.
     Range(IpAddr, u8),
     /// The pods of a namespace that have certain labels.
     Pods(String, LabelSelector),
@@ -117,7 +117,7 @@ impl Client {
         Some(Client::Pods(namespace.to_owned(), labels))
     }
 
-    /// The addresses of a range of IPv4.
+    /// The addresses in an IPv4 range.
     #[must_use]
     pub fn addresses(&self) -> Option<RangeInclusive<Ipv4Addr>> {
         let Client::Range(IpAddr::V4(address), bits) = self else { return None };
@@ -134,14 +134,14 @@ pub struct ServiceSleep {
     pub ports: Vec<u16>,
     /// The ignored paths.
     pub paths: Vec<String>,
-    /// The ignored ranges of clients.
+    /// The ignored client address ranges.
     pub ranges: Vec<String>,
     /// Whether sleep is the only reason that no pod is serving, so that a request would wake one.
     pub is_asleep: bool,
 }
 
 impl ServiceSleep {
-    /// Reads the annotation of an EndpointSlice. A tenant can write any text there, so the size has a limit.
+    /// Reads the annotation of an EndpointSlice. A tenant can write anything there, so the size is limited.
     #[must_use]
     pub fn of(slice: &ObjectMeta) -> Option<ServiceSleep> {
         serde_json::from_str(slice.annotations.get(OF_SLICE).filter(|text| text.len() <= 8 * MAX_BYTES)?).ok()

@@ -1,8 +1,8 @@
 //! Reads the pod templates of workloads.
 //!
 //! A *placeholder pod* is a pod that a workload would create. It has no uid, and its controller is the workload itself.
-//! A workload that sleep has scaled to zero (*stopped*) still counts as running, so its placeholders ([`stand_ins`])
-//! keep images and PVCs in use as real pods do.
+//! An idle workload can *sleep*, and the sleep mode (`Depth`) `Stop` scales it to zero. Such a *stopped* workload still
+//! counts as running, so its placeholders ([`stand_ins`]) keep images and PVCs in use as real pods do.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ use crate::{
     v1::{Object, ObjectMeta, OwnerReference, PersistentVolumeClaimVolumeSource, Pod, Volume},
 };
 
-/// The kinds that make pods from a template.
+/// The kinds that create pods from a template.
 pub const KINDS: [Kind; 7] = [
     Kind::Deployment,
     Kind::StatefulSet,
@@ -27,9 +27,9 @@ pub const KINDS: [Kind; 7] = [
 /// The kinds that can sleep.
 pub const SLEEPING_KINDS: [Kind; 2] = [Kind::Deployment, Kind::StatefulSet];
 
-/// The label with the name of a StatefulSet's pod.
+/// The label with a StatefulSet pod's name.
 pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
-/// The label with the number of a StatefulSet's pod.
+/// The label with a StatefulSet pod's ordinal.
 pub const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
 /// Maximum number of placeholder pods of one StatefulSet. No quota limits the replicas of a set that has no pods.
@@ -93,7 +93,7 @@ pub fn pod_with_claim(workload: &Object, claim: &str) -> Option<Pod> {
 }
 
 /// The placeholder pods of a workload in any state, without injected sidecars: one for each ordinal of a StatefulSet,
-/// and else one. A workload without replicas has one too.
+/// and a single one for other kinds. A workload without replicas has one too.
 pub fn pods_of(workload: &Object) -> Vec<Pod> {
     first_pods(workload, MAX_PLACEHOLDERS)
 }
@@ -109,8 +109,8 @@ pub fn workload_of(pod: &Pod) -> Option<(Kind, &str)> {
     Some((Kind::from_name(&owner.kind)?, owner.name.as_str()))
 }
 
-/// Whether a workload's template says what its next pods will be. A Job without a pod has usually terminated, and the
-/// ReplicaSets of a Deployment have its former templates too.
+/// Whether a workload's template describes its future pods. A Job without a pod has usually terminated, and the
+/// ReplicaSets of a Deployment also hold its old templates.
 pub fn is_current(workload: &Object) -> bool {
     match workload.kind_of() {
         _ if workload.meta().deletion_timestamp.is_some() => false,
@@ -120,19 +120,20 @@ pub fn is_current(workload: &Object) -> bool {
     }
 }
 
-/// The state of a workload that sleep has left without a serving pod. `None` for any other workload.
+/// The state of a workload that has no serving pod because it went to sleep. `None` for any other workload.
 pub fn stopped_state(workload: &Object) -> Option<State> {
     state_with_stop(workload).filter(|state| is_without_pods(*state))
 }
 
-/// Whether a workload has replicas and the depth `Stop`, in any state.
+/// Whether a workload has replicas and the sleep mode `Stop`, in any state.
 pub fn may_stop(workload: &Object) -> bool {
     state_with_stop(workload).is_some()
 }
 
-/// The pods that stopped and waking workloads lack, without injected sidecars. `pods` has the real pods.
+/// Placeholders for the pods that stopped and waking workloads lack, without injected sidecars. `pods` has the real
+/// pods.
 pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&Pod]) -> Vec<Pod> {
-    // A StatefulSet is `Woken` with its first pod, and makes the others after that.
+    // A StatefulSet is `Woken` with its first pod, and creates the others after that.
     let may_lack_pods = |workload: &&Object| {
         let is_set = workload.kind_of() == Some(Kind::StatefulSet);
         state_with_stop(workload).is_some_and(|state| is_without_pods(state) || (is_set && state == State::Woken))
@@ -147,7 +148,7 @@ pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&P
     all
 }
 
-/// A string that is equal for a placeholder pod and the real pods that replace it.
+/// A key shared by a placeholder pod and the real pods that replace it.
 fn replica_key(pod: &Pod) -> Option<String> {
     let owner = pod.meta().controller()?;
     let (kind, name) = match Kind::from_name(&owner.kind)? {
@@ -161,7 +162,7 @@ fn is_without_pods(state: State) -> bool {
     state.is_stopping() || state.is_down()
 }
 
-/// The state of a workload that has the depth `Stop`, and that wants pods.
+/// The state of a workload with the sleep mode `Stop` and at least one desired replica.
 fn state_with_stop(workload: &Object) -> Option<State> {
     workload.kind_of().filter(|kind| SLEEPING_KINDS.contains(kind) && is_current(workload))?;
     Settings::read(&workload.meta().annotations).ok()?.filter(|settings| settings.depth == Depth::Stop)?;
@@ -192,7 +193,7 @@ fn first_pods(workload: &Object, limit: u32) -> Vec<Pod> {
     (0..spec.replicas.unwrap_or(1).clamp(1, limit)).map(numbered).collect()
 }
 
-/// Gives the template of a StatefulSet the name, the labels and the PVCs of one of its pods.
+/// Fills in a StatefulSet template with the name, labels and PVCs for one ordinal.
 fn give_ordinal(pod: &mut Pod, spec: &WorkloadSpec, ordinal: u32) {
     let meta = pod.meta_mut();
     meta.name = format!("{}-{ordinal}", meta.name);

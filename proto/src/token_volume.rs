@@ -1,7 +1,7 @@
-//! The volume with the token of a pod's service account, as it appears in the pod's spec.
+//! The service account token volume, as it appears in a pod's spec.
 //!
-//! Webhooks and tools look for this volume and its mounts. The node's agent does not treat it as a projected volume:
-//! it has the files in a directory of its own, and gives them also to containers whose spec lacks the mount.
+//! Webhooks and tools look for this volume and its mounts. The node agent does not treat it as a projected volume: it
+//! keeps the files in a separate directory, and mounts them even in containers whose spec lacks the mount.
 
 use std::path::Path;
 
@@ -13,9 +13,9 @@ use crate::{
     },
 };
 
-/// Tools recognise the volume by this beginning of its name.
+/// Tools recognise the volume by this name prefix.
 const PREFIX: &str = "kube-api-access-";
-/// Kubernetes ends the name with five random letters. With fixed ones, equal manifests give equal pods.
+/// Kubernetes appends five random letters. With a fixed suffix, identical manifests produce identical pods.
 const NAME: &str = "kube-api-access-token";
 
 impl PodSpec {
@@ -25,7 +25,7 @@ impl PodSpec {
         !name.is_empty() && self.additions.as_ref().is_some_and(|additions| additions.token_volume == name)
     }
 
-    /// All volumes but that of the token.
+    /// All volumes except the token volume.
     pub fn ordinary_volumes(&self) -> impl Iterator<Item = &Volume> {
         self.volumes.iter().filter(|volume| !self.is_token_volume(&volume.name))
     }
@@ -47,7 +47,7 @@ fn source() -> ProjectedVolumeSource {
     ProjectedVolumeSource { sources, default_mode: Some(0o644) }
 }
 
-/// Whether a mount at `target` prevents the mount of the token. A mount at or below the token's path always does. A
+/// Whether a mount at `target` conflicts with the token mount. A mount at or below the token's path always does. A
 /// mount above that path does so if it `forbids_submounts`: no mount point can be created in a read-only mount, and
 /// below a bidirectional one the token would also appear on the node.
 #[must_use]
@@ -84,8 +84,8 @@ fn can_mount(container: &Container, volumes: &[Volume], name: &str) -> bool {
     })
 }
 
-/// Gives a new pod the volume, and mounts it in each of the pod's own containers where no other mount conflicts. The
-/// copy of another pod keeps the volume that it has. A second call mounts the volume in containers that were added
+/// Adds the volume to a new pod, and mounts it in each of the pod's own containers where no other mount conflicts. A
+/// pod copied from another keeps its existing volume. A second call mounts the volume in containers that were added
 /// since.
 pub fn add(spec: &mut PodSpec) {
     let source = source();
@@ -102,7 +102,7 @@ pub fn add(spec: &mut PodSpec) {
     let PodSpec { init_containers, containers, volumes, helpers, .. } = spec;
     let mut is_mounted = false;
     for container in init_containers.iter_mut().chain(containers) {
-        // The Sidecar decides whether its injected sidecar gets the token.
+        // For an injected sidecar (`helper`), its Sidecar object decides whether it gets the token.
         if helpers.iter().any(|sidecar| sidecar.name() == container.name) {
             continue;
         }
@@ -131,7 +131,7 @@ pub fn add(spec: &mut PodSpec) {
 }
 
 /// Removes the volume and its mounts at the token's path. If a container mounts the volume elsewhere, the volume stays
-/// as an ordinary one, and the result is its position.
+/// as an ordinary one, and its index is returned.
 pub fn remove(spec: &mut PodSpec) -> Option<usize> {
     let name = std::mem::take(&mut spec.additions.as_mut()?.token_volume);
     let position = spec.volumes.iter().position(|volume| !name.is_empty() && volume.name == name)?;
@@ -167,7 +167,7 @@ fn mounts_by_container(spec: &mut PodSpec) -> impl Iterator<Item = (&String, &mu
     others.map(|one| (&one.name, &mut one.volume_mounts)).chain(debug)
 }
 
-/// Prepares an update: puts back the volume and the mounts that `new` lacks.
+/// Prepares an update: restores the volume and the mounts that `new` lacks.
 pub(crate) fn carry_over(old: &PodSpec, new: &mut PodSpec) {
     let found = old.volumes.iter().enumerate().find(|(_, volume)| old.is_token_volume(&volume.name));
     let Some((position, volume)) = found else { return };

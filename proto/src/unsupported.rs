@@ -1,5 +1,5 @@
-//! Fields of Kubernetes that minipod does not support. minipod does not ignore such a field: it refuses the object, and
-//! the error names the field and the reason.
+//! Kubernetes fields that minipod does not support. minipod does not ignore such a field: it rejects the object, and
+//! the error gives the field and the reason.
 //!
 //! There are two tables of fields. [`REFUSED`] has the fields of core.proto that minipod does not support yet. A change
 //! that adds support deletes the row. `NOT_IN_SCHEMA` has those that core.proto lacks. [`markdown`] prints [`REFUSED`]
@@ -12,13 +12,13 @@ use crate::{
     v1::{Object, Pod, PodSpec},
 };
 
-/// A field that is refused.
+/// An unsupported field.
 pub struct Row {
     /// Message in core.proto.
     pub message: &'static str,
     /// Field of the message.
     pub field: &'static str,
-    /// The reason for the refusal, and an alternative if there is one.
+    /// Why it is rejected, and an alternative if there is one.
     pub why: &'static str,
 }
 
@@ -26,7 +26,7 @@ const fn row(message: &'static str, field: &'static str, why: &'static str) -> R
     Row { message, field, why }
 }
 
-/// The fields of core.proto that are refused unless they are empty, in the order of core.proto.
+/// The core.proto fields that are rejected unless empty, in declaration order.
 pub const REFUSED: &[Row] =
     &[row("LifecycleHandler", "tcpSocket", "Kubernetes accepts it and never runs it: use exec or httpGet")];
 
@@ -51,14 +51,14 @@ fn is_unset(value: &Node) -> bool {
     }
 }
 
-/// The reason why minipod refuses this value of a field; `None` if it accepts the value.
+/// Why minipod rejects this value of a field; `None` if it accepts the value.
 pub(crate) fn refused(message: &str, field: &str, value: &Node) -> Option<&'static str> {
-    // There are no rows for EphemeralContainer. Validation refuses the lifecycle of ephemeral containers anyway.
+    // There are no rows for EphemeralContainer. Validation rejects `lifecycle` in ephemeral containers anyway.
     let row = REFUSED.iter().find(|row| row.field == field && row.message == message)?;
     (!is_nothing(value)).then_some(row.why)
 }
 
-/// Reports the refused fields of an object. The manifest parser makes the same check, but not every object comes from a
+/// Reports an object's unsupported fields. The manifest parser runs the same check, but not every object comes from a
 /// manifest.
 pub fn check(object: &Object) -> Vec<Problem> {
     // All rows are about pods.
@@ -72,7 +72,7 @@ pub fn check(object: &Object) -> Vec<Problem> {
     problems
 }
 
-/// Whether one of the refused fields may be set. This test must be fast, because it runs for every pod that is
+/// Whether one of the unsupported fields may be set. This test must be fast, because it runs for every pod that is
 /// validated. Few pods have such a field, and only for those pods does [`check`] examine the values.
 fn may_be_refused(spec: &PodSpec) -> bool {
     spec.all_containers().any(|container| {
@@ -112,7 +112,7 @@ const NO_DEVICES: &str = "devices are not claimed; use an extended resource";
 const SERVER_SIDE: &str = "only the API server writes it; delete it from the manifest";
 const STATUS_ONLY: &str = "this part of the status is not kept; delete the status from the manifest";
 
-/// Fields of Kubernetes that core.proto lacks: message, fields and reason.
+/// Kubernetes fields that core.proto lacks: message, fields and reason.
 const NOT_IN_SCHEMA: &[(&str, &[&str], &str)] = &[
     ("Volume", &["awsElasticBlockStore"], "use the CSI driver ebs.csi.aws.com"),
     ("Volume", &["azureDisk"], "use the CSI driver disk.csi.azure.com"),
@@ -150,24 +150,24 @@ const NOT_IN_SCHEMA: &[(&str, &[&str], &str)] = &[
     ("NodeSystemInfo", &["swap"], STATUS_ONLY),
 ];
 
-/// The reason why core.proto lacks a field of Kubernetes; `None` if `NOT_IN_SCHEMA` does not list the field.
+/// Why core.proto lacks a Kubernetes field; `None` if `NOT_IN_SCHEMA` does not list the field.
 pub(crate) fn why_not_in_schema(message: &str, field: &str) -> Option<&'static str> {
     let rows = NOT_IN_SCHEMA.iter();
     rows.filter(|(of, ..)| *of == message).find(|(_, fields, _)| fields.contains(&field)).map(|(.., why)| *why)
 }
 
-/// The alternative to a type of volume that nodes do not mount, such as `rbd`; `None` for any other name.
+/// The alternative to a volume type that nodes do not mount, such as `rbd`; `None` for any other name.
 pub fn volume_alternative(source: &str) -> Option<&'static str> {
     why_not_in_schema("Volume", source)
 }
 
-/// Whether core.proto lacks this field of Kubernetes and only a server writes the field.
+/// Whether core.proto lacks this Kubernetes field and only a server writes the field.
 pub(crate) fn is_of_server(message: &str, field: &str) -> bool {
     why_not_in_schema(message, field).is_some_and(|why| [SERVER_SIDE, STATUS_ONLY].contains(&why))
 }
 
-/// Whether core.proto lacks this field of Kubernetes and the value is empty. Such a field can be left out. In a volume
-/// an empty map does not count as empty, because it selects the type of the volume (`rbd: {}`).
+/// Whether core.proto lacks this Kubernetes field and the value is empty. Such a field can be left out. In a volume an
+/// empty map does not count as empty, because it selects the type of the volume (`rbd: {}`).
 pub(crate) fn is_empty_unsupported_field(message: &str, field: &str, value: &Node) -> bool {
     let is_choice = matches!(message, "Volume" | "VolumeProjection");
     why_not_in_schema(message, field).is_some() && if is_choice { is_nothing(value) } else { is_unset(value) }
@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    /// `check` refuses the same fields of an object as the parser refuses in a manifest.
+    /// `check` rejects the same fields of an object as the parser rejects in a manifest.
     #[test]
     fn objects_are_refused_like_manifests() {
         let text = "

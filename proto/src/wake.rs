@@ -1,4 +1,4 @@
-//! The conditions about waking that a sleeping (scaled to zero or paused) workload can have besides `Sleeping`. Each
+//! The wake-related conditions that a sleeping (scaled to zero or paused) workload can have besides `Sleeping`. Each
 //! exists only while it is true.
 
 use serde_json::Value as Json;
@@ -7,7 +7,7 @@ use crate::v1::Time;
 
 /// The default duration of a keep-awake request ([`Hold`]).
 pub const DEFAULT_HOLD_S: u32 = 60;
-/// The length of the longest [`Hold`].
+/// The maximum duration of a [`Hold`].
 pub const MAX_HOLD_S: u32 = 86_400;
 
 /// A request that keeps a workload awake even without traffic.
@@ -15,9 +15,9 @@ pub const MAX_HOLD_S: u32 = 86_400;
 pub struct Hold {
     /// The time of the request, or of the first ready pod after it. In whole seconds.
     pub since: Time,
-    /// The length. A condition has no field for it, so it is a part of the reason.
+    /// The duration. Conditions have no field for it, so it is encoded in the reason.
     pub seconds: u32,
-    /// The user or the operation that has asked.
+    /// The user or operation that requested it.
     pub by: String,
 }
 
@@ -61,13 +61,13 @@ pub enum Obstacle {
     Claim,
     /// A ConfigMap, a Secret or one of their keys is missing.
     Config,
-    /// No node can take the pod.
+    /// The pod fits on no node.
     Node,
     /// The image cannot be pulled, and no node has it.
     Image,
-    /// The API server refuses the pod, for example because of a quota.
+    /// The API server rejects the pod, for example because of a quota.
     Admission,
-    /// A wake has made no pod ready in time.
+    /// No pod became ready in time after a wake-up.
     NoReadyPod,
 }
 
@@ -92,9 +92,9 @@ impl Obstacle {
 /// Why a workload that was scaled to zero cannot get a ready pod.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CannotWake {
-    /// The kind of the reason.
+    /// The failure category.
     pub cause: Obstacle,
-    /// The time at which the API server has noticed it.
+    /// When the API server noticed the failure.
     pub since: Time,
     /// Such as `the ConfigMap app does not exist`.
     pub message: String,
@@ -118,7 +118,7 @@ impl CannotWake {
 pub struct DeniedWake {
     /// The time of the connection.
     pub since: Time,
-    /// Names the client and the cause.
+    /// Identifies the client and the cause.
     pub message: String,
 }
 
@@ -133,7 +133,7 @@ impl DeniedWake {
     }
 }
 
-/// The reason, the start and the message of a condition.
+/// A condition's reason, transition time and message.
 pub(crate) fn find<'a>(status: &'a Json, kind: &str) -> Option<(&'a str, Time, &'a str)> {
     let condition = status["conditions"].as_array()?.iter().find(|it| it["type"] == kind)?;
     let since = condition["lastTransitionTime"].as_str()?.parse().ok()?;

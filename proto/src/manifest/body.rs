@@ -1,4 +1,4 @@
-//! Reads the YAML in the body of a request as Kubernetes' API server does, which is less strict than for a manifest.
+//! Parses a YAML request body as Kubernetes' API server does, which is less strict than manifest parsing.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ use crate::problem::{MAX_PROBLEMS, Problems};
 /// The content of a request's body.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Body {
-    /// The value. Of a key that occurs several times, it has the last value.
+    /// The parsed value. For a duplicate key, the last occurrence wins.
     pub json: Json,
     /// The duplicate keys, at most [`MAX_PROBLEMS`].
     pub duplicates: Vec<DuplicateKey>,
@@ -27,11 +27,11 @@ pub struct DuplicateKey {
     pub path: String,
     /// The key.
     pub name: String,
-    /// The line, from 1; 0 if it is not known.
+    /// The 1-based line number; 0 if unknown.
     pub line: u32,
 }
 
-/// Reads the first document of a YAML text. An empty string gives null.
+/// Parses the first YAML document. Empty input gives null.
 ///
 /// # Errors
 /// A syntax error, a control character, or an exceeded limit.

@@ -1,8 +1,8 @@
-//! Checks the tree of a manifest against the schema. Reports all problems at once, and makes the JSON value that serde
-//! reads into the types.
+//! Checks a manifest's parse tree against the schema. Reports all problems at once, and builds the JSON value that
+//! serde reads into the types.
 //!
-//! Unlike the checker of `minipod-kube-schema`, this one reads text that a person wrote: it knows lines, quotes and
-//! duplicate keys, and only the fields that minipod supports.
+//! Unlike the checker of `minipod-kube-schema`, this one reads text that a person wrote: it tracks lines, quoting and
+//! duplicate keys, and accepts only the fields that minipod supports.
 
 use std::collections::HashMap;
 
@@ -27,7 +27,7 @@ use crate::{
 const ELSEWHERE: [&str; 5] = ["PodSpec", "Container", "ObjectMeta", "PodSecurityContext", "SecurityContext"];
 const TIME: &str = "a time such as 2026-01-31T12:00:00Z";
 
-/// Collects problems on a walk through a tree.
+/// Collects validation errors while walking a tree.
 #[derive(Default)]
 pub(super) struct Checker {
     path: String,
@@ -47,7 +47,7 @@ impl Checker {
         self.problems.push(Problem { line, path: self.path.clone(), message });
     }
 
-    /// Records a problem of a field below the current path.
+    /// Records a problem with a field below the current path.
     pub(super) fn problem_at(&mut self, field: &str, line: u32, message: String) {
         self.within(field, |checker| checker.problem(line, message));
     }
@@ -58,7 +58,7 @@ impl Checker {
     }
 
     /// Calls `run` for an object that comes from a running cluster. In such an object, fields that only a server writes
-    /// are dropped instead of refused.
+    /// are dropped instead of rejected.
     pub(super) fn exported<T>(&mut self, run: impl FnOnce(&mut Checker) -> T) -> T {
         self.exported = Some(self.path.len());
         let result = run(self);
@@ -66,7 +66,7 @@ impl Checker {
         result
     }
 
-    /// Whether an unknown field is dropped instead of refused. In an exported object, that applies to fields that only
+    /// Whether an unknown field is dropped instead of rejected. In an exported object, that applies to fields that only
     /// a server writes, and so to every unknown field in the status. In any object, it applies to unsupported fields
     /// whose value has no effect.
     fn is_left_out(&self, message: &Message, key: &Key, value: &Node) -> bool {
@@ -311,7 +311,7 @@ impl Checker {
     }
 }
 
-/// A key as a part of a path. A key with unusual characters is put in quotes and brackets.
+/// Formats a key as a path segment, quoted and bracketed if it has unusual characters.
 fn segment(key: &Key) -> String {
     let plain = !key.name.is_empty() && key.name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
     if plain { key.name.clone() } else { format!("[{}]", quoted(&key.name)) }
@@ -327,7 +327,7 @@ pub(super) fn describe(tree: &Tree) -> String {
     }
 }
 
-/// Names the type of a value, for error messages that must not show the value itself.
+/// A value's type name, for error messages that must not show the value itself.
 fn type_name(tree: &Tree) -> &'static str {
     match tree {
         Tree::Null => "nothing",

@@ -11,7 +11,7 @@ use crate::{accounts::TOKEN_PATH, v1::Object};
 /// Fields of a pod's spec that hold containers.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 
-/// Prepares an object from a manifest for its creation. An exported object (`get -o yaml`) has parts that a new object
+/// Prepares an object from a manifest for creation. An exported object (`get -o yaml`) has parts that a new object
 /// cannot have: its resourceVersion, and for a pod its node and its debug containers.
 pub fn for_creation(mut object: Object) -> Object {
     let is_export = !object.meta().uid.is_empty();
@@ -31,8 +31,7 @@ pub(super) fn is_exported(node: &Node) -> bool {
     matches!(uid, Some(Node { tree: Tree::Text(uid), .. }) if !uid.is_empty())
 }
 
-/// The exported pod without the volume of the token and without the mounts of that volume; `None` if the pod has no
-/// such volume.
+/// The exported pod without its token volume and that volume's mounts; `None` if it has no such volume.
 pub(super) fn without_token(node: &Node) -> Option<Node> {
     let spec = field(node, "spec")?;
     let names: Vec<&str> = CONTAINERS

@@ -17,8 +17,8 @@ pub(super) fn read(text: &str) -> Result<Node, Problem> {
     }
 }
 
-/// Reads one or more JSON objects in a row, as `jq` prints them. `None` if the text is not such a sequence, but may be
-/// YAML.
+/// Reads one or more concatenated JSON objects, as `jq` prints them. `None` if the text is not such a sequence, but may
+/// be YAML.
 pub(super) fn read_sequence(text: &str) -> Option<Result<Vec<Node>, Problem>> {
     let mut reader = Reader { text, offset: 0, line: 1, nodes: 0 };
     let mut all = vec![reader.value(0).ok()?];

@@ -27,10 +27,10 @@ use self::{check::Checker, tree::Map};
 pub use crate::problem::{Problem, Problems};
 use crate::{Kind, autoscaler_v1, claim_class, problem::near, v1::Object};
 
-/// Reads all objects of a YAML or JSON text. The text may have several documents, and it may contain lists of objects
+/// Reads all objects from YAML or JSON. The input may have several documents, and it may contain lists of objects
 /// (`kind: List`, `kind: PodList`).
 ///
-/// A string without any object gives an empty vector, which the caller may want to report.
+/// Input without any object gives an empty vector, which the caller may want to report.
 ///
 /// # Errors
 /// All problems at once: unknown kinds and fields, fields that minipod does not support, wrong types and duplicate
@@ -39,9 +39,10 @@ pub fn parse(text: &str) -> Result<Vec<Object>, Problems> {
     read(text, Checker::default())
 }
 
-/// Like [`parse`], and also reads custom resources: they become documents of an unknown kind. `more_checks` is called
-/// for each object of a built-in kind whose fields this crate does not know ([`Kind::is_open`]), as long as no problem
-/// has been found. The problems that it returns are reported with their line numbers.
+/// Like [`parse`], and also reads custom resources: they become JSON-encoded objects (`Document`) of an unknown kind.
+/// `more_checks` is called for each object of a built-in kind whose fields this crate does not know
+/// ([`Kind::is_open`]), as long as no problem has been found. The problems that it returns are reported with their line
+/// numbers.
 ///
 /// # Errors
 /// As [`parse`].
@@ -91,7 +92,7 @@ pub fn from_request(kind: Kind, json: Json) -> Result<Object, Problems> {
 }
 
 /// Reads one YAML or JSON document without a schema, for configuration files. An empty string gives null. If a key
-/// occurs several times, its last value counts.
+/// occurs several times, its last value wins.
 ///
 /// # Errors
 /// A syntax error, an exceeded limit, or more than one document.
@@ -108,7 +109,7 @@ pub fn parse_value(text: &str) -> Result<Json, Problems> {
 }
 
 fn parse_documents(text: &str) -> Result<Vec<Node>, Problem> {
-    // A string that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
+    // Input that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
     // error is reported.
     if text.trim_start().starts_with('{')
         && let Some(result) = json::read_sequence(text)
@@ -118,7 +119,7 @@ fn parse_documents(text: &str) -> Result<Vec<Node>, Problem> {
     yaml::read(text)
 }
 
-/// Reads one document, or one item of a list. `item_kind`: the kind of the items, if the list names it (`PodList`).
+/// Reads one document, or one item of a list. `item_kind`: the kind of the items, if the list specifies it (`PodList`).
 fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, objects: &mut Vec<Object>) {
     let Tree::Map(map) = &node.tree else {
         let found = check::describe(&node.tree);
@@ -269,8 +270,7 @@ fn read_object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object>
 
             Some(object)
         }
-        // This should not happen: it needs a difference between the schema and the Rust types, but both are generated
-        // from the same .proto files.
+        // This should not happen: the schema and the Rust types are generated from the same .proto files.
         Err(error) => {
             checker.problem(node.line, format!("cannot be read as a {kind}: {error}"));
             None
@@ -278,7 +278,7 @@ fn read_object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object>
     }
 }
 
-/// The problems of an object in its JSON form: unknown fields and wrong types.
+/// Checks an object's JSON for unknown fields and wrong types.
 pub(crate) fn problems(kind: Kind, json: Json) -> Vec<Problem> {
     let mut checker = Checker::default();
     match Node::from_value(json, 0) {

@@ -1,10 +1,10 @@
 //! Finds the type of an unquoted YAML scalar by the rules that Kubernetes uses (YAML 1.1 as in go-yaml). One exception:
-//! the single letters y and n are text here, not booleans, because they are common as names.
+//! the single letters y and n are strings here, not booleans, because they are common as names.
 
 use super::tree::Tree;
 
-/// Reads an unquoted scalar as a boolean, null, a number or text. `None` for a number that JSON does not have (`.inf`,
-/// `.nan`).
+/// Reads an unquoted scalar as a boolean, null, a number or a string. `None` for a number that JSON cannot represent
+/// (`.inf`, `.nan`).
 pub(super) fn resolve(text: &str) -> Option<Tree> {
     let plain = match text {
         "" | "~" | "null" | "Null" | "NULL" => Tree::Null,

@@ -64,7 +64,7 @@ fn print_map(out: &mut String, map: serde_json::Map<String, Value>, depth: usize
     }
 }
 
-/// Prints the lines of a list. Its dashes are below the first letter of the key, as in kubectl's output.
+/// Prints the lines of a list. Its dashes align with the first letter of the key, as in kubectl's output.
 fn print_list(out: &mut String, items: Vec<Value>, depth: usize) {
     for item in items {
         indent(out, depth);
@@ -96,14 +96,14 @@ fn key_text(key: &str) -> String {
     if is_plain(key) { key.to_owned() } else { double_quoted(key) }
 }
 
-/// Whether a string needs no quotes, neither for minipod's parser nor for stricter or older parsers.
+/// Whether a string can go unquoted, both for minipod's parser and for stricter or older ones.
 fn is_plain(text: &str) -> bool {
     let is_safe_first = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_');
     let is_safe = |c: char| {
         c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '.' | '-' | ' ' | ':' | '@' | '+' | '=' | '$' | '(' | ')')
     };
 
-    // Some YAML parsers do not read these as text: dates, times, base-60 numbers (`12:30`), exponents and octals.
+    // Some YAML parsers do not read these as strings: dates, times, base-60 numbers (`12:30`), exponents and octals.
     let like_a_number = text.starts_with(|c: char| c.is_ascii_digit())
         && text.chars().all(|c| {
             c.is_ascii_hexdigit() || matches!(c, '_' | '.' | ':' | '+' | '-' | 'x' | 'X' | 'o' | 'O' | ' ' | 'T' | 'Z')
@@ -118,7 +118,7 @@ fn is_plain(text: &str) -> bool {
         && matches!(resolve(text), Some(Tree::Text(_)))
 }
 
-/// Whether a string of several lines can be a literal block (`|`), which a parser reads back to the same text.
+/// Whether a multi-line string can be a literal block (`|`), which a parser reads back to the same text.
 fn is_literal(text: &str) -> bool {
     let body = text.strip_suffix('\n').unwrap_or(text);
     let printable = |c: char| {
@@ -129,7 +129,7 @@ fn is_literal(text: &str) -> bool {
         && !body.starts_with([' ', '\t', '\n'])
         && !body.ends_with(['\n', ' ', '\t'])
         && text.chars().all(printable)
-        // A parser could take a line of spaces and tabs for indentation.
+        // A parser could mistake a line of spaces and tabs for indentation.
         && !body.split('\n').any(|line| !line.is_empty() && line.trim_matches([' ', '\t']).is_empty())
 }
 

@@ -1,5 +1,5 @@
 //! Finds unusual space characters, such as the no-break space. They look like plain spaces, but YAML treats them as
-//! letters. Text from web pages and office programs often contains them.
+//! letters. Text from web pages and word processors often contains them.
 
 use std::borrow::Cow;
 
@@ -16,9 +16,9 @@ const NAMES: [(char, &str); 6] = [
 /// An unusual space in a string.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnusualSpace {
-    /// The line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// Error message that names the space and its position.
+    /// Error message that identifies the space and its position.
     pub message: String,
 }
 
@@ -26,7 +26,7 @@ fn is_unusual_space(c: char) -> bool {
     NAMES.iter().any(|(space, _)| *space == c) || (c.is_whitespace() && !c.is_ascii() && c != '\u{85}')
 }
 
-/// Name and code of the first unusual space in a string.
+/// Name and code point of the first unusual space in a string.
 pub(super) fn name(text: &str) -> Option<String> {
     let space = text.chars().find(|c| is_unusual_space(*c))?;
     let name = NAMES.iter().find(|(known, _)| *known == space).map_or("an unusual space", |(_, name)| name);
@@ -79,8 +79,7 @@ pub(super) fn with_ascii_spaces(text: &str, line: usize) -> String {
     text.split_inclusive('\n').enumerate().map(mend).collect()
 }
 
-/// Removes byte order marks at the beginning of lines. A string that was joined from several files can have such a mark
-/// for each file.
+/// Removes byte order marks at the beginning of lines. Concatenated files can each bring one.
 pub(super) fn without_byte_order_marks(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n").into() } else { text.into() }

@@ -1,3 +1,5 @@
+//! Tests manifest parsing and printing: error messages, limits, merge patches and round trips.
+
 use std::time::{Duration, Instant};
 
 use super::*;
@@ -191,7 +193,7 @@ metadata: {resourceVersion: \"\"}
     let own = parse(&export.replace("kube-api-access-7xk2p", "own")).unwrap_or_else(|problems| panic!("{problems}"));
     assert_eq!(own[0].as_pod().unwrap().spec().volumes.len(), 2, "a token of the author stays");
 
-    // Without a uid the manifest comes from its author. So the parser refuses the fields of servers.
+    // Without a uid, the manifest counts as hand-written, so the parser rejects server-set fields.
     let said = refused(&export.replace("    uid: 1c4b6f6e-0000-4000-8000-000000000000\n", ""));
     for field in ["managedFields", "status.somethingNew"] {
         assert!(said.contains(field), "{field}: {said}");
@@ -397,7 +399,7 @@ fn strings_of_every_kind_round_trip() {
     back(&pod.into());
 }
 
-/// Random numbers (xorshift64*), the same in every run.
+/// A deterministic random number generator (xorshift64*).
 struct Random(u64);
 
 impl Random {
@@ -409,7 +411,7 @@ impl Random {
     }
 }
 
-/// Pieces of text that are difficult for a parser.
+/// Text fragments that are tricky to parse.
 const PIECES: [&str; 58] = [
     "apiVersion: v1\n",
     "kind: Pod\n",

@@ -15,13 +15,13 @@ pub const MAX_DEPTH: usize = 100;
 /// Maximum number of documents in one input.
 pub const MAX_DOCUMENTS: usize = 100_000;
 
-/// Maximum number of values in a string, including the copies that YAML aliases (`*name`) make. A value needs about 80
-/// bytes of memory.
+/// Maximum number of values in the input, including the copies that YAML aliases (`*name`) create. A value needs about
+/// 80 bytes of memory.
 pub(super) fn max_nodes(text: &str) -> usize {
     (text.len() / 4).max(500_000)
 }
 
-/// Maximum number of bytes that the YAML aliases of a string may copy.
+/// Maximum number of bytes that the input's YAML aliases may copy.
 pub(super) fn max_copied_bytes(text: &str) -> usize {
     text.len().max(8 << 20)
 }
@@ -29,7 +29,7 @@ pub(super) fn max_copied_bytes(text: &str) -> usize {
 /// A value with its line number.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
-    /// The line number, counted from 1. It is 0 if the value does not come from a string.
+    /// The 1-based line number; 0 if the value was not parsed from text.
     pub line: u32,
     pub tree: Tree,
 }
@@ -45,7 +45,7 @@ pub(crate) enum Tree {
     Map(Map),
 }
 
-/// Keys and values in the order of the text. Duplicate keys are kept.
+/// Keys and values in source order. Duplicate keys are kept.
 pub(crate) type Map = Vec<(Key, Node)>;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -144,7 +144,7 @@ impl Node {
     }
 }
 
-/// A problem at this line, without the path of a field.
+/// A problem at this line, without a field path.
 pub(super) fn at(line: usize, message: impl Into<String>) -> Problem {
     Problem { line: u32::try_from(line).unwrap_or(u32::MAX), path: String::new(), message: message.into() }
 }

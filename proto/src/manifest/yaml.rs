@@ -1,4 +1,4 @@
-//! Reads YAML into trees. The parser sends events. A stack holds the collections that are not complete yet. Aliases are
+//! Builds trees from the YAML parser's events, with a stack for the collections that are still open. Aliases are
 //! replaced by copies, whose total size is limited.
 
 use std::{borrow::Cow, collections::HashMap};
@@ -20,7 +20,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Node>, Problem> {
     read_with(Reader::default(), text)
 }
 
-/// Like [`read`], by the rules for the body of a request, see [`Reader::is_request`].
+/// Like [`read`], with the rules for request bodies, see [`Reader::is_request`].
 pub(super) fn read_request(text: &str) -> Result<Vec<Node>, Problem> {
     read_with(Reader { is_request: true, ..Reader::default() }, text)
 }
@@ -49,9 +49,10 @@ fn read_with(reader: Reader, text: &str) -> Result<Vec<Node>, Problem> {
 }
 
 /// Looks for two common mistakes near a syntax error: a comment that begins with `//`, and a code block that was copied
-/// from Markdown together with its fences of backticks.
+/// from Markdown together with its backtick fences.
 fn non_yaml_line(text: &str, line: usize) -> Option<Problem> {
-    // YAML can join such a line and the next lines to one text. Then the parser reports the error at a later line.
+    // YAML can fold such a line and the following ones into one scalar, so the parser reports the error at a later
+    // line.
     if let Some((index, _)) = text.lines().take(line).enumerate().find(|(_, line)| line.starts_with("//")) {
         return Some(at(index + 1, "found a line that begins with //, want # before a comment, and none in JSON"));
     }
@@ -74,8 +75,8 @@ fn odd_space(text: &str, line: usize, info: &str) -> Option<Problem> {
 
 #[derive(Default)]
 struct Reader {
-    /// As in Kubernetes' API server: numbers and booleans are keys too, the values y and n are booleans, and the tag
-    /// `!!binary` is known.
+    /// As in Kubernetes' API server: numbers and booleans may be keys, the values y and n are booleans, and the tag
+    /// `!!binary` is supported.
     is_request: bool,
     documents: Vec<Node>,
     count: usize,

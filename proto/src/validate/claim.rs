@@ -1,4 +1,5 @@
-//! Checks PersistentVolumeClaims.
+//! Validates PersistentVolumeClaims (PVCs). A PVC's `data()` is its replication and backup state. A PVC with a *standby
+//! copy*, a replica on a second node, is stored in a disk image that enforces its size.
 
 use super::{
     meta::{label_selector, labels},
@@ -64,7 +65,7 @@ pub(super) fn template(validator: &mut Validator, template: &PersistentVolumeCla
     validator.include(inner);
 }
 
-/// The problem of `spec.accessModes` of a PVC or a PersistentVolume.
+/// Validates `spec.accessModes` of a PVC or PersistentVolume.
 pub fn access_modes(modes: &[String]) -> Option<Problem> {
     let path = "spec.accessModes";
     if modes.is_empty() {
@@ -104,8 +105,8 @@ fn data_source(spec: &PersistentVolumeClaimSpec) -> Option<Problem> {
 fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
     let data = claim.data();
     if data.standby_policy().is_some() {
-        // Without a node's report, only a standby copy that is still syncing shows that the disk has the requested
-        // size.
+        // If the node has not reported the disk size, a healthy standby copy is the only evidence that the disk has the
+        // requested size.
         let is_uncertain = data.standby.is_none() || !data.standby_problem.is_empty() || claim.is_lost();
         return data.disk_bytes.map_or(is_uncertain, |bytes| size >= Quantity::from_size(bytes));
     }
@@ -113,7 +114,7 @@ fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
     capacity.and_then(|text| text.parse::<Quantity>().ok()).is_some_and(|capacity| size > capacity)
 }
 
-/// Checks an update. A PVC may grow, get another VolumeAttributesClass, and get the name of its volume once.
+/// Checks an update. A PVC may grow, change its VolumeAttributesClass, and have `volumeName` set once.
 pub(super) fn update(validator: &mut Validator, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
     let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
     if let (Some(before), Some(now)) = (size(old), size(new))

@@ -8,13 +8,13 @@ use crate::{
     v1::{Pod, ResourceFieldSelector},
 };
 
-/// The annotation of a pod that stands for a static pod of a kubelet.
+/// The annotation that marks a mirror of a kubelet's static pod.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
 const CPU_DIVISORS: [&str; 2] = ["1m", "1"];
 const BYTE_DIVISORS: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
-/// The problems of a pod that a client creates, beyond those of [`super::create`].
+/// Validates a client-created pod, in addition to [`super::create`].
 pub fn pod_of_client(pod: &Pod) -> Vec<Problem> {
     let mut validator = Validator::default();
     let spec = pod.spec();

@@ -24,7 +24,7 @@ const MAX_EXIT_CODES: usize = 255;
 
 const NOT_FOR_INIT: &str = "may not be set for init containers without restartPolicy=Always";
 
-/// Which of the pod's three lists of containers has the container.
+/// Which of the pod's three container lists a container is in.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContainerKind {
     Init,
@@ -100,7 +100,7 @@ fn ephemeral(validator: &mut Validator, debug: &EphemeralContainer, spec: &PodSp
     }
 
     let mut plain = debug.as_container();
-    // Clear the fields that were refused above, so that problems inside them are not reported as well.
+    // Clear the fields that were rejected above, so that problems inside them are not reported as well.
     plain.ports.clear();
     plain.restart_policy.clear();
     plain.restart_policy_rules.clear();
@@ -263,8 +263,8 @@ fn value_source(validator: &mut Validator, source: &EnvVarSource, spec: &PodSpec
     });
 }
 
-/// Checks a reference to a variable in a file. Another container of the pod has to write the file to an emptyDir volume
-/// first.
+/// Checks a reference to an environment variable in a file. Another container of the pod has to write the file to an
+/// emptyDir volume first.
 fn file_ref(validator: &mut Validator, file: &FileKeySelector, spec: &PodSpec) {
     match spec.volumes.iter().find(|volume| volume.name == file.volume_name) {
         Some(volume) if volume.empty_dir.is_some() => {}
@@ -275,7 +275,7 @@ fn file_ref(validator: &mut Validator, file: &FileKeySelector, spec: &PodSpec) {
     validator.check_format("key", &file.key, env_name);
 }
 
-/// Checks a reference to a field of the pod. The path must be one of `allowed`, or name a single label or annotation,
+/// Checks a reference to a field of the pod. The path must be one of `allowed`, or select a single label or annotation,
 /// as in `metadata.labels['KEY']`.
 pub(super) fn field_ref(validator: &mut Validator, field: &ObjectFieldSelector, allowed: &[&str]) {
     validator.word("apiVersion", &field.api_version, &["v1"]);
@@ -355,7 +355,7 @@ fn volume_mount(validator: &mut Validator, mount: &VolumeMount) {
     } else if mount.mount_path.starts_with('/') {
         validator.check_format("mountPath", &mount.mount_path, absolute);
     } else {
-        // A relative path begins at the container's root.
+        // A relative path is resolved against the container's root.
         validator.check_format("mountPath", &mount.mount_path, relative);
     }
 
@@ -381,7 +381,7 @@ fn volume_mount(validator: &mut Validator, mount: &VolumeMount) {
     }
 }
 
-/// Refuses the resize policy `RestartContainer` in a container whose restart policy is `Never`.
+/// Rejects the resize policy `RestartContainer` in a container whose restart policy is `Never`.
 fn resize_policies(validator: &mut Validator, container: &Container, spec: &PodSpec) {
     let own = if container.restart_policy.is_empty() { &spec.restart_policy } else { &container.restart_policy };
     if own != "Never" {
@@ -516,8 +516,7 @@ fn http_get(validator: &mut Validator, action: &HttpGetAction) {
     });
 }
 
-/// Checks the port of a probe or hook: a number, or the name of a port. The node reports a name that the container
-/// lacks.
+/// Checks a probe's or hook's port, given by number or name. Unknown names are reported later, by the node.
 fn target_port(validator: &mut Validator, port: Option<&IntOrString>) {
     match port.and_then(|port| port.value.as_ref()) {
         Some(int_or_string::Value::Int(number)) => validator.between("port", (*number).into(), 1, 65_535),

@@ -9,7 +9,7 @@ use crate::{
     v1::{LabelSelector, Object},
 };
 
-/// Maximum size of all annotations of an object together, keys and values, in bytes. The limit is that of Kubernetes.
+/// Maximum total size of an object's annotation keys and values in bytes, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 /// Maximum length of generateName, in bytes. The API server shortens it before it appends 5 characters.
 const MAX_GENERATE_BYTES: usize = 253;

@@ -37,7 +37,7 @@ use crate::{
     v1::{Object, object},
 };
 
-/// The problems of a new object. If there are none, the object may be stored.
+/// Validates a new object. It may be stored if the result is empty.
 pub fn create(object: &Object) -> Vec<Problem> {
     let mut validator = checked(object);
     match &object.kind {
@@ -48,12 +48,13 @@ pub fn create(object: &Object) -> Vec<Problem> {
     validator.problems
 }
 
-/// The problems that [`create`] and [`update()`] find in the content of a document, for a caller that has parsed it.
+/// Validates a JSON-encoded object's (`Document`) content as [`create`] and [`update()`] do, for callers that have
+/// already parsed it.
 pub fn content(kind: crate::Kind, content: &serde_json::Value) -> Vec<Problem> {
     crate::manifest::problems(kind, content.clone())
 }
 
-/// Like [`checked`], without the problems that `old` has in fields that stay the same.
+/// Like [`checked`], but ignores problems that `old` already had in unchanged fields.
 fn checked_update(old: &Object, new: &Object) -> Validator {
     let mut validator = checked(new);
     if !validator.problems.is_empty() {

@@ -1,4 +1,5 @@
-//! Checks the annotation with which a pod asks to be moved from a lost node.
+//! Validates the annotation that makes a pod *movable*: it restarts elsewhere when its node is lost. `wish` returns the
+//! annotation's value.
 
 use super::validator::Validator;
 use crate::{

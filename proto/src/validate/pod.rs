@@ -13,11 +13,11 @@ use crate::{
     v1::{Pod, PodDnsConfig, PodSpec},
 };
 
-/// Limits of the resolver (resolv.conf(5), KEP-2595).
+/// Resolver limits (resolv.conf(5), KEP-2595).
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
-/// Limit of the kernel (uname(2)).
+/// Kernel limit (uname(2)).
 const MAX_HOSTNAME_BYTES: usize = 64;
 
 pub(super) fn pod(validator: &mut Validator, pod: &Pod) {

@@ -5,10 +5,10 @@ use serde_json::Value;
 
 use crate::problem::{MAX_PROBLEMS, Problem};
 
-/// Removes from `found`, the problems of `new`, those that the stored object `old` has too and whose field the update
-/// leaves alone. `stored` are the problems of `old`.
+/// Drops validation errors that the stored object already had in fields that the update leaves unchanged. `found` holds
+/// the errors of `new`, and `stored` those of `old`.
 pub fn ratchet(found: &mut Vec<Problem>, stored: &[Problem], old: &Value, new: &Value) {
-    // A full list may lack problems, and those could be new ones.
+    // A full list may be truncated, and the omitted problems could be new.
     if found.len() < MAX_PROBLEMS {
         found.retain(|problem| !stored.contains(problem) || !is_unchanged(&problem.path, old, new));
     }

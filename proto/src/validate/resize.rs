@@ -10,22 +10,21 @@ use crate::{
     v1::{Container, Object, Pod, PodSpec, ResizeRequest, ResourceRequirements},
 };
 
-/// The problems of a resize. `new` is the pod `old` after the changes in `request` were applied.
+/// Validates a resize. `new` is the pod `old` after the changes in `request` were applied.
 pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
     let mut problems = resize_request(old, request);
     problems.extend(changed_resources(old, new));
     problems
 }
 
-/// The problems of a request for a resize, before its changes are applied to `pod`.
+/// Validates a resize request before its changes are applied to `pod`.
 pub fn resize_request(pod: &Pod, request: &ResizeRequest) -> Vec<Problem> {
     let mut validator = Validator::default();
     check_request(&mut validator, pod, request);
     validator.problems
 }
 
-/// The problems of a write to the subresource `resize`. Only the CPU and memory of the pod and of its containers can
-/// change.
+/// Validates a write to the `resize` subresource. Only the CPU and memory of the pod and of its containers can change.
 pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
     let mut validator = Validator::default();
     for check in [check_order, check_fixed_part] {
@@ -37,7 +36,7 @@ pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
     changed_resources(old, new)
 }
 
-/// The old and the new state of both lists of containers, with the name of the list.
+/// The name, old contents and new contents of each container list.
 fn lists<'a>(old: &'a PodSpec, new: &'a PodSpec) -> [(&'static str, &'a [Container], &'a [Container]); 2] {
     [("containers", &old.containers, &new.containers), ("initContainers", &old.init_containers, &new.init_containers)]
 }
@@ -59,7 +58,7 @@ fn check_order(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     }
 }
 
-/// Refuses every change but that of CPU, memory and resize policies.
+/// Rejects changes to anything but CPU, memory and resize policies.
 fn check_fixed_part(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     let keep_fixed = |resources: &mut ResourceRequirements| {
         resources.limits.retain(|name, _| !is_resizable(name));
@@ -185,7 +184,7 @@ fn container(validator: &mut Validator, old: &Container, new: &Container, is_ini
     });
 }
 
-/// Refuses the removal of a request or a limit. The message begins with `subject`.
+/// Rejects the removal of a request or a limit. The message begins with `subject`.
 fn check_removal(
     validator: &mut Validator,
     subject: &str,

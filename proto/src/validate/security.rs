@@ -12,9 +12,9 @@ use crate::v1::{AppArmorProfile, Pod, PodSecurityContext, PodSpec, SeccompProfil
 
 /// Largest user or group id. Some systems interpret larger ids as negative numbers.
 const MAX_ID: i64 = i32::MAX as i64;
-/// Maximum length of the name of an AppArmor profile, in bytes. The limit is that of Kubernetes.
+/// Maximum length of an AppArmor profile name in bytes, as in Kubernetes.
 const MAX_PROFILE_BYTES: usize = 4095;
-/// Maximum length of the name of a sysctl, in bytes.
+/// Maximum length of a sysctl name, in bytes.
 const MAX_SYSCTL_BYTES: usize = 253;
 
 /// Largest id in a pod with a user namespace of its own. Such a pod has 65,536 ids.
@@ -60,7 +60,7 @@ fn profile_fields(validator: &mut Validator, kind: &str, localhost: &str, form: 
     }
 }
 
-/// Checks annotations that name AppArmor profiles. Each must name a container of the pod, and must not contradict the
+/// Checks AppArmor profile annotations. Each must refer to a container in the pod, and must not contradict the
 /// container's field appArmorProfile.
 pub(super) fn apparmor_annotations(validator: &mut Validator, pod: &Pod) {
     for (key, value) in pod.metadata.iter().flat_map(|meta| &meta.annotations) {
@@ -150,7 +150,7 @@ fn pod_context(validator: &mut Validator, context: &PodSecurityContext, spec: &P
             );
         }
 
-        // The node refuses a parameter that belongs to no namespace.
+        // The node rejects sysctls that are not namespaced.
         let ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
         let own_net = dotted.starts_with("net.");
         let own_ipc = ipc.iter().any(|prefix| dotted.starts_with(prefix));
@@ -185,8 +185,8 @@ pub(super) fn container(validator: &mut Validator, context: Option<&SecurityCont
             );
         }
 
-        // Kubernetes refuses only this spelling, and manifests such as MetalLB's rely on that. The pair does no harm:
-        // the container gets the capability, and its programs can gain no additional permissions.
+        // Kubernetes rejects only this spelling, and manifests such as MetalLB's rely on that. The combination is
+        // harmless: the container gets the capability, and its processes can gain no additional privileges.
         let admin = context.capabilities.iter().flat_map(|all| &all.add).any(|name| name == "CAP_SYS_ADMIN");
         if context.allow_privilege_escalation == Some(false) && (context.privileged == Some(true) || admin) {
             validator.invalid(

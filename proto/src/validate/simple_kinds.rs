@@ -1,5 +1,5 @@
 //! Checks the kinds with few rules: ConfigMaps, Secrets, Nodes, PriorityClasses, PodDisruptionBudgets, Events and
-//! objects that are stored as JSON.
+//! objects that are stored as JSON (`Document`).
 //!
 //! Each check adds its problems to a [`Validator`], which knows the path of the current field.
 
@@ -20,7 +20,7 @@ const MAX_DATA_BYTES: usize = 1 << 20;
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
 /// Maximum number of characters in the message of an event that has an `eventTime`.
 const MAX_MESSAGE_CHARS: usize = 1024;
-/// The same for its reason, its action and the name of its reporter.
+/// Maximum number of characters in such an event's reason, action and reporter name.
 const MAX_WORD_CHARS: usize = 128;
 
 fn data<'a>(validator: &mut Validator, entries: impl Iterator<Item = (&'a str, &'a String, usize)>) {
@@ -49,7 +49,7 @@ pub(super) fn secret(validator: &mut Validator, secret: &Secret) {
 }
 
 /// Checks that a Secret has the keys that its type requires. Without this check, the mistake would show only much
-/// later, when a program uses the Secret.
+/// later, when an application uses the Secret.
 pub(super) fn secret_type(validator: &mut Validator, secret: &Secret) {
     let value = |key: &str| {
         let text = secret.string_data.get(key).map(|text| text.as_bytes());

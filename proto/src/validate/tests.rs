@@ -1,3 +1,5 @@
+//! Tests the validation of new and updated objects. A `Problem` is a validation error.
+
 use super::*;
 use crate::{
     Kind, defaults, manifest,
@@ -51,7 +53,7 @@ fn new_objects() {
     assert!(blocks.len() > 15);
     let mut failed = Vec::new();
     for (name, input, expected) in blocks {
-        // The manifest parser refuses an invalid quantity, so the test inserts it after parsing. A gRPC client could
+        // The manifest parser rejects an invalid quantity, so the test inserts it after parsing. A gRPC client could
         // send it.
         let object = match name {
             "quantities" => {

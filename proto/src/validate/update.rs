@@ -1,4 +1,4 @@
-//! Checks changes of existing objects. Some fields cannot change.
+//! Validates updates to existing objects, including their immutable fields.
 
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ use crate::{
 /// Maximum number of changed immutable fields that are reported. This many are enough to show the user the mistake.
 const MAX_DIFFERENCES: usize = 10;
 
-/// The problems of an update from `old` to `new`: `new` must be valid, and the immutable fields must be unchanged.
+/// Validates an update from `old` to `new`: `new` must be valid, and the immutable fields must be unchanged.
 ///
 /// The two statuses are not compared. Call [`carry_over`] first if `new` comes from a manifest.
 pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
@@ -47,8 +47,8 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
     validator.problems
 }
 
-/// The problems of an update that adds debug containers to a pod. Nothing else can change, and existing debug
-/// containers must stay as they are.
+/// Validates an update that adds debug containers to a pod. Nothing else can change, and existing debug containers must
+/// stay as they are.
 pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
     let mut validator = checked_update(old, new);
     meta(&mut validator, old, new);
@@ -307,8 +307,8 @@ fn secret(validator: &mut Validator, old: &Secret, new: &Secret) {
     let same = old.data == new.data && new.string_data.is_empty();
     immutable(validator, old.immutable, new.immutable, same);
 
-    // Version 0.1.0 stored Secrets that lack the keys of their type. Updates that do not change the data of such a
-    // Secret, for example of its labels or finalizers, must still succeed.
+    // Version 0.1.0 stored Secrets that lack the keys their type requires. Updates that do not change the data of such
+    // a Secret, for example to its labels or finalizers, must still succeed.
     if !same {
         simple_kinds::secret_type(validator, new);
     }

@@ -1,5 +1,5 @@
-//! Collects the problems that the checks of an object find, with the paths of their fields. Also has the format checks
-//! for file paths and IP addresses.
+//! Collects an object's validation errors (`Problem`) with their field paths. Also has format checks for file paths and
+//! IP addresses.
 
 use std::{collections::HashSet, fmt};
 
@@ -33,19 +33,19 @@ impl Validator {
         }
     }
 
-    /// Reports the problems of another validator, whose paths begin at the current path.
+    /// Reports the problems of another validator, whose paths are relative to the current path.
     pub fn include(&mut self, inner: Validator) {
         for problem in inner.problems {
             self.push(Problem { path: self.join(&problem.path), ..problem });
         }
     }
 
-    /// Reports an invalid value. `wanted` describes what would be valid. An empty `field` stands for the current path.
+    /// Reports an invalid value. `wanted` describes what would be valid. An empty `field` means the current path.
     pub fn invalid(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
         self.push(Problem::invalid(self.join(field), value.to_string(), wanted));
     }
 
-    /// Reports `value` as wrong if its check has failed.
+    /// Reports `value` as invalid if its check failed.
     pub fn invalid_unless(&mut self, field: &str, value: impl fmt::Display, check: Check) {
         if let Err(wanted) = check {
             self.invalid(field, value, wanted);
@@ -72,12 +72,12 @@ impl Validator {
         self.push(Problem::forbidden(self.join(field), rule));
     }
 
-    /// Reports a value that must be unique and is there twice.
+    /// Reports a value that must be unique but appears twice.
     pub fn duplicate(&mut self, field: &str, value: &str) {
         self.push(Problem::duplicate(self.join(field), value));
     }
 
-    /// Reports a value that names something which does not exist.
+    /// Reports a reference to something that does not exist.
     pub fn not_found(&mut self, field: &str, value: &str, wanted: impl fmt::Display) {
         self.push(Problem::with_reason(self.join(field), Reason::NotFound, format!("{}: {wanted}", quoted(value))));
     }
@@ -126,14 +126,14 @@ impl Validator {
         }
     }
 
-    /// Checks that a string is one of the allowed words, or empty. An empty string stands for the field's default.
+    /// Checks that a string is one of the allowed values, or empty. An empty string means the field's default.
     pub fn word(&mut self, field: &str, value: &str, allowed: &[&str]) {
         if !value.is_empty() {
             self.must_be(field, value, allowed);
         }
     }
 
-    /// Checks that a string is one of the allowed words and not empty.
+    /// Checks that a string is one of the allowed values and not empty.
     pub fn must_be(&mut self, field: &str, value: &str, allowed: &[&str]) {
         if !allowed.contains(&value) {
             self.push(Problem::not_supported(self.join(field), value, allowed));
@@ -174,7 +174,7 @@ pub(super) fn relative(path: &str) -> Check {
     if ok { Ok(()) } else { Err("want a relative path without \"..\"") }
 }
 
-/// Checks that a string is not empty. Kubernetes requires no more of the name of a Secret or ConfigMap in a volume.
+/// Checks that a string is not empty, which is all that Kubernetes requires of a Secret or ConfigMap name in a volume.
 pub(super) fn any_name(name: &str) -> Check {
     if name.is_empty() { Err("want a name") } else { Ok(()) }
 }

@@ -22,7 +22,7 @@ pub(super) fn all(validator: &mut Validator, spec: &PodSpec) {
     validator.unique("volumes", "name", spec.volumes.iter().map(|volume| volume.name.as_str()));
 }
 
-/// Checks the names that the PVCs of ephemeral volumes get from the pod's name.
+/// Checks the PVC names that ephemeral volumes derive from the pod's name.
 pub(super) fn ephemeral_claims(validator: &mut Validator, pod: &Pod) {
     if pod.name().is_empty() || pod.spec().volumes.iter().all(|volume| volume.ephemeral.is_none()) {
         return;
@@ -82,7 +82,7 @@ fn volume(validator: &mut Validator, volume: &Volume, spec: &PodSpec) {
     }
 
     if let Some(source) = &volume.empty_dir {
-        // The node reports a medium that it lacks.
+        // An unsupported medium is reported later, by the node.
         match source.size_limit.parse::<Quantity>() {
             Ok(limit) if limit.sign() < 0 => {
                 validator.invalid("emptyDir.sizeLimit", &source.size_limit, "want 0 or more")
@@ -163,7 +163,7 @@ fn mode(validator: &mut Validator, field: &str, mode: Option<i32>) {
 
 fn files(validator: &mut Validator, items: &[KeyToPath], default_mode: Option<i32>) {
     mode(validator, "defaultMode", default_mode);
-    // Of two items with the same path, the later one counts.
+    // If two items have the same path, the later one wins.
     keys(validator, items);
 }
 

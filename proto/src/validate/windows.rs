@@ -1,4 +1,4 @@
-//! Checks `windowsOptions`. They have no effect on Linux, but a manifest that Kubernetes refuses must not pass here.
+//! Checks `windowsOptions`. They have no effect on Linux, but a manifest that Kubernetes rejects must not pass here.
 
 use super::validator::Validator;
 use crate::{
