@@ -1,8 +1,7 @@
 //! Calls for a container's logs, processes and files, and for images on nodes.
 //!
-//! Exec, attach, copy and port forwarding are gRPC streams in both directions. A *frame* is one message of such a
-//! stream. Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see
-//! [`ClientError`].
+//! Exec, attach, copy and port forwarding are bidirectional gRPC streams. A *frame* is one message of such a stream.
+//! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use std::future::ready;
 use std::io;
@@ -29,12 +28,12 @@ use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
-/// Maximum number of frames that wait to be sent, for each process, port or copy. A frame has up to some tens of KiB,
-/// so a few frames keep the connection busy. When the queue is full, the sender waits.
+/// The send queue length for each exec, port forward or copy. A frame is at most a few tens of KiB, so a few frames
+/// keep the connection busy. When the queue is full, the sender waits.
 pub(crate) const SEND_QUEUE_FRAMES: usize = 8;
-/// Timeout for a response about images. A node reads all layers of an image before it sends the first byte, and a slow
-/// disk needs time to remove many images. The server gives each node half an hour. If the server itself is gone, the
-/// connection breaks much earlier.
+/// Timeout for image calls. A node reads all layers of an image before it sends the first byte, and a slow disk needs
+/// time to remove many images. The server gives each node half an hour. If the server itself is gone, the connection
+/// breaks much earlier.
 pub(crate) const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A log that is being read. Dropping it closes the stream.
@@ -66,7 +65,7 @@ impl Logs {
     }
 }
 
-/// The archive of an image that is being read. Dropping it closes the stream.
+/// An image archive that is being read. Dropping it closes the stream.
 #[derive(Debug)]
 pub struct ImageArchive {
     stream: ResponseStream<ImageChunk>,
@@ -83,7 +82,7 @@ impl ImageArchive {
     }
 }
 
-/// A pull of an image by several nodes. Dropping it cancels the pull.
+/// An image pull on several nodes. Dropping it cancels the pull.
 #[derive(Debug)]
 pub struct ImagePull {
     stream: ResponseStream<ImagePullNews>,
@@ -100,14 +99,14 @@ impl ImagePull {
     }
 }
 
-/// An event of a process.
+/// Output from a process, or its exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecOutput {
     /// Bytes of its standard output.
     Stdout(Bytes),
     /// Bytes of its standard error.
     Stderr(Bytes),
-    /// The process has exited with this exit code, or 128 + signal if a signal has killed it. This is the last event.
+    /// The process has exited with this exit code, or 128 + signal if a signal killed it. This is the last event.
     Exit(i32),
 }
 
@@ -154,12 +153,12 @@ impl ExecTerminal {
 }
 
 impl Exec {
-    /// The process's terminal; `None` if the process has none, or the terminal was taken before.
+    /// The process's terminal; `None` if the process has none, or the terminal has already been taken.
     pub fn take_terminal(&mut self) -> Option<ExecTerminal> {
         self.terminal.take().map(|frames| ExecTerminal { frames })
     }
 
-    /// The process's standard input; `None` if the process has none, or the input was taken before.
+    /// The process's standard input; `None` if the process has none, or the input has already been taken.
     pub fn take_stdin(&mut self) -> Option<ExecStdin> {
         self.stdin.take().map(|frames| ExecStdin { frames })
     }
@@ -167,7 +166,7 @@ impl Exec {
     /// The next event of the process. Do not call this again after [`ExecOutput::Exit`]. Cancel safe.
     ///
     /// # Errors
-    /// `Refused` The reason when the process could not start. Any other error means that the connection broke.
+    /// `Refused`, with the reason, if the process could not start. Any other error means that the connection broke.
     pub async fn next(&mut self) -> Result<ExecOutput, ClientError> {
         while let Some(ExecFrame { frame }) = self.frames.next().await? {
             // This build skips frames of unknown kinds.
@@ -193,7 +192,7 @@ impl Exec {
     }
 }
 
-/// An event of a connection to a process in a pod.
+/// An event on a port-forward connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PortEvent {
     /// Bytes from the process.
@@ -209,7 +208,7 @@ pub struct PortReader {
 }
 
 impl PortReader {
-    /// The next event; `None` when both directions have ended. Cancel safe.
+    /// The next event; `None` when both directions are closed. Cancel safe.
     ///
     /// # Errors
     /// When nothing listens on the port, or the connection broke.
@@ -233,19 +232,19 @@ pub struct PortWriter {
 }
 
 impl PortWriter {
-    /// Sends bytes, and waits while the process does not read. Returns `false` when the connection is over.
+    /// Sends bytes, and waits while the process does not read. Returns `false` when the connection is closed.
     pub async fn send(&self, data: Bytes) -> bool {
         self.frames.send(port_frame(port_frame::Frame::Data(data))).await.is_ok()
     }
 
     /// Half-closes the connection. The process may still send.
     pub async fn close(self) {
-        // An error means that the connection is over.
+        // An error means that the connection is closed.
         let _ = self.frames.send(port_frame(port_frame::Frame::Closed(true))).await;
     }
 }
 
-/// A copy of files out of a container or into it. Dropping it cancels the copy.
+/// A file copy to or from a container. Dropping it cancels the copy.
 #[derive(Debug)]
 pub struct Copy {
     frames: ResponseStream<CopyFrame>,
@@ -259,8 +258,8 @@ pub struct CopySender {
 }
 
 impl CopySender {
-    /// Sends a frame of the file tree, and waits while the node does not read. Returns `false` when the copy has ended.
-    /// Then [`Copy::next`] has the reason.
+    /// Sends a frame of the file tree, and waits while the node does not read. Returns `false` when the copy has
+    /// stopped; [`Copy::next`] then returns the reason.
     pub async fn send(&self, frame: copy_frame::Frame) -> bool {
         self.frames.send(CopyFrame { frame: Some(frame) }).await.is_ok()
     }
@@ -272,7 +271,7 @@ impl CopySender {
 }
 
 impl Copy {
-    /// The sender; `None` if it was taken before.
+    /// The sender; `None` if it has already been taken.
     pub fn take_sender(&mut self) -> Option<CopySender> {
         self.sender.take().map(|frames| CopySender { frames })
     }
@@ -293,9 +292,8 @@ impl Copy {
 }
 
 impl Client {
-    /// Begins a call in which both sides send frames. `first` is the client's first frame. If a server cannot be
-    /// reached, the next server gets the same first frame. Returns the server's frames, and the sender for the client's
-    /// later frames.
+    /// Opens a bidirectional stream. `first` is the client's first frame. If a server cannot be reached, the next
+    /// server gets the same first frame. Returns the server's frames, and the sender for the client's later frames.
     async fn open_duplex<F, A, Fut>(
         &self,
         operation: Operation,
@@ -317,10 +315,11 @@ impl Client {
         Ok((ResponseStream { stream, operation }, sender))
     }
 
-    /// Copies files out of a running container or into it.
+    /// Copies files to or from a running container.
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be specified, and the errors common to all
+    /// calls.
     pub async fn copy(&self, start: CopyStart) -> Result<Copy, ClientError> {
         let what = format!("Pod {}/{}", start.namespace, start.pod);
         let operation = Operation::new(if start.upload { "copy to" } else { "copy from" }, what);
@@ -348,7 +347,8 @@ impl Client {
     /// Reads a container's log.
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be specified, and the errors common to all
+    /// calls.
     pub async fn logs(&self, request: LogsRequest) -> Result<Logs, ClientError> {
         let operation = Operation::new("read the logs of", format!("Pod {}/{}", request.namespace, request.pod));
         let call = |channel| async { PodAccessClient::new(channel).logs(request.clone()).await };
@@ -359,7 +359,8 @@ impl Client {
     /// Starts a process in a container. With `start.stdin` its input comes from [`Exec::take_stdin`].
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be specified, and the errors common to all
+    /// calls.
     pub async fn exec(&self, start: ExecStart) -> Result<Exec, ClientError> {
         let operation = Operation::new("run a command in", format!("Pod {}/{}", start.namespace, start.pod));
         let with_stdin = start.stdin;
@@ -376,7 +377,8 @@ impl Client {
     /// the process. `tty` says whether the container has a terminal; [`Exec::take_terminal`] can then change its size.
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be specified, and the errors common to all
+    /// calls.
     pub async fn attach(&self, start: AttachStart, tty: bool) -> Result<Exec, ClientError> {
         let operation = Operation::new("attach to", format!("Pod {}/{}", start.namespace, start.pod));
         let with_stdin = start.stdin;
@@ -385,7 +387,7 @@ impl Client {
             self.open_duplex(operation, first, |mut access, frames| async move { access.attach(frames).await }).await?;
         let terminal = tty.then(|| sender.clone());
 
-        // When the client's frames end, the API server closes the process's input. So the sender is kept even if the
+        // When the client's stream closes, the API server closes the process's input. So the sender is kept even if the
         // client sends no input.
         let (stdin, idle_sender) = if with_stdin { (Some(sender), None) } else { (None, Some(sender)) };
         Ok(Exec { frames, stdin, terminal, _idle_sender: idle_sender })
@@ -395,7 +397,7 @@ impl Client {
     /// `data` yields an error, the load is cancelled and no node stores anything.
     ///
     /// # Errors
-    /// `Input` when `data` fails, and the errors common to all calls. The summary has the errors of single nodes.
+    /// `Input` when `data` fails, and the errors common to all calls. The summary has per-node errors.
     pub async fn load_image(
         &self,
         start: ImageLoadStart,
@@ -437,30 +439,29 @@ impl Client {
     /// Lists the images that `nodes` store. If `nodes` is empty, lists the images of every ready node.
     ///
     /// # Errors
-    /// The errors common to all calls. The summary has the errors of single nodes.
+    /// The errors common to all calls. The summary has per-node errors.
     pub async fn list_images(&self, nodes: Vec<String>) -> Result<ImageListSummary, ClientError> {
         let request = ImageListRequest { nodes };
         let call = |channel| async { images_client(channel).list(request.clone()).await };
         self.call_for(IMAGES_TIMEOUT, Operation::new("list", "images"), Retry::Always, call).await
     }
 
-    /// Removes images that no pod of their node uses. Images with a name are removed only if `all` is true. If `nodes`
-    /// is empty, this happens on every ready node.
+    /// Removes images that no pod on their node uses. Tagged images are removed only if `all` is true. If `nodes` is
+    /// empty, this happens on every ready node.
     ///
     /// # Errors
-    /// The errors common to all calls. The summary has the removed images and the errors of single nodes.
+    /// The errors common to all calls. The summary has the removed images and per-node errors.
     pub async fn prune_images(&self, nodes: Vec<String>, all: bool) -> Result<ImageListSummary, ClientError> {
         let request = ImagePruneRequest { nodes, all };
         let call = |channel| async { images_client(channel).prune(request.clone()).await };
         self.call_for(IMAGES_TIMEOUT, Operation::new("prune", "images"), Retry::Always, call).await
     }
 
-    /// Removes names of images. An image that loses its last name is removed too. If `nodes` is empty, this happens on
-    /// every ready node.
+    /// Untags images. An image that loses its last name is removed too. If `nodes` is empty, this happens on every
+    /// ready node.
     ///
     /// # Errors
-    /// The errors common to all calls. The summary has the removed names and the errors of single nodes, such as an
-    /// image in use.
+    /// The errors common to all calls. The summary has the removed names and per-node errors, such as an image in use.
     pub async fn remove_images(
         &self,
         nodes: Vec<String>,
@@ -500,7 +501,7 @@ impl Client {
     /// Makes nodes pull an image from its registry. If `request.nodes` is empty, every ready node pulls it.
     ///
     /// # Errors
-    /// The errors common to all calls. The messages of the pull have the errors of single nodes.
+    /// The errors common to all calls. Per-node errors arrive as progress messages (`ImagePullNews`).
     pub async fn pull_image(&self, request: ImagePullRequest) -> Result<ImagePull, ClientError> {
         let operation = Operation::new("pull", format!("image {}", request.image));
         let call = |channel| async { images_client(channel).pull(request.clone()).await };

@@ -13,12 +13,11 @@ use crate::servers::Retry;
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// Makes the API server send a test message. A receiver that refuses the message is not an error: the result says
+    /// Makes the API server send a test message. A receiver that rejects the message is not an error: the result says
     /// so.
     ///
     /// # Errors
-    /// `NotFound` for an unknown target, `Unsupported` from an API server of an earlier release, and the errors common
-    /// to all calls.
+    /// `NotFound` for an unknown target, `Unsupported` from an older API server, and the errors common to all calls.
     pub async fn test_alarm_target(&self, request: &AlarmTestRequest) -> Result<AlarmTestResult, ClientError> {
         let call = |channel| async move { AlarmsClient::new(channel).test(request.clone()).await };
         let operation = Operation::new("test", format!("AlarmTarget {}", request.name));

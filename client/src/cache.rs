@@ -20,7 +20,7 @@ use crate::reflector::{Input, Output, State};
 use crate::watch::Watch;
 
 /// Length of the subscriber's queue. At ten thousand changes a second, it is full after 100 ms. When the queue is full,
-/// the reflector stops reading, and the server ends the watch. The reflector resumes later, so no change is lost and
+/// the reflector stops reading, and the server closes the watch. The reflector resumes later, so no change is lost and
 /// memory does not grow.
 pub const SUBSCRIBER_QUEUE: usize = 1024;
 /// Initial delay after a failed call. A successful call resets the back-off.
@@ -33,7 +33,7 @@ const INITIAL_LIST_BACKOFF: Duration = Duration::from_millis(50);
 /// Maximum delay before a relist.
 const MAX_LIST_BACKOFF: Duration = Duration::from_secs(3);
 
-/// A change of the cache.
+/// A change to the cache.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Delta<K> {
     /// A new object.
@@ -78,7 +78,7 @@ impl<K> Clone for Cache<K> {
     }
 }
 
-/// The changes of a cache, in order, without a gap.
+/// A cache's changes, in order and without gaps.
 #[derive(Debug)]
 pub struct Deltas<K> {
     receiver: mpsc::Receiver<Delta<K>>,
@@ -112,14 +112,14 @@ impl Drop for Task {
 }
 
 impl<K: Resource + Send + Sync + 'static> Reflector<K> {
-    /// A list-watch of the objects of a query.
+    /// A list-watch for the objects that match a query.
     #[must_use]
     pub fn new(client: &Client, query: Query) -> Reflector<K> {
         Reflector { client: client.clone(), query, skips_routine_changes: false, kind: PhantomData }
     }
 
-    /// Lets the server leave out the changes of pods that mean nothing to a scheduler, see
-    /// [`WatchRequest::skip_routine_changes`]. The statuses of the pods may then be out of date.
+    /// Lets the server omit pod changes that are irrelevant to a scheduler, see [`WatchRequest::skip_routine_changes`].
+    /// Pod statuses may then be out of date.
     #[must_use]
     pub fn without_routine_changes(self) -> Reflector<K> {
         Reflector { skips_routine_changes: true, ..self }
@@ -182,7 +182,7 @@ impl<K> Cache<K> {
         self.read(|table| table.objects.get(key)?.copy())
     }
 
-    /// All objects, in no order.
+    /// All objects, in arbitrary order.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<K>> {
         self.read(|table| table.objects.values().filter_map(CacheEntry::copy).collect())
@@ -206,7 +206,7 @@ impl<K> Cache<K> {
         self.read(|table| table.revision)
     }
 
-    /// Whether the cache has the first list.
+    /// Whether the initial list has completed.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.status.borrow().synced
@@ -287,7 +287,7 @@ impl<K: Resource> CacheEntry<K> {
         uid == object.uid() && revision == object.revision() && revision != 0
     }
 
-    /// The object with all fields that are known of it.
+    /// The object, with as many fields as the entry retained.
     fn into_object(self, key: &str) -> Arc<K> {
         match self {
             CacheEntry::Full(object) => object,
@@ -353,8 +353,8 @@ impl<K: Resource> Table<K> {
         }
     }
 
-    /// Replaces the whole table by the objects of a list. Returns the differences, which a watch without a gap would
-    /// have reported as changes.
+    /// Replaces the whole table with a list result. Returns the differences, which an uninterrupted watch would have
+    /// reported as changes.
     fn reset(&mut self, items: Vec<K>, revision: i64) -> Vec<Delta<K>> {
         let mut objects = HashMap::with_capacity(items.len());
         let mut deleted = Vec::new();
@@ -501,7 +501,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
             Input::Failed { .. } | Input::Ended | Input::Waited => return,
         }
 
-        // Every successful call removes the error. Even after a list alone, the cache is up to date.
+        // Every successful call clears the error. Even after a list alone, the cache is up to date.
         self.status.send_if_modified(|status| status.last_error.take().is_some());
     }
 

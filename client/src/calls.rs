@@ -76,7 +76,7 @@ impl Query {
 pub struct List<K> {
     /// The objects.
     pub items: Vec<K>,
-    /// The revision of the datastore that the list shows. A watch can continue from here.
+    /// The datastore revision of the list. A watch can continue from here.
     pub revision: i64,
 }
 
@@ -95,9 +95,9 @@ pub(crate) struct Page {
 /// An object that [`Client::create_many`] has created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
-    /// Empty for kinds without namespace.
+    /// Empty for cluster-scoped kinds.
     pub namespace: String,
-    /// The given name, or the name that the server has made from metadata.generateName.
+    /// The given name, or the name that the server generated from metadata.generateName.
     pub name: String,
     /// The object's metadata.uid.
     pub uid: String,
@@ -108,8 +108,8 @@ pub struct Created {
 /// Options of [`Client::delete`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
-    /// Seconds between the signals TERM and KILL; `None`: the grace period in the pod's spec. With 0 the API server
-    /// removes the object immediately, even if its node does not respond.
+    /// Seconds between SIGTERM and SIGKILL; `None`: the grace period in the pod's spec. With 0 the API server removes
+    /// the object immediately, even if its node does not respond.
     pub grace_seconds: Option<i64>,
     /// Delete the object only if it has this uid; empty: any.
     pub uid: String,
@@ -120,7 +120,7 @@ pub struct DeleteOptions {
 /// Options of [`Client::evict`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EvictOptions {
-    /// Seconds between the signals TERM and KILL; `None`: the grace period in the pod's spec.
+    /// Seconds between SIGTERM and SIGKILL; `None`: the grace period in the pod's spec.
     pub grace_seconds: Option<i64>,
     /// Evict the pod only if it has this uid; empty: any.
     pub uid: String,
@@ -128,7 +128,7 @@ pub struct EvictOptions {
     pub dry_run: bool,
 }
 
-/// Maximum number of objects in one page of a list. With pods of a few kilobytes, a page has a few megabytes.
+/// Maximum number of objects in one page of a list. With pods of a few kilobytes, a page is a few megabytes.
 const PAGE: i64 = 500;
 /// Maximum number of objects, and of bytes, in one call of `create_many`. The server's limits are 1,000 objects and 4
 /// MiB for a message.
@@ -270,18 +270,18 @@ impl Client {
         Ok((typed(response.object.ok_or_else(missing)?, || operation)?, response.gone))
     }
 
-    /// Reads when the stages of a pod's startup happened. The pod's status lacks these times.
+    /// Fetches the timestamps of a pod's startup stages. The pod's status lacks these times.
     ///
     /// # Errors
-    /// `NotFound`, `Refused` if the uid does not match, `Unsupported` from an API server of version 0.1.0, and the
-    /// errors common to all calls.
+    /// `NotFound`, `Refused` if the uid does not match, `Unsupported` from a 0.1.0 API server, and the errors common to
+    /// all calls.
     pub async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ClientError> {
         let operation = Operation::new("get the timeline of", subject(Kind::Pod, &request.namespace, &request.pod));
         let call = |channel| async { TimelinesClient::new(channel).get(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Queries a pod's node for the clients whose traffic keeps the pod from sleeping.
+    /// Queries a pod's node for the clients whose traffic keeps the pod from being paused or scaled to zero as idle.
     ///
     /// # Errors
     /// `NotFound`, `Unsupported` from an older API server, and the errors common to all calls.
@@ -294,7 +294,7 @@ impl Client {
     /// Measures CPU and memory usage: of nodes if `kind` is [`Kind::Node`], else of pods. This takes half a second.
     ///
     /// # Errors
-    /// `NotFound`, `Unsupported` from an API server of version 0.1.0, and the errors common to all calls.
+    /// `NotFound`, `Unsupported` from a 0.1.0 API server, and the errors common to all calls.
     pub async fn usage(&self, kind: Kind, request: UsageRequest) -> Result<UsageReport, ClientError> {
         let operation = Operation::new("measure", subject(kind, &request.namespace, &request.name));
         let call = |channel| {
@@ -308,14 +308,14 @@ impl Client {
     /// The version of the API server, with the git commit if the server knows it.
     ///
     /// # Errors
-    /// `Unsupported` from an API server of version 0.1.0, and the errors common to all calls.
+    /// `Unsupported` from a 0.1.0 API server, and the errors common to all calls.
     pub async fn server_version(&self) -> Result<String, ClientError> {
         let call = |channel| async move { VersionsClient::new(channel).get(VersionRequest {}).await };
         Ok(self.call(Operation::new("get the version of", "the API server"), Retry::Always, call).await?.version)
     }
 
-    /// Lets a node that has pods of another cluster join this cluster. The node terminates those of its pods that do
-    /// not exist in this cluster.
+    /// Adopts a node that still has pods from another cluster. The node terminates those of its pods that do not exist
+    /// in this cluster.
     ///
     /// # Errors
     /// `Refused` when the node belongs to this cluster already, and the errors common to all calls.
@@ -588,7 +588,7 @@ impl Client {
     /// bound. A watch of the pods shows which are bound.
     ///
     /// # Errors
-    /// The errors common to all calls. If a single pod cannot be bound, only its result says so.
+    /// The errors common to all calls. Per-pod failures are reported in the results.
     pub async fn bind_batch(&self, request: BindBatchRequest) -> Result<BindBatchResponse, ClientError> {
         let item_count = request.items.len();
         let operation = Operation::new("bind", format!("{item_count} pods"));
@@ -627,7 +627,7 @@ impl Client {
 
     // --------------------------------------------------------------------------------------------------- explaining
 
-    /// Asks the scheduler of a pod why the pod has no node.
+    /// Asks a pod's scheduler why the pod is unscheduled.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable` when the pod's scheduler has no stream to the server; and the errors common to all

@@ -1,5 +1,7 @@
-//! Calls for the data of PVCs and about backups. Every call can fail with `Unsupported` if the API server is too old,
-//! and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
+//! Client calls for PVC data and backups. A *destination* is a node directory or S3 bucket with one backup repository
+//! per namespace and one for the cluster. `BackupCare` is the service that verifies and prunes them. Every call can
+//! fail with `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`,
+//! among others; see [`ClientError`].
 
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for a deletion. It may rewrite files in the repositories of all namespaces.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Timeout for a check or a prune. Either may read terabytes at a limited rate.
+/// Timeout for verifying or pruning. Either may read terabytes at a limited rate.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 fn api(channel: Transport) -> ClaimDataClient<Transport> {
@@ -43,7 +45,7 @@ fn backup_subject(backup: &BackupName) -> String {
 }
 
 impl Client {
-    /// Asks the nodes how much data PVCs have. An empty `namespace` or `claim` means all.
+    /// Measures the disk usage of PVCs on their nodes. An empty `namespace` or `claim` means all.
     ///
     /// # Errors
     /// The errors common to all calls. A node that does not respond is not an error: the result lacks its PVCs.
@@ -58,7 +60,8 @@ impl Client {
         Ok(self.call_for(MEASURE_TIMEOUT, operation, Retry::Always, call).await?.claims)
     }
 
-    /// Lets the nodes delete the copies of a PVC that were replaced or set aside. Returns these nodes.
+    /// Tells nodes to delete the old copies of a PVC that moves, restores and failovers left behind. Returns those
+    /// nodes.
     ///
     /// # Errors
     /// `NotFound`, and the errors common to all calls.
@@ -69,7 +72,7 @@ impl Client {
         Ok(self.call(Operation::new("discard the spare copies of", claim), Retry::NeverSent, call).await?.nodes)
     }
 
-    /// The backups in a repository, the oldest first.
+    /// The backups in a repository, oldest first.
     ///
     /// # Errors
     /// When the destination does not exist or cannot be read, and the errors common to all calls.
@@ -92,7 +95,7 @@ impl Client {
         Ok(objects)
     }
 
-    /// Deletes a backup. The API server deletes a backup of the cluster in all namespaces too.
+    /// Deletes a backup. Deleting a cluster backup also deletes its part in each namespace.
     ///
     /// # Errors
     /// As [`Client::read_backup`].
@@ -112,7 +115,7 @@ impl Client {
         Ok(self.call(operation, Retry::Always, call).await?.password)
     }
 
-    /// The names of the destinations that a namespace may use. The empty namespace stands for the cluster.
+    /// The names of the destinations that a namespace may use. An empty namespace means the cluster.
     ///
     /// # Errors
     /// The errors common to all calls.
@@ -135,10 +138,10 @@ impl Client {
         Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.repositories)
     }
 
-    /// Checks all backups of one repository, and reads `percent` of its stored bytes.
+    /// Verifies all backups in one repository, reading `percent` of its stored bytes.
     ///
     /// # Errors
-    /// As [`Client::list_backups`]. Damage is not an error: the result has it.
+    /// As [`Client::list_backups`]. Corruption is reported in the result, not as an error.
     pub async fn verify_backups(&self, repository: &BackupName, percent: u32) -> Result<VerifiedBackups, ClientError> {
         let request = &VerifyBackupsRequest { repository: Some(repository.clone()), percent };
         let call = |channel| async move { maintenance_api(channel).verify(request.clone()).await };

@@ -21,7 +21,7 @@ use crate::transport::{Transport, transport};
 /// Maximum size of a message that the client accepts, in bytes. In practice even a page of very large objects is much
 /// smaller.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// A server that has responded within this time counts as working, so the client does not test it before a request.
+/// A server that has responded within this time counts as healthy, so the client does not probe it before a request.
 const RECENT_RESPONSE: Duration = Duration::from_secs(4);
 /// Timeout for the response to a probe: a small request that shows whether the server works.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,7 +49,7 @@ struct Shared {
 struct Server {
     address: String,
     channel: Transport,
-    /// Replaces `channel` when a server with an `http://` address has asked for TLS.
+    /// Replaces `channel` when a server with an `http://` address turns out to require TLS.
     secure: OnceLock<Transport>,
     /// Time of the server's last response; `None` before the first one.
     last_response: Mutex<Option<Instant>>,
@@ -81,7 +81,7 @@ impl Server {
 }
 
 impl Client {
-    /// A client of these servers. It connects with the first call, and needs a tokio runtime.
+    /// Creates a client for these servers. It connects on the first call, and needs a tokio runtime.
     ///
     /// # Errors
     /// When there is no server or an address is invalid.
@@ -96,7 +96,7 @@ impl Client {
         Client { shared: Arc::new(Shared { servers, current, options: options.clone(), open_port }) }
     }
 
-    /// A client of the servers that `MINIPOD_SERVER` names, or of the default server if the variable is not set.
+    /// A client for the servers in `MINIPOD_SERVER`, or for the default server if that is unset.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -150,8 +150,7 @@ impl Client {
         self.call(operation, retry, |channel| call(objects_client(channel), request.clone())).await
     }
 
-    /// Makes a call to the current server. If that server cannot be reached, makes the call to the next one, as far as
-    /// `retry` allows.
+    /// Calls the current server, and fails over to the next one if it is unreachable and `retry` allows it.
     pub(crate) async fn call<A, Fut>(
         &self,
         operation: Operation,
@@ -191,8 +190,8 @@ impl Client {
                     self.handle_warnings(response.metadata());
                     return Ok(response.into_inner());
                 }
-                // The server requires TLS and has not carried out the request. So the client may repeat even a write,
-                // with TLS.
+                // The server requires TLS and has not executed the request. So the client may retry even a write, with
+                // TLS.
                 Ok(Err(status)) if was_plaintext && status.metadata().contains_key(USE_TLS) => {
                     shared.servers[index].change_to_tls(&shared.options)?;
                     continue;
@@ -244,8 +243,8 @@ impl Client {
         }
     }
 
-    /// Like [`Client::choose`], before a streamed request, which the client cannot repeat. Such a request must not be
-    /// refused for lack of TLS, so this also switches to TLS beforehand if the server requires it.
+    /// Like [`Client::choose`], before a streamed request, which the client cannot retry. Such a request must not be
+    /// rejected for lack of TLS, so this also switches to TLS beforehand if the server requires it.
     pub(crate) async fn choose_for_stream(&self) {
         self.choose().await;
         let servers = &self.shared.servers;
@@ -262,13 +261,13 @@ impl Client {
         self.shared.options.request_timeout
     }
 
-    /// The channel of the current server, for a request that the client cannot repeat.
+    /// The channel of the current server, for a request that the client cannot retry.
     pub(crate) fn channel(&self) -> Transport {
         let servers = &self.shared.servers;
         servers[self.shared.current.load(Ordering::Relaxed) % servers.len()].channel()
     }
 
-    /// The error of a call that ended with this status.
+    /// Converts a failed call's status to an error.
     pub(crate) fn failure(&self, operation: Operation, status: Status) -> ClientError {
         if never_sent(&status) {
             return ClientError::Unreachable { operation, servers: self.servers(), reason: reason(&status) };

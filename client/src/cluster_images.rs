@@ -1,5 +1,5 @@
-//! Client calls for cluster images: loaded images that the cluster replicates across its nodes. Each can fail with
-//! `Unsupported` if the API server is too old.
+//! Client calls for cluster images: images from `minictl image load` that the cluster replicates across its nodes. The
+//! server's responses during a load are called *news*. Each can fail with `Unsupported` if the API server is too old.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::servers::Retry;
 /// Timeout for restoring one image, which may be gigabytes over a slow link.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(86_400);
 
-/// A load that waits for its blobs. Dropping it cancels the load.
+/// An image load that is waiting for its blobs. Dropping it cancels the load.
 #[derive(Debug)]
 pub struct ClusterImageLoad {
     /// The digests of the blobs that the cluster lacks.
@@ -38,7 +38,7 @@ pub struct ClusterImageLoad {
 }
 
 impl Client {
-    /// Begins to load an archive for the cluster.
+    /// Starts loading an image archive into the cluster.
     ///
     /// # Errors
     /// `Unsupported` if the caller must fall back to [`Client::load_image`], and the errors common to all calls.
@@ -61,8 +61,8 @@ impl Client {
         }
     }
 
-    /// Restores the images that have no replica from the cluster backups in a destination. Passes each image's result
-    /// to `take`.
+    /// Restores images that have lost all replicas, from the cluster backups in the given BackupDestination. Passes
+    /// each image's result to `take`.
     ///
     /// # Errors
     /// When the destination cannot be read, and the errors common to all calls.
@@ -76,11 +76,11 @@ impl Client {
 }
 
 impl ClusterImageLoad {
-    /// Sends the wanted blobs, and waits for the end of the load. `data` yields their bytes in the order of `wanted`,
-    /// in chunks of at most 256 KiB.
+    /// Sends the wanted blobs, and waits for the load to finish. `data` yields their bytes in the order of `wanted`, in
+    /// chunks of at most 256 KiB.
     ///
     /// # Errors
-    /// `Input` when `data` fails, and the errors common to all calls. The summary has the errors of single nodes.
+    /// `Input` when `data` fails, and the errors common to all calls. The summary has per-node errors.
     pub async fn finish(
         self,
         mut data: BoxStream<'_, io::Result<Bytes>>,
@@ -90,14 +90,14 @@ impl ClusterImageLoad {
             while let Some(chunk) = data.next().await {
                 let message = Some(Message::Data(chunk?));
                 if requests.send(ClusterImageLoadRequest { message }).await.is_err() {
-                    // The server has ended the call, and its response has the reason.
+                    // The server has closed the call, and its response has the reason.
                     break;
                 }
             }
             io::Result::Ok(())
         };
         let response = tokio::select! {
-            // The arm that loses is not continued. After a complete `send`, only the response remains.
+            // The losing arm is dropped. After a complete `send`, only the response remains.
             Err(source) = send => {
                 return Err(ClientError::Input { operation: news.operation, source: Arc::new(source) });
             }

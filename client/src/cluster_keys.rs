@@ -11,8 +11,8 @@ use crate::client::Client;
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
-/// Timeout for replacing the key that encrypts Secrets. It is long, because the API server rewrites every Secret, and
-/// each member of the datastore rewrites its whole content.
+/// Timeout for rotating the Secret encryption key. It is long, because the API server rewrites every Secret, and each
+/// datastore replica rewrites its whole content.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 impl Client {

@@ -1,9 +1,8 @@
-//! Finds the credentials (certificate or token) for an `https://` server when the caller has given only the address.
-//! Also finds minictl's configuration file, and the address of the API server on this machine.
+//! Finds the credentials (a `Login`: certificate or token) for an `https://` server when the caller has given only the
+//! address. Also finds minictl's configuration file, and the address of the API server on this machine.
 //!
-//! The search for credentials looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's
-//! contexts, and then in the file that an API server on this machine has written for its administrator. It never reads
-//! `KUBECONFIG` or `~/.kube/config`, which may be for a production cluster.
+//! The search order is `MINIPOD_KUBECONFIG`, the kubeconfig files of minictl's contexts, and the local API server's
+//! admin kubeconfig. The search never reads `KUBECONFIG` or `~/.kube/config`, which may be for a production cluster.
 
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -18,7 +17,7 @@ use crate::options::DEFAULT_SERVER;
 pub const KUBECONFIG_VARIABLE: &str = "MINIPOD_KUBECONFIG";
 /// The administrator's kubeconfig of an API server with the default data directory.
 pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
-/// Timeout for a connection within this machine.
+/// Timeout for a local connection.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The credentials from [`find_context`]. Also `None` if that context uses impersonation (`as`), which a [`Login`]
@@ -33,7 +32,7 @@ pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
 /// `token` replaces the credentials of the file.
 ///
 /// # Errors
-/// When the context of that file cannot be used. The search does not continue then, because a later file may give more
+/// When the context of that file cannot be used. The search stops there, because a later file may grant more
 /// permissions.
 pub fn find_context(
     server: &str,
@@ -47,7 +46,7 @@ pub fn find_context(
     };
 
     // The credentials of the local API server also apply to `localhost` with the same port, whichever host its file
-    // names.
+    // specifies.
     let is_local = |context: &ResolvedContext| {
         let port = context.login.server.rsplit(':').next().unwrap_or_default();
         names_server(context) || is_same_server(&format!("localhost:{port}"), server)
@@ -65,9 +64,9 @@ pub fn local_server() -> String {
     local_servers().into_iter().next().unwrap_or_else(|| DEFAULT_SERVER.to_owned())
 }
 
-/// The addresses for the cluster of this machine's API server. If a process listens at [`DEFAULT_SERVER`], which has no
-/// TLS, that is the only one. Otherwise they are those of [`LOCAL_ADMIN`], whether they respond or not. Empty if the
-/// caller cannot read that file. The function blocks while it tries to connect.
+/// The addresses of the local API server's cluster. If something listens on the plaintext [`DEFAULT_SERVER`], that is
+/// the only one. Otherwise they come from [`LOCAL_ADMIN`], reachable or not, and the result is empty if that file is
+/// unreadable. Blocks while it tries to connect.
 #[must_use]
 pub fn local_servers() -> Vec<String> {
     let mut addresses = authority(DEFAULT_SERVER).to_socket_addrs().into_iter().flatten();
@@ -94,7 +93,7 @@ fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-/// The servers and the kubeconfig file of each of minictl's contexts that has such a file. The context in use is first.
+/// The servers and kubeconfig path of each minictl context that has a kubeconfig, current context first.
 fn contexts(config: &Path) -> Option<Vec<(String, PathBuf)>> {
     let file = manifest::parse_value(&std::fs::read_to_string(config).ok()?).ok()?;
     let mut all: Vec<_> = file["contexts"].as_array()?.iter().collect();
@@ -120,7 +119,7 @@ fn in_file(
     wanted.map(|name| file.resolve(Some(name), path, token)).min_by_key(Result::is_err)
 }
 
-/// Whether two URLs name the same server.
+/// Whether two URLs refer to the same server.
 fn is_same_server(one: &str, other: &str) -> bool {
     authority(one) == authority(other)
 }

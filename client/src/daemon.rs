@@ -36,8 +36,8 @@ const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(30);
 const RENEW_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Delay after a renewal whose certificate is due immediately, because this clock and the API server's differ widely.
 const RENEW_AGAIN_DELAY: Duration = Duration::from_secs(60);
-/// How often a daemon compares the time of its renewal with the wall clock. One long sleep would miss a step of that
-/// clock, and the time in which the machine is suspended.
+/// How often a daemon checks the wall clock for a due renewal. One long sleep would miss clock steps and time spent
+/// suspended.
 const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(5);
 
 /// A daemon's kubeconfig and credentials.
@@ -46,7 +46,7 @@ pub struct DaemonLogin {
     path: PathBuf,
     /// The credentials for all API servers of the cluster.
     pub credentials: Credentials,
-    /// The API servers that the file names, `https://HOST:PORT`.
+    /// The API servers that the file lists, `https://HOST:PORT`.
     pub servers: Vec<String>,
 }
 
@@ -70,10 +70,10 @@ pub enum JoinError {
     /// The private key for the certificate could not be generated.
     #[error(transparent)]
     Key(#[from] minipod_identity::authority::CaError),
-    /// The API server refuses the daemon.
+    /// The API server rejected the daemon.
     #[error("join the cluster: {0}")]
     Refused(String),
-    /// No API server of the token responds.
+    /// None of the token's API servers responded.
     #[error("no API server of the token answers: {0}")]
     Unreachable(String),
 }
@@ -84,7 +84,7 @@ impl DaemonLogin {
     /// there is neither a file nor a token. `name`: the daemon's name in the cluster.
     ///
     /// # Errors
-    /// When the file is invalid, or the API server refuses the daemon. Unreachable API servers are not an error: the
+    /// When the file is invalid, or the API server rejects the daemon. Unreachable API servers are not an error: the
     /// function retries until one responds.
     pub async fn open(path: &Path, token: Option<&JoinToken>, name: &str) -> Result<Option<DaemonLogin>, JoinError> {
         if let Some(token) = token.filter(|token| !path.exists() || !was_used(path, token)) {
@@ -130,13 +130,13 @@ impl DaemonLogin {
         mark_used(path, token)
     }
 
-    /// Renews the certificate each time before it expires, and also if it has expired or is not valid yet. New
+    /// Keeps renewing the certificate before it expires, and also when it has expired or is not valid yet. New
     /// connections use the renewed certificate. Returns only if it cannot read a certificate from the file.
     pub async fn keep_renewed(&self) {
         self.keep_renewed_at(Vec::new).await;
     }
 
-    /// Like [`DaemonLogin::keep_renewed`]. If no server of the file renews the certificate, it asks the servers that
+    /// Like [`DaemonLogin::keep_renewed`]. If no server in the file renews the certificate, it tries the servers that
     /// `more_servers` returns.
     pub async fn keep_renewed_at(&self, more_servers: impl Fn() -> Vec<String>) {
         let Some(mut certificate) = self.load() else {
@@ -168,12 +168,12 @@ impl DaemonLogin {
         }
     }
 
-    /// Reads the file's certificate, and uses it for new connections. An API server writes the file of the scheduler on
-    /// its machine.
+    /// Reads the file's certificate, and uses it for new connections. The file can change, because an API server writes
+    /// it for the scheduler on the same machine.
     fn load(&self) -> Option<Certificate> {
         let own = Kubeconfig::read(&self.path).and_then(|file| file.login(None, &self.path)).ok()?.certificate?;
         if let Some(live) = &self.credentials.own {
-            // After a failure, the former certificate stays in use.
+            // After a failure, the previous certificate stays in use.
             let _ = live.replace(&own);
         }
         Certificate::from_pem(&own.certificate).ok()
@@ -224,8 +224,8 @@ async fn wait_until_due(certificate: &Certificate, clock: impl Fn() -> SystemTim
     }
 }
 
-/// Replaces the token's addresses by the `https://` addresses in `servers`, if there are any. A machine behind a proxy
-/// or NAT needs this, because it cannot reach the addresses in the token.
+/// Replaces the token's addresses with the `https://` addresses in `servers`, if there are any. A machine behind a
+/// proxy or NAT needs this, because it cannot reach the addresses in the token.
 #[must_use]
 pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
     let named = servers.into_iter().flat_map(Servers::as_slice).filter_map(|url| url.strip_prefix("https://"));
@@ -233,11 +233,11 @@ pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
     if servers.is_empty() { token.clone() } else { JoinToken { servers, ..token.clone() } }
 }
 
-/// Fetches the keys that all API servers share, for a new API server. The token must be one for API servers. A secret
-/// id of this machine is stored in `dir`. With that id, the machine may use the same token again.
+/// Fetches the keys that all API servers share, for a new API server. Requires an API server join token. A secret
+/// machine id is stored in `dir`, which lets this machine reuse the token.
 ///
 /// `wants_member` says that the new server will also be a member of the embedded datastore. The second part of the
-/// result then has the URLs of the members at which it joins the datastore.
+/// result then has the peer URLs through which it joins.
 ///
 /// # Errors
 /// As [`DaemonLogin::open`].
@@ -264,17 +264,18 @@ pub async fn cluster_keys_as(
     Ok((reply.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, reply.store_peers))
 }
 
-/// Asks the cluster what a token is for, without using the token up. The response has `daemon`, `no_member_reason` and
-/// `seen_address`. Tries each API server of the token at most once.
+/// Asks the cluster what a token is for, without consuming it. The response has `daemon`, `no_member_reason` and
+/// `seen_address`. Tries each of the token's API servers at most once.
 ///
 /// # Errors
-/// When the cluster refuses the token, or no API server responds.
+/// When the cluster rejects the token, or no API server responds.
 pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
     dry_run(token, JoinRequest::default()).await
 }
 
-/// Checks that no other machine has the names that a new API server wants. Changes nothing, and does not use the token.
-/// `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2 accept all names.
+/// Checks that no other machine has the names that a new API server wants. Changes nothing, and does not consume the
+/// token. `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2 accept all
+/// names.
 ///
 /// # Errors
 /// When a name is taken, and as [`examine`].
@@ -317,14 +318,14 @@ fn urls_like(servers: &[String], answering: &str) -> Vec<String> {
     servers.iter().filter(fits).map(|server| format!("https://{server}")).collect()
 }
 
-/// The response of one API server of a token.
+/// The response from one of a token's API servers.
 struct JoinReply {
     /// The server, `HOST:PORT`.
     server: String,
     response: JoinResponse,
 }
 
-/// Asks the API servers of the token for a certificate, and retries until one responds. Returns the certificate's
+/// Requests a certificate from the token's API servers, and retries until one responds. Returns the certificate's
 /// private key and the response.
 async fn request_certificate(
     path: &Path,
@@ -356,8 +357,8 @@ async fn request_certificate(
     }
 }
 
-/// Sends a request to one API server of the token after the other, until one responds. The outer error is permanent.
-/// The inner error means that a later attempt may succeed; it has the problem of each server.
+/// Sends a request to each of the token's API servers in turn, until one responds. The outer error is permanent. The
+/// inner error means that a later attempt may succeed; it lists each server's failure.
 fn try_each_server<'a>(
     token: &'a JoinToken,
     request: &'a JoinRequest,
@@ -427,7 +428,7 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
 fn write(path: &Path, text: &str) -> Result<(), JoinError> {
     replace(path, &path.with_extension("new"), text.as_bytes(), ReadableBy::Owner, Fsync::Content)
         .map_err(|source| JoinError::Write { path: path.to_owned(), source })?;
-    // The cluster forgets the former key the first time the daemon authenticates with the new one, so the rename must
+    // The cluster forgets the previous key the first time the daemon authenticates with the new one, so the rename must
     // survive a power loss. Some file systems cannot flush a directory.
     let _ = sync_parent(path);
     Ok(())

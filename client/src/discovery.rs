@@ -3,7 +3,7 @@
 use crate::{Client, ClientError, HttpRequest, Operation};
 
 impl Client {
-    /// The `gitVersion` of `/version`, which needs no authentication. That of minipod has `+minipod`.
+    /// The `gitVersion` of `/version`, which needs no authentication. minipod's contains `+minipod`.
     ///
     /// # Errors
     /// When no server can be reached, or the server does not report its version.
@@ -12,7 +12,7 @@ impl Client {
         Ok(response["gitVersion"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// The `https://` addresses of all API servers of the cluster. A server of version 0.1.1 names none.
+    /// The `https://` addresses of all API servers of the cluster. A 0.1.1 server returns none.
     ///
     /// # Errors
     /// The errors common to all calls.

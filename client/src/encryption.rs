@@ -10,7 +10,7 @@ use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
 impl Client {
-    /// Reads the cluster's stage of encryption from the datastore.
+    /// Reads the cluster's encryption stage from the datastore.
     ///
     /// # Errors
     /// The errors common to all calls.
@@ -21,8 +21,8 @@ impl Client {
     }
 
     /// Moves the cluster from the stage `present` to an adjacent `stage`, or a cluster without nodes to any stage. A
-    /// cluster that is in `stage` already stays there. With `ignores_absent_nodes`, nodes that are unreachable need not
-    /// have the current stage.
+    /// cluster that is in `stage` already stays there. With `ignores_absent_nodes`, unreachable nodes need not have
+    /// reached the current stage.
     ///
     /// # Errors
     /// `Refused`, with the remedy, when the cluster has left `present`, the stage is not adjacent, a component of the

@@ -1,4 +1,4 @@
-//! Errors of calls to an API server. Errors that a caller must handle differently have different variants.
+//! Errors from API server calls, with one variant for each case that a caller must handle differently.
 
 use std::error::Error;
 use std::fmt;
@@ -14,7 +14,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Creates an operation. `verb` is a verb for users, such as `get`. `object` has the kind and the name.
+    /// Creates an operation. `verb` is user-facing, such as `get`. `object` has the kind and the name.
     pub fn new(verb: &'static str, object: impl Into<String>) -> Operation {
         Operation { verb, object: object.into() }
     }
@@ -72,7 +72,7 @@ pub enum ClientError {
     Invalid {
         /// The call.
         operation: Operation,
-        /// Every problem, with path, value and the expected form.
+        /// Every validation error, with its path, value and expected format.
         problems: Vec<String>,
     },
     /// The requested revision is too old: the datastore has dropped that part of its history (compaction). List again.
@@ -80,7 +80,7 @@ pub enum ClientError {
     Expired {
         /// The call.
         operation: Operation,
-        /// The server's message. It names the oldest revision from which a watch can resume.
+        /// The server's message. It includes the oldest revision from which a watch can resume.
         message: String,
     },
     /// The request or the response exceeds a limit, or the datastore is full. The message says which.
@@ -133,7 +133,7 @@ pub enum ClientError {
         /// The timeout.
         seconds: u64,
     },
-    /// The server does not know the call.
+    /// The server does not implement the call.
     #[error("{operation}: the server does not support this: {message}")]
     Unsupported {
         /// The call.
@@ -141,7 +141,7 @@ pub enum ClientError {
         /// The server's message.
         message: String,
     },
-    /// Any other error of the server or the transport.
+    /// Any other server or transport error.
     #[error("{operation}: {message}")]
     Server {
         /// The call.
@@ -233,8 +233,8 @@ impl ClientError {
         ClientError::Unavailable { operation, message }
     }
 
-    /// Turns the denial of a call that the server does not know into `Unsupported`. An earlier API server responds that
-    /// way, except to the group system:masters.
+    /// Converts a denial of an unimplemented call into `Unsupported`. Older API servers deny such calls to everyone
+    /// outside system:masters.
     pub(crate) fn or_unknown_call(self) -> ClientError {
         match self {
             ClientError::Denied { operation, message } if message.contains(" cannot call /") => {
@@ -274,7 +274,7 @@ impl ClientError {
         matches!(self, ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::Timeout { .. })
     }
 
-    /// Advice for a person at a terminal.
+    /// A hint for command-line users.
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
         match self {
@@ -300,23 +300,23 @@ impl ClientError {
     }
 }
 
-/// Whether the client never sent the request. Then a retry at another server cannot carry out the request twice.
+/// Whether the client never sent the request. If so, retrying on another server cannot execute it twice.
 pub(crate) fn never_sent(status: &Status) -> bool {
     sources(status).any(|error| error.is::<ConnectError>())
 }
 
-/// Whether the other side does not speak HTTP/2, but HTTP/1, ssh or the like. Its first bytes, read as the head of an
-/// HTTP/2 frame, announce a frame that is far too long.
+/// Whether the peer speaks something other than HTTP/2, such as HTTP/1 or SSH. Its first bytes, read as an HTTP/2 frame
+/// header, announce a frame that is far too long.
 pub(crate) fn is_protocol_mismatch(status: &Status) -> bool {
     sources(status).any(|error| error.to_string().contains("frame with invalid size"))
 }
 
-/// The system's reason for a failed connection: the last error in the chain of causes.
+/// The OS error behind a failed connection: the last error in the chain of causes.
 pub(crate) fn reason(status: &Status) -> String {
     sources(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// Whether the error comes from a failed connection, and not from a response of the server.
+/// Whether the error comes from a failed connection, and not from a server response.
 pub(crate) fn connection_broke(status: &Status) -> bool {
     sources(status).any(|error| error.is::<tonic::transport::Error>())
 }
@@ -325,7 +325,7 @@ fn sources(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(status.source(), |error: &&(dyn Error + 'static)| Error::source(*error))
 }
 
-/// The chain of causes in words, without repetitions.
+/// Formats the chain of causes, without repetitions.
 fn causes(status: &Status) -> String {
     let mut words: Vec<String> = sources(status).map(ToString::to_string).collect();
     words.dedup();

@@ -1,4 +1,4 @@
-//! Queries about the gateway, which serves Ingresses and Gateways.
+//! Client calls about the gateway, the built-in reverse proxy on each node that serves Ingresses and Gateways.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -34,8 +34,8 @@ impl Client {
     /// Reads the newest requests that the nodes' gateways have served for an Ingress or a route.
     ///
     /// # Errors
-    /// `NotFound`, `Refused` for an Ingress of another controller, `Unsupported` from an API server without a gateway,
-    /// and the errors common to all calls.
+    /// `NotFound`, `Refused` for an Ingress owned by another controller, `Unsupported` from an API server without a
+    /// gateway, and the errors common to all calls.
     pub async fn access_log(&self, request: AccessLogRequest) -> Result<AccessLogResponse, ClientError> {
         let operation =
             Operation::new("read the log of", route_subject(&request.kind, &request.namespace, &request.name));

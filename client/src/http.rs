@@ -1,5 +1,5 @@
 //! Requests to Kubernetes' HTTP API, over the same connections as gRPC. Only that API has custom resources, server-side
-//! apply and the descriptions of fields.
+//! apply and field descriptions.
 
 use http_body_util::{BodyExt, Limited};
 use minipod_identity::WARNING;

@@ -14,7 +14,7 @@ use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
 impl Client {
-    /// Asks the API server as which user it has authenticated this client.
+    /// Returns the user that this client is authenticated as.
     ///
     /// # Errors
     /// `Denied` without valid credentials, and the errors common to all calls.

@@ -1,4 +1,4 @@
-//! Calls that read the real state of the datastore and of the nodes, for `minictl check`. Every call can fail with
+//! Calls that read the actual state of the datastore and of the nodes, for `minictl check`. Every call can fail with
 //! `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among
 //! others; see [`ClientError`].
 
@@ -15,7 +15,8 @@ use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
-/// Timeout for a response, or for the next chunk of one. The API server waits up to 15 s for a node or a member.
+/// Timeout for a response, or for the next chunk of one. The API server waits up to 15 s for a node or a datastore
+/// replica (*member*).
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn api(channel: Transport) -> InspectionsClient<Transport> {
@@ -23,8 +24,8 @@ fn api(channel: Transport) -> InspectionsClient<Transport> {
 }
 
 impl Client {
-    /// Reads all nodes, pods and node resource ledgers from the datastore at one revision, and passes each chunk to
-    /// `take`. There is at least one chunk.
+    /// Reads all nodes, pods and node resource ledgers (each node's capacity and its pods' requests) from the datastore
+    /// at one revision, and passes each chunk to `take`. There is at least one chunk.
     ///
     /// # Errors
     /// The errors common to all calls. After an error, `take` may have received only some of the chunks.
@@ -44,7 +45,7 @@ impl Client {
         self.call_for(TIMEOUT, Operation::new("inspect", "the members of the store"), Retry::Always, call).await
     }
 
-    /// Reads what exists for pods in a node's kernel and on its disk, such as processes, cgroups and directories.
+    /// Lists the pod resources in a node's kernel and on its disk, such as processes, cgroups and directories.
     ///
     /// # Errors
     /// `Refused` when the node does not respond, `Unsupported` when its agent is too old, and the errors common to all

@@ -1,15 +1,15 @@
-//! The client of minipod's API: typed calls, a cache of objects, and a work queue. A *list-watch* keeps the cache up to
+//! The minipod API client: typed calls, a cache of objects, and a work queue. A *list-watch* keeps the cache up to
 //! date: it lists all objects once and then watches for changes. The list-watch resumes after errors.
 //!
-//! - [`Client`]: typed calls over [`minipod_proto::Resource`]. It uses one of several API servers, and changes to the
-//!   next one when that server cannot be reached. It starts no task.
-//! - [`reflector`]: the list-watch as a state machine without I/O. Its states name the next call, and it interprets the
-//!   response.
+//! - [`Client`]: typed calls over [`minipod_proto::Resource`]. It uses one of several API servers, and fails over to
+//!   the next one when that server cannot be reached. It starts no task.
+//! - [`reflector`]: the list-watch as a state machine without I/O. Its states determine the next call, and it
+//!   interprets the response.
 //! - [`cache::Reflector`]: one task that drives the state machine. Only this task writes to its [`cache::Cache`]. It
-//!   sends the changes to a subscriber through a bounded channel. The task ends when the last handle of the cache and
+//!   sends the changes to a subscriber through a bounded channel. The task stops when the last handle of the cache and
 //!   the subscription are dropped.
-//! - [`queue::WorkQueue`]: keys of objects that need work. At most one worker has a key at a time. The queue has no
-//!   task: a worker that waits sleeps until the earliest key is due.
+//! - [`queue::WorkQueue`]: keys of objects that need work. At most one worker holds a key at a time. The queue has no
+//!   task: an idle worker sleeps until the earliest key is due.
 //!
 //! The task and its channels:
 //!

@@ -26,9 +26,8 @@ pub struct Options {
     /// Interval between HTTP/2 pings on a connection. It is also the timeout for their responses, after which the
     /// client closes the connection.
     pub keep_alive: Duration,
-    /// The credentials for `https://` servers. `None`: the client looks for them in the file that `MINIPOD_KUBECONFIG`
-    /// names, in the kubeconfig files of minictl's contexts, and in the administrator's kubeconfig of an API server on
-    /// this machine.
+    /// The credentials for `https://` servers. `None`: the client looks for them in `MINIPOD_KUBECONFIG`, in the
+    /// kubeconfig files of minictl's contexts, and in the local API server's admin kubeconfig.
     pub credentials: Option<Credentials>,
     /// minictl's configuration file, if it is not the usual one.
     pub config: Option<PathBuf>,
@@ -36,14 +35,15 @@ pub struct Options {
     pub token: Option<Secret>,
     /// The user to impersonate. `None`: the kubeconfig's `as` field, if the client discovers its own credentials.
     pub impersonation: Option<Impersonation>,
-    /// The proxy for `https://` servers. `None`: that of `proxy-url`, if the client finds its credentials by itself.
+    /// The proxy for `https://` servers. `None`: the kubeconfig's `proxy-url`, if the client discovers its own
+    /// credentials.
     pub proxy: Option<Proxy>,
-    /// The trace that the client's requests belong to, as a traceparent of W3C Trace Context. Pods that the client
-    /// creates join this trace.
+    /// The trace that the client's requests belong to, as a W3C `traceparent`. Pods that the client creates join this
+    /// trace.
     pub traceparent: Option<String>,
     /// The name under which the client owns the fields that it writes. `None`: `minipod-grpc`.
     pub field_manager: Option<String>,
-    /// Is called with each warning that a server adds to a response.
+    /// Called with each warning that a server adds to a response.
     pub on_warning: fn(&str),
 }
 
@@ -81,7 +81,7 @@ impl Options {
         Options { servers: text.split(',').map(str::to_owned).collect(), ..Options::default() }
     }
 
-    /// The servers that `MINIPOD_SERVER` names, or [`DEFAULT_SERVER`] if the variable is not set.
+    /// The servers in `MINIPOD_SERVER`, or [`DEFAULT_SERVER`] if that is unset.
     #[must_use]
     pub fn from_env() -> Options {
         match std::env::var(SERVER_VARIABLE) {

@@ -11,8 +11,8 @@ impl Client {
     /// The problems that this user may see: those of one namespace, or all of them if `namespace` is empty.
     ///
     /// # Errors
-    /// `Denied` if the user may see no problem at all, `Unsupported` from an API server of an earlier release, and the
-    /// errors common to all calls.
+    /// `Denied` if the user may see no problem at all, `Unsupported` from an older API server, and the errors common to
+    /// all calls.
     pub async fn problems(&self, namespace: &str) -> Result<ProblemList, ClientError> {
         let call = |channel| async move {
             let mut api = ProblemsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);

@@ -1,7 +1,7 @@
-//! A queue of keys that need work. A key is in the queue at most once, and at most one worker has it at a time. A key
+//! A queue of keys that need work. A key is in the queue at most once, and at most one worker holds it at a time. A key
 //! may have a delay, which grows while its job keeps failing.
 //!
-//! The queue holds keys, not jobs: a worker looks at the current state of the key's object. So the queue never has more
+//! The queue holds keys, not jobs: a worker reads the current state of the key's object. So the queue never has more
 //! entries than there are objects, and the API server limits the number of objects.
 
 use std::collections::{BTreeMap, HashMap};
@@ -32,7 +32,7 @@ struct Shared<K> {
     changed: Notify,
 }
 
-/// A key that one worker works on. Dropping the job is the same as [`Job::done`].
+/// A key held by one worker. Dropping the job is the same as [`Job::done`].
 #[derive(Debug)]
 pub struct Job<K: Clone + Eq + Hash> {
     key: K,
@@ -61,7 +61,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         WorkQueue { shared: Arc::new(Shared { core: Mutex::new(core), changed: Notify::new() }) }
     }
 
-    /// Adds a key that needs work now. If the key waits already, it becomes due now. If a worker has the key, it
+    /// Adds a key that needs work now. If the key is already queued, it becomes due now. If a worker holds the key, it
     /// becomes due again after that job.
     pub fn add(&self, key: K) {
         self.add_after(key, Duration::ZERO);
@@ -74,7 +74,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.shared.changed.notify_one();
     }
 
-    /// Removes a key from the queue, and forgets its failures. If a worker has the key, its job continues.
+    /// Removes a key from the queue, and forgets its failures. If a worker holds the key, its job continues.
     pub fn remove(&self, key: &K) {
         self.shared.lock().remove(key);
     }
@@ -106,7 +106,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.shared.lock().due.len()
     }
 
-    /// Whether no key waits.
+    /// Whether no key is queued.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -151,7 +151,7 @@ impl<K: Clone + Eq + Hash> Drop for Job<K> {
 /// Position of a waiting key: the time when it is due, then a sequence number, which orders keys with the same time.
 type Slot = (Instant, u64);
 
-/// The state of the queue. Its functions do not wait, and get the time as a parameter.
+/// The queue's state. Its methods never block, and take the time as a parameter.
 #[derive(Debug)]
 struct Core<K> {
     due: BTreeMap<Slot, K>,
@@ -171,7 +171,7 @@ struct Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeyState {
     Waiting(Slot),
-    /// A worker has the key. If the key was added again meanwhile, the value is the time when it is due.
+    /// A worker holds the key. If the key was added again meanwhile, the value is the time when it is due.
     InProgress(Option<Instant>),
 }
 

@@ -1,6 +1,6 @@
-//! The list-watch as a state machine, without I/O and clock. A list-watch keeps a copy of the server's objects: it
-//! lists them once and then watches for changes. Every state names the next call, and [`State::step`] interprets the
-//! response. [`crate::cache::Reflector`] performs the calls.
+//! The list-watch as a state machine, without I/O or a clock. A list-watch keeps a copy of the server's objects: it
+//! lists them once and then watches for changes. Every state determines the next call, and [`State::step`] interprets
+//! the response. [`crate::cache::Reflector`] performs the calls.
 //!
 //! ```text
 //!   Listing ──last page──▶ Opening ──opened──▶ Watching ──┐ event
@@ -32,7 +32,7 @@ pub enum State<T> {
         /// The copy has all changes up to this revision.
         revision: i64,
     },
-    /// A call has failed or the watch has ended. The caller pauses (back-off) and then reports [`Input::Waited`].
+    /// A call has failed or the watch has ended. The caller backs off and then reports [`Input::Waited`].
     Waiting {
         /// The copy has all changes up to this revision; `None`: the list-watch has to start again with a list.
         revision: Option<i64>,
@@ -46,7 +46,7 @@ pub enum Input<T> {
     Page {
         /// The objects of the page.
         items: Vec<T>,
-        /// The revision of the datastore that the list shows.
+        /// The datastore revision of the list.
         revision: i64,
         /// Token of the next page; empty after the last page.
         next: String,
@@ -55,11 +55,11 @@ pub enum Input<T> {
     Opened,
     /// An event of the watch.
     Event(Change<T>),
-    /// The server ended the watch.
+    /// The server closed the watch.
     Ended,
     /// The call failed, or the watch broke.
     Failed {
-        /// Whether the reason is that the datastore has compacted the revision. Then only a new list helps.
+        /// Whether the datastore has compacted the revision, which requires a relist.
         expired: bool,
     },
     /// The wait is over.
@@ -73,7 +73,7 @@ pub enum Output<T> {
     Reset {
         /// All objects.
         items: Vec<T>,
-        /// The revision of the datastore that the list shows.
+        /// The datastore revision of the list.
         revision: i64,
     },
     /// This object is new or changed.
@@ -120,8 +120,8 @@ impl<T> State<T> {
         }
     }
 
-    /// The next state, and the update that follows from the response. After an input that does not belong to the state,
-    /// the list-watch starts again with a list. That is slow, but always correct.
+    /// The next state, and the update that follows from the response. An input that is invalid in this state triggers a
+    /// relist. That is slow, but always correct.
     #[must_use]
     pub fn step(self, input: Input<T>) -> (State<T>, Option<Output<T>>) {
         match (self, input) {
@@ -135,7 +135,7 @@ impl<T> State<T> {
             }
             (State::Opening { revision }, Input::Opened) => (State::Watching { revision }, None),
             (State::Watching { revision }, Input::Event(change)) => {
-                // The revision never goes back. A watch from an earlier revision would only repeat events.
+                // The revision never decreases. A watch from an earlier revision would only repeat events.
                 let revision = revision.max(change.revision);
                 (State::Watching { revision }, Some(output_for_change(change.kind, revision)))
             }

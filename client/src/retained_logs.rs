@@ -1,4 +1,4 @@
-//! Client calls for the retained logs of deleted pods.
+//! Client calls for the logs that nodes retain for deleted pods (`GonePod`).
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -12,12 +12,12 @@ use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
 impl Client {
-    /// Asks all nodes for the deleted pods whose logs they keep. An unreachable node delays the response by some
+    /// Queries all nodes for the deleted pods whose logs they keep. An unreachable node delays the response by a few
     /// seconds.
     ///
     /// # Errors
-    /// `NotFound` for the namespace, `Invalid`, `Unsupported` from an API server of an earlier release, and the errors
-    /// common to all calls.
+    /// `NotFound` for the namespace, `Invalid`, `Unsupported` from an older API server, and the errors common to all
+    /// calls.
     pub async fn find_gone_pods(&self, request: FindGonePodsRequest) -> Result<GonePodList, ClientError> {
         let operation = Operation::new("find", format!("the gone pods of namespace {}", request.namespace));
         let call = |channel| async { KeptLogsClient::new(channel).find(request.clone()).await };

@@ -99,7 +99,7 @@ fn normalize_address(address: &str) -> Result<String, &'static str> {
     Ok(format!("{scheme}://{authority}"))
 }
 
-/// When the client may repeat a failed call at another server.
+/// When the client may retry a failed call on another server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retry {
     /// For a read: whenever the server cannot be reached.
@@ -119,7 +119,7 @@ pub(crate) enum RetryStep {
     GiveUp,
 }
 
-/// Counts the tries of one call, and decides on the next step.
+/// Counts the attempts of one call, and decides on the next step.
 #[derive(Debug)]
 pub(crate) struct RetryState {
     servers: usize,
@@ -132,8 +132,8 @@ impl RetryState {
         RetryState { servers, retry, failed: 0 }
     }
 
-    /// Counts a failed try and returns the next step. `elapsed`: time since the first try began. `sent`: whether the
-    /// server may have carried out the request.
+    /// Counts a failed attempt and returns the next step. `elapsed`: time since the first attempt began. `sent`:
+    /// whether the server may have executed the request.
     pub(crate) fn failed(&mut self, sent: bool, elapsed: Duration) -> RetryStep {
         self.failed += 1;
         if sent && self.retry == Retry::NeverSent {
@@ -211,7 +211,7 @@ mod tests {
         let early = Duration::ZERO;
         let late = RETRY_WINDOW;
 
-        // Number of servers, kind of call, and the failed tries. For each try: whether the request was sent, the
+        // Number of servers, kind of call, and the failed attempts. For each attempt: whether the request was sent, the
         // elapsed time, and the next step.
         type Steps<'a> = &'a [(bool, Duration, RetryStep)];
         let table: &[(usize, Retry, Steps<'_>)] = &[

@@ -16,13 +16,13 @@ use crate::error::{ClientError, Operation};
 use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
-/// Timeout for the start of a snapshot. A datastore of some gigabytes needs a while for the first chunk.
+/// Timeout for the start of a snapshot. A multi-gigabyte datastore takes a while to produce the first chunk.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for adding or removing a member. The API server first asks all members for their status, and then waits
 /// until the datastore confirms the change.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A snapshot of the datastore that is being received. Dropping it ends the transfer.
+/// A snapshot of the datastore that is being received. Dropping it cancels the transfer.
 #[derive(Debug)]
 pub struct StoreSnapshot {
     stream: ResponseStream<StoreSnapshotPiece>,
@@ -40,7 +40,7 @@ impl StoreSnapshot {
 }
 
 impl Client {
-    /// Reads the status of the datastore that the current server works with.
+    /// Reads the status of the current server's datastore.
     ///
     /// # Errors
     /// The errors common to all calls.
@@ -50,10 +50,10 @@ impl Client {
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Begins a snapshot of the datastore that the current server works with: its whole content at one revision.
+    /// Starts a snapshot of the current server's datastore: its whole content at one revision.
     ///
     /// # Errors
-    /// `Unsupported` when the server is of version 0.1.0, and the errors common to all calls.
+    /// `Unsupported` from a 0.1.0 server, and the errors common to all calls.
     pub async fn store_snapshot(&self) -> Result<StoreSnapshot, ClientError> {
         let operation = Operation::new("save a snapshot of", "the store");
         let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
@@ -62,7 +62,7 @@ impl Client {
     }
 
     /// Adds a member to the datastore and returns all members. For an embedded datastore, `member` is the member's name
-    /// in `--peers` of the API servers. For an etcd, it is the member's peer address.
+    /// in `--peers` of the API servers. For etcd, it is the member's peer address.
     ///
     /// # Errors
     /// `Refused`, with advice, when the change is not possible now; and the errors common to all calls.

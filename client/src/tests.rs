@@ -186,7 +186,7 @@ async fn the_client_fails_over_to_the_next_server() {
     client.create(pod("b")).await.unwrap();
     assert_eq!(client.list::<Pod>(&Query::all()).await.unwrap().items.len(), 2);
 
-    // If a server responds UNAVAILABLE, the client repeats a read at the next server, but not a write.
+    // If a server responds UNAVAILABLE, the client retries a read on the next server, but not a write.
     fake.fail_next(&[Code::Unavailable]);
     let options = Options::servers(&format!("{},{}", fake.url(), fake.url().replace("127.0.0.1", "localhost")));
     let client = Client::new(&options).unwrap();
@@ -252,7 +252,7 @@ async fn slow_image_calls_to_nodes_do_not_time_out() {
 
 #[tokio::test]
 async fn requests_go_to_a_server_that_answers() {
-    // This listener stands for a stopped server: the kernel accepts connections and requests, and nobody responds.
+    // This listener simulates a suspended server: the kernel accepts connections and requests, and nobody responds.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (fake, _) = fake().await;
     let client = Client::new(&Options::servers(&format!("{},{}", listener.local_addr().unwrap(), fake.url()))).unwrap();
@@ -300,7 +300,7 @@ fn server_state(fake: &Fake) -> BTreeMap<String, (String, i64)> {
     pods.map(|pod| (pod.key(), (pod.uid().to_owned(), pod.revision()))).collect()
 }
 
-/// Random numbers (xorshift), the same in every run.
+/// A deterministic random number generator (xorshift).
 struct TestRng(u64);
 
 impl TestRng {
@@ -368,7 +368,7 @@ async fn the_cache_survives_a_restart_of_its_server() {
     eventually(|| cache.trouble().is_none().then(|| "no trouble is told".to_owned())).await;
     assert_eq!(cache.len(), 2, "what is known stays known");
 
-    // A server with another history: its revision is older than the one that the cache asks for.
+    // A server with a different history: its revision is older than the one that the cache requests.
     let mut started = Fake::start_on(address).await;
     let late = Instant::now() + TIMEOUT;
     while started.is_err() && Instant::now() < late {
@@ -459,7 +459,7 @@ async fn paused_readers_do_not_block_other_readers() {
     assert_eq!(first.as_deref(), Some(&b"heard\n"[..]));
 }
 
-/// Many small unread messages must not end the connection. For example, a process writes short lines while the user's
+/// Many small unread messages must not break the connection. For example, a process writes short lines while the user's
 /// pager is paused.
 #[tokio::test]
 async fn many_small_chunks_are_buffered_for_their_reader() {

@@ -1,4 +1,5 @@
-//! The connection to one API server: plaintext, or TLS with credentials.
+//! The connection to one API server: plaintext, or TLS with credentials, which may come from a kubeconfig context's
+//! `login`.
 
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
@@ -19,7 +20,7 @@ use crate::{credentials::find_context, error::ClientError, options::Options};
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";
 
-/// A connection that adds headers to each request: the bearer token, the user that the client acts as, and the trace.
+/// A connection that adds headers to each request: the bearer token, the impersonated user, and the trace context.
 pub(crate) type Transport = InterceptedService<Channel, Headers>;
 
 /// The headers of each request.

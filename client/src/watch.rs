@@ -1,4 +1,4 @@
-//! One stream of a watch, from one revision until it breaks. [`crate::cache`] resumes a broken watch.
+//! A single watch stream, from one revision until it breaks. [`crate::cache`] resumes a broken watch.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -45,7 +45,7 @@ pub struct Watch<T> {
 }
 
 impl<T> Watch<T> {
-    /// The next event; `None` when the server has ended the stream. Cancel safe: no event is lost if the caller stops
+    /// The next event; `None` when the server has closed the stream. Cancel safe: no event is lost if the caller stops
     /// waiting.
     ///
     /// # Errors

@@ -13,11 +13,10 @@ use crate::servers::Retry;
 
 impl Client {
     /// Wakes a Deployment or a StatefulSet, and keeps it awake for `hold` from its first ready pod. Returns the
-    /// workload without waiting for that pod. The workload's conditions name the user and the `purpose`, if any.
+    /// workload without waiting for that pod. The workload's conditions record the user and the `purpose`, if any.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, `Unsupported` from an API server of an earlier release, and the errors common to all
-    /// calls.
+    /// `NotFound`, `Invalid`, `Unsupported` from an older API server, and the errors common to all calls.
     pub async fn wake(
         &self,
         kind: Kind,

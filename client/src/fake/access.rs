@@ -1,4 +1,4 @@
-//! The services PodAccess and Images of the fake API server.
+//! The fake API server's `PodAccess` (logs, exec, attach, copy, port forwarding) and `Images` services.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream, stream::BoxStream};
@@ -61,7 +61,7 @@ impl Shared {
         Ok(Response::new(if follow { Box::pin(chunks.chain(stream::pending())) } else { Box::pin(chunks) }))
     }
 
-    /// Port 7 sends all bytes back. Nothing listens on any other port.
+    /// Port 7 echoes its input. Nothing listens on any other port.
     async fn port_forward(&self, request: Request<Streaming<PortFrame>>) -> RpcResult<PortForwardStream> {
         let mut input = request.into_inner();
         drop(self.call("port_forward")?);
@@ -142,7 +142,7 @@ impl Shared {
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    /// Knows the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`. `err` prints to stderr and exits with code 1.
+    /// Supports the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`. `err` prints to stderr and exits with code 1.
     /// Any other command fails to start.
     async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> RpcResult<ExecStream> {
         let mut input = request.into_inner();

@@ -15,12 +15,12 @@ pub(super) struct AlarmTests {
 }
 
 impl Fake {
-    /// Sets the result of all further tests of alert targets.
+    /// Sets the result of all subsequent alert receiver tests.
     pub fn answer_alarm_tests(&self, result: AlarmTestResult) {
         self.shared.lock().alarm_tests.result = Some(result);
     }
 
-    /// The tests of alert targets that clients have asked for.
+    /// The alert receiver tests that clients have requested.
     #[must_use]
     pub fn alarm_tests(&self) -> Vec<AlarmTestRequest> {
         self.shared.lock().alarm_tests.requests.clone()

@@ -1,5 +1,5 @@
-//! The fake API server's services `ClaimData` (volume data and backups) and `BackupCare` (backup maintenance). All
-//! destinations have the same backups, and no node has data.
+//! The fake API server's services `ClaimData` (volume data and backups) and `BackupCare` (backup maintenance). Every
+//! destination (backup storage location) holds the same backups, and no node has data.
 
 use std::collections::BTreeSet;
 
@@ -55,12 +55,12 @@ impl Fake {
         self.shared.lock().backups.all.push(StoredBackup { namespace: None, summary, objects });
     }
 
-    /// Adds a backup to one repository. The empty namespace stands for the cluster.
+    /// Adds a backup to one repository. An empty namespace means the cluster.
     pub fn put_backup_in(&self, namespace: &str, summary: BackupSummary, objects: Vec<BackupObject>) {
         self.shared.lock().backups.all.push(StoredBackup { namespace: Some(namespace.to_owned()), summary, objects });
     }
 
-    /// Makes the calls fail that list, verify or prune the repository of a namespace.
+    /// Makes listing, verifying and pruning a namespace's repository fail.
     pub fn break_repository(&self, namespace: &str) {
         self.shared.lock().backups.broken.insert(namespace.to_owned());
     }
@@ -111,7 +111,7 @@ impl Shared {
     }
 }
 
-/// A type of its own, because the service `Images` has a call `prune` too.
+/// A separate type, because the `Images` service also has a `prune` method.
 pub(super) struct FakeBackupMaintenance(pub(super) Shared);
 
 grpc_service! {

@@ -1,5 +1,5 @@
-//! The fake API server's services `ClusterImages` and `ImageRecovery`. They behave like an older server without them
-//! until a test enables them.
+//! The fake API server's services `ClusterImages` and `ImageRecovery`, which load and restore the images that a cluster
+//! replicates across its nodes. They behave like an older server without them until a test enables them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(super) struct ClusterImageState {
     restored: Option<Vec<RestoredImage>>,
 }
 
-/// A type of its own, because the service `Images` has a call `load` too.
+/// A separate type, because the `Images` service also has a `load` method.
 pub(super) struct FakeClusterImages(pub Shared);
 
 impl Fake {
@@ -35,13 +35,13 @@ impl Fake {
         self.shared.lock().kept_images.summary = Some(summary);
     }
 
-    /// The complete loads for the cluster: the request and the bytes that were sent.
+    /// The completed cluster image loads, each with its request and uploaded bytes.
     #[must_use]
     pub fn cluster_loads(&self) -> Vec<(ClusterImageLoadStart, Vec<u8>)> {
         self.shared.lock().kept_images.loads.clone()
     }
 
-    /// Sets the response to each restore of images.
+    /// Sets the response to every image restore.
     pub fn put_restored_images(&self, restored: Vec<RestoredImage>) {
         self.shared.lock().kept_images.restored = Some(restored);
     }

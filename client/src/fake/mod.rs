@@ -1,7 +1,8 @@
-//! An API server in memory, for tests of clients. It keeps objects, revisions and a history, and supports fault
-//! injection.
+//! An in-memory API server for testing clients. It keeps objects, revisions and a history, and supports fault
+//! injection. Submodules add the other services, such as `Alarms` (alerts), `BackupCare` (backup maintenance) and
+//! `KeptLogs` (logs of deleted, or *gone*, pods).
 //!
-//! It is meant for tests of connections, so it does almost no validation of objects.
+//! It is meant for testing connection handling, so it barely validates objects.
 
 mod access;
 mod alerts;
@@ -47,7 +48,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 pub struct Fake {
     address: SocketAddr,
     shared: Shared,
-    /// The server has its own runtime. Dropping the runtime breaks all connections, like the end of a process.
+    /// The server has its own runtime. Dropping the runtime breaks all connections, as if the process had exited.
     runtime: Option<Runtime>,
 }
 
@@ -77,14 +78,14 @@ struct State {
     lists: BTreeMap<i64, Vec<Object>>,
     /// The history up to this revision is forgotten, so a watch cannot resume from an older revision.
     compacted: i64,
-    /// Grows when the test breaks all streams. A watch ends if it began in an older epoch.
+    /// Incremented when the test breaks all streams. Watches opened at a lower value close.
     epoch: u64,
-    /// The errors of the next calls.
+    /// Error codes to inject into the next calls.
     failures: Vec<Code>,
     lag: Duration,
     page: usize,
     calls: HashMap<&'static str, usize>,
-    /// The paths of all requests, also of those to services that the fake lacks.
+    /// The paths of all requests, including those to services that the fake lacks.
     paths: BTreeSet<String>,
     /// The only namespace that clients may read.
     own_namespace: Option<String>,
@@ -192,7 +193,7 @@ impl Fake {
         self.shared.lock().revision
     }
 
-    /// Ends every open watch with UNAVAILABLE.
+    /// Closes every open watch with UNAVAILABLE.
     pub fn break_streams(&self) {
         self.shared.lock().epoch += 1;
         self.shared.changed();
@@ -218,7 +219,7 @@ impl Fake {
         state.lag = Duration::ZERO;
     }
 
-    /// Delays each event of a watch by this time, and each response of `prune_images`.
+    /// Delays each watch event and each `prune_images` response.
     pub fn lag(&self, lag: Duration) {
         self.shared.lock().lag = lag;
     }
@@ -297,7 +298,7 @@ impl Shared {
         self.changed.send_modify(|count| *count += 1);
     }
 
-    /// Counts a call, and makes it fail if the test wants that.
+    /// Counts a call, and fails it if the test has injected an error.
     fn call(&self, name: &'static str) -> Result<MutexGuard<'_, State>, Status> {
         let mut state = self.lock();
         *state.calls.entry(name).or_default() += 1;

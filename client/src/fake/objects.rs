@@ -1,4 +1,5 @@
-//! The services Objects and Scheduling of the fake API server.
+//! The fake API server's `Objects` and `Scheduling` services. A test breaks all open watches by incrementing the
+//! state's `epoch`.
 
 use minipod_component_base::grpc_service;
 use minipod_proto::selector::{FieldSelector, LabelSelector};

@@ -1,5 +1,5 @@
-//! The fake API server's `Problems` service. It behaves like an older server without the service until a test sets a
-//! list.
+//! The fake API server's `Problems` service, which lists the cluster's diagnosed failures. It behaves like an older
+//! server without the service until a test sets a list.
 
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::problems_server::Problems;
@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Fake, RpcResult, Shared};
 
-/// A type of its own, because other services have a call `list` too.
+/// A separate type, because other services also have a `list` method.
 pub(super) struct FakeProblems(pub Shared);
 
 impl Fake {

@@ -1,4 +1,4 @@
-//! The fake API server's `KeptLogs` service, which serves the retained logs of deleted pods.
+//! The fake API server's `KeptLogs` service, which serves the retained logs of deleted pods (`GonePod`).
 
 use futures_util::{stream, stream::BoxStream};
 use minipod_component_base::grpc_service;
@@ -10,7 +10,7 @@ use super::{Fake, RpcResult, Shared};
 
 type LogsStream = BoxStream<'static, Result<LogChunk, Status>>;
 
-/// A type of its own, because PodAccess has a call `Logs` too.
+/// A separate type, because `PodAccess` also has a `logs` method.
 #[derive(Debug)]
 pub(super) struct FakeKeptLogs(pub(super) Shared);
 
