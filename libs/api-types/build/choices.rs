@@ -50,7 +50,7 @@ pub const OF_PROTO: [(&str, &str); 7] = [
     ("meta.v1.LabelSelector", "LabelSelector"),
 ];
 
-/// Messages that stay JSON, exactly as they are stored. The hash of a template depends on each of its fields.
+/// Messages that stay JSON, exactly as they are stored. A pod template's hash depends on each of its fields.
 pub const AS_JSON: [&str; 4] = [
     "batch.v1.JobTemplateSpec",
     "core.v1.PersistentVolumeClaim",
@@ -58,7 +58,7 @@ pub const AS_JSON: [&str; 4] = [
     "pkg.runtime.RawExtension",
 ];
 
-/// Messages of which only these fields get a type. The others stay in `other_fields`.
+/// Messages in which only these fields get a type. The others stay in `other_fields`.
 pub const ONLY_FIELDS: [(&str, &str); 12] = [
     ("APIService", "spec"),
     ("CertificateSigningRequestSpec", "expirationSeconds request signerName usages"),

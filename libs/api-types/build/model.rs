@@ -1,4 +1,5 @@
-//! Decides the Rust type of each message and each field.
+//! Chooses the Rust type for each protobuf message and field. `facts` is minipod-kube-schema's field metadata table,
+//! which has defaults and enum values (`words`).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -82,7 +83,7 @@ impl Builder<'_> {
         let definition = *self.messages.get(source).ok_or_else(|| format!("there is no message {source}"))?;
         let only = look_up(&ONLY_FIELDS, last_part(source));
         for field in &definition.fields {
-            // Only the name of a message has dots.
+            // Only message type names contain dots.
             if INLINE.contains(&field.name.as_str()) && field.value.contains('.') {
                 self.add_members(name_in_facts(&field.value), owner, name, members)?;
             } else if field.name != "metadata" && only.is_none_or(|only| only.split(' ').any(|kept| kept == field.name))
@@ -100,7 +101,7 @@ impl Builder<'_> {
         let facts = self.facts.get(&(owner, name)).copied().unwrap_or_default();
         let is_needed = REQUIRED.split_whitespace().any(|needed| needed == path);
 
-        // In Go, such a field is a pointer: 0, false or the empty string differs from its absence.
+        // In Go, such a field is a pointer: 0, false or the empty string differs from an unset field.
         let is_pointer = facts.keeps_zero && !["0", "false", "\"\""].contains(&facts.default) && !is_needed;
         let shape = field.shape;
         let value = field.value.as_str();

@@ -8,12 +8,12 @@ use serde_json::Value as Json;
 
 use crate::value::{JsonField, ValueTypeError};
 
-/// The type of a kind: all fields of an object but `apiVersion`, `kind` and `metadata`.
+/// A kind's Rust type: all of an object's fields except `apiVersion`, `kind` and `metadata`.
 pub trait KindContent: JsonField + Default + Send + Sync + 'static {
     /// The kind.
     const KIND: Kind;
 
-    /// The object with this content. It lacks the defaults that the type does not have.
+    /// Builds an object with this content. No defaults are applied beyond the type's own.
     fn to_document(&self, metadata: ObjectMeta) -> Document {
         let mut document = Document { metadata: Some(metadata), ..Document::empty(Self::KIND) };
         document.set_content(self.write());
@@ -90,7 +90,7 @@ impl<T: KindContent> ParsedContent<T> {
         }
     }
 
-    /// Like [`ParsedContent::checked`], and takes the content out.
+    /// Like [`ParsedContent::checked`], but returns the content by value.
     ///
     /// # Errors
     /// The first type error.

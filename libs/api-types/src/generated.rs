@@ -81,7 +81,7 @@ macro_rules! kind {
                 ParsedContent::of(object).value
             }
 
-            /// Like [`Self::of`], for a document.
+            /// Like [`Self::of`], for a `Document`, an object stored as JSON.
             #[must_use]
             pub fn of_document(document: &v1::Document) -> $name {
                 ParsedContent::of_document(document).value

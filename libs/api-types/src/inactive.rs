@@ -24,9 +24,9 @@ pub const QUOTA_SCOPE_MARKER: &str = "minipod.dev/enforced-scope";
 pub const CUSTOM_COUNTS_MARKER: &str = "minipod.dev/counts-custom-resources";
 /// The name of the ServiceCIDR that shows the cluster's `--service-cidr`. It needs no marker.
 pub const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
-/// The type of the Secrets that get the token of a service account.
+/// The Secret type that holds a service account token.
 pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
-/// This finalizer stands for the objects in a namespace. A deletion waits for them with or without it.
+/// This finalizer represents the objects in a namespace. A deletion waits for them with or without it.
 pub const NAMESPACE_CONTENTS: &str = "kubernetes";
 
 /// Activates an object by adding the marker.
@@ -52,7 +52,8 @@ pub struct InactiveFeature {
 }
 
 impl InactiveFeature {
-    /// `None` if the object is fully active. Ingress and sleep annotations are handled by the crates that read them.
+    /// `None` if the object is fully active. Ingress and sleep (scale-to-zero) annotations are handled by the crates
+    /// that read them.
     #[must_use]
     pub fn of(object: &Object) -> Option<InactiveFeature> {
         let meta = object.meta();
@@ -165,8 +166,8 @@ fn has_cross_namespace_scope(spec: &ResourceQuotaSpec) -> bool {
     spec.scopes.iter().chain(selected).any(|scope| *scope == QuotaScope::CrossNamespacePodAffinity)
 }
 
-/// The plural and the API group in a name of a quota's `spec.hard` that counts custom resources, such as
-/// `count/backups.example.com`.
+/// Splits a `spec.hard` key that counts custom resources, such as `count/backups.example.com`, into plural and API
+/// group.
 #[must_use]
 pub fn custom_count(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix("count/")?.split_once('.').filter(|(_, group)| Kind::is_custom_group(group))

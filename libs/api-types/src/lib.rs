@@ -7,20 +7,20 @@
 //!
 //! - A type has all fields of its kind. A field that may be absent is an `Option`, unless 0, false or an empty value
 //!   means the same. A method with the field's name gives such a value for an absent field.
-//! - Pod templates stay JSON, so that no hash of a template changes.
+//! - Pod templates stay JSON, so that template hashes never change.
 //! - An enum has the variant `Unknown` for unrecognized values, and a struct has `other_fields`. So a write keeps what
 //!   a later release has stored.
-//! - A value of the wrong type reads as its type's default, and leaves a [`ValueTypeError`]. The API server refuses
-//!   such values, so only a direct write to the datastore makes one. The controller of such a workload warns and
+//! - A value of the wrong type reads as its type's default, and leaves a [`ValueTypeError`]. The API server rejects
+//!   such values, so only a direct write to the datastore can produce one. The controller of such a workload warns and
 //!   changes nothing. Such a NetworkPolicy, quota or LimitRange fails closed. Readers of other kinds continue with the
 //!   other fields, so that nodes keep routing to a Service, for example.
 //!
-//! Some kinds have a type that is written by hand, and no generated one. A test in the API server's crate `kinds`
-//! compares the fields of these types with the .proto files.
+//! Some kinds have a hand-written type instead of a generated one. A test in the API server's crate `kinds` compares
+//! the fields of these types with the .proto files.
 //!
 //! - minipod's own kinds are in [`minipod_proto::sidecars`] and [`minipod_proto::data_kinds`], because their types are
 //!   part of the client's API.
-//! - Roles and their bindings are in `minipod_identity::rbac`. Their types refuse unknown fields, because a misspelled
+//! - Roles and their bindings are in `minipod_identity::rbac`. Their types reject unknown fields, because a misspelled
 //!   field would grant too much.
 //!
 //! A [`SharedObject`] parses its content once, and keeps it as long as the cache keeps the object decoded.

@@ -81,7 +81,7 @@ impl Endpoint {
 }
 
 impl IngressSpec {
-    /// The annotation that names the class of an Ingress, from the time before `ingressClassName`.
+    /// The legacy annotation that predates `ingressClassName`.
     pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
     /// The class of the Ingress. The field takes precedence over the annotation.
@@ -95,7 +95,7 @@ impl IngressSpec {
         self.rules.iter().flat_map(|rule| &rule.http().paths)
     }
 
-    /// Whether a rule or the default backend names this Service.
+    /// Whether a rule or the default backend refers to this Service.
     #[must_use]
     pub fn leads_to(&self, service: &str) -> bool {
         let names_it = |backend: &IngressBackend| backend.service().name == service;
@@ -104,7 +104,7 @@ impl IngressSpec {
 }
 
 impl NetworkPolicySpec {
-    /// The selectors of pods: that of the policy, and those of its peers.
+    /// The pod selectors of the policy and of its peers.
     pub fn pod_selectors(&self) -> impl Iterator<Item = &LabelSelector> {
         let senders = self.ingress.iter().flat_map(|rule| &rule.from);
         let receivers = self.egress.iter().flat_map(|rule| &rule.to);

@@ -1,5 +1,6 @@
 //! Annotations that track the *sources* of a Deployment with guarded rollouts (rollouts that observe new pods and roll
-//! back on failure). Its sources are the ConfigMaps and Secrets that its pod template refers to.
+//! back on failure; `release` in annotation names). Its sources are the ConfigMaps and Secrets that its pod template
+//! refers to.
 //!
 //! Each revision gets immutable *copies* of its sources. No annotation is derived from a source's content, because more
 //! users can read pods and ReplicaSets than Secrets.
@@ -11,20 +12,20 @@ use minipod_proto::{
     v1::{Object, ObjectMeta},
 };
 
-/// The annotation of a Deployment that lists the sources which get no copies, such as `Secret/tls,ConfigMap/flags`.
+/// Deployment annotation: the sources that are not copied, such as `Secret/tls,ConfigMap/flags`.
 pub const IGNORES: &str = "minipod.dev/release-ignores";
 /// ReplicaSet annotation: a [`SourceTable`] with the name suffix of each copy.
 pub const COPIES: &str = "minipod.dev/sources";
-/// The annotation of a ReplicaSet with its [`pinned_images`].
+/// ReplicaSet annotation: its [`pinned_images`].
 pub const PINNED_IMAGES: &str = "minipod.dev/images";
-/// The annotation of a copy with the name of its source.
+/// Annotation on a copy: its source's name.
 pub const COPY_OF: &str = "minipod.dev/copy-of";
-/// The annotation of a copy with the uid and the resourceVersion of its source, as `UID/VERSION`.
+/// Annotation on a copy: its source's uid and resourceVersion, as `UID/VERSION`.
 pub const COPY_OF_VERSION: &str = "minipod.dev/copy-of-version";
 /// The suffix for an optional source that was missing. No object gets that name, so the pods never see the source.
 pub const ABSENT: &str = "absent-at-release";
-/// The type of a Deployment's condition whose message begins with the [`SourceTable`] of the resourceVersions that the
-/// controller has seen. The status is `False` while the controller waits for further changes.
+/// A Deployment condition. Its message starts with a [`SourceTable`] of the resourceVersions that the controller has
+/// seen, and its status is `False` while the controller waits for more changes.
 pub const CONDITION: &str = "SourcesSettled";
 
 /// A ConfigMap or a Secret in the namespace of the Deployment. It prints as `Secret/db`.
@@ -37,7 +38,7 @@ pub struct SourceName {
 }
 
 impl SourceName {
-    /// Reads `KIND/NAME`. The kind may have any case.
+    /// Parses `KIND/NAME`. The kind is case-insensitive.
     #[must_use]
     pub fn parse(text: &str) -> Option<SourceName> {
         let (word, name) = text.trim().split_once('/').filter(|(_, name)| !name.is_empty())?;

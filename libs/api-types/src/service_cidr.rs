@@ -12,7 +12,7 @@ use crate::{
     inactive::{self, DEFAULT_SERVICE_CIDR},
 };
 
-/// The addresses of this machine, loopback, link-local and multicast.
+/// Reserved ranges: "this host", loopback, link-local and multicast.
 const SPECIAL: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8),
     Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8),
@@ -20,8 +20,8 @@ const SPECIAL: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4),
 ];
 
-/// Whether a ServiceCIDR is an *additional range*: it is active, and is not [`DEFAULT_SERVICE_CIDR`], which only
-/// mirrors the cluster's setting.
+/// Whether a ServiceCIDR is an *additional range*: it is active (not just stored by an earlier release that ignored
+/// it), and is not [`DEFAULT_SERVICE_CIDR`], which only mirrors the cluster's setting.
 #[must_use]
 pub fn is_additional(meta: &ObjectMeta) -> bool {
     meta.name != DEFAULT_SERVICE_CIDR && inactive::is_enforced(meta)

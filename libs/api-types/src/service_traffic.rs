@@ -1,7 +1,7 @@
 //! The fields, labels and annotations by which a Service limits or steers its traffic.
 //!
-//! Earlier releases stored them without effect, and an upgrade must cut off no client and open no port. So they take
-//! effect only with the annotation [`TRAFFIC_MARKER`], which the API server adds when somebody writes the Service.
+//! Earlier releases stored them without effect, and an upgrade must not cut off clients or open ports. So they take
+//! effect only with the annotation [`TRAFFIC_MARKER`], which the API server adds when a client writes the Service.
 
 use minipod_proto::{cidr, v1::ObjectMeta};
 
@@ -12,16 +12,16 @@ pub const HEALTH_PORT: &str = "healthCheckNodePort";
 /// The marker that activates these rules. It differs from [`crate::inactive::ENFORCED`], because stored Services that
 /// share an address already have that one.
 pub const TRAFFIC_MARKER: &str = "minipod.dev/enforced-traffic";
-/// The older form of `loadBalancerSourceRanges`: ranges with commas between them. The field takes precedence.
+/// The older form of `loadBalancerSourceRanges`: a comma-separated list. The field takes precedence.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-/// The label of the EndpointSlices and the Endpoints of a headless Service.
+/// The label on a headless Service's EndpointSlices and Endpoints.
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
-/// The label of a node with its zone.
+/// The node label for the zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-/// The default and the largest value of `sessionAffinityConfig.clientIP.timeoutSeconds`.
+/// The default and maximum value of `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const DEFAULT_AFFINITY_S: u32 = 10_800;
 const LONGEST_AFFINITY_S: u32 = 86_400;
-/// kube-proxy makes no rules for a Service with one of these labels.
+/// kube-proxy creates no rules for a Service with one of these labels.
 const OTHER_PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", HEADLESS];
 /// With the value `Auto`, Kubernetes divides the endpoints among the zones by their CPUs. minipod does not.
 const TOPOLOGY_ANNOTATIONS: [&str; 2] =
@@ -82,14 +82,14 @@ fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
     OTHER_PROXY_LABELS.into_iter().find(|label| service.labels.contains_key(*label))
 }
 
-/// The entries of the annotation [`SOURCE_RANGES`], also the invalid ones.
+/// The entries of the annotation [`SOURCE_RANGES`], including invalid ones.
 #[must_use]
 pub fn annotated_ranges(service: &ObjectMeta) -> Vec<&str> {
     let list = service.annotations.get(SOURCE_RANGES).filter(|list| !list.trim().is_empty());
     list.into_iter().flat_map(|list| list.split(',')).map(str::trim).collect()
 }
 
-/// The ranges of the clients that a LoadBalancer accepts, also the invalid ones. `None`: it accepts all clients.
+/// The client ranges that a LoadBalancer accepts, including invalid ones. `None`: it accepts all clients.
 #[must_use]
 pub fn source_ranges<'a>(service: &'a ObjectMeta, content: &'a ParsedContent<Service>) -> Option<Vec<&'a str>> {
     let spec = &content.value.spec;

@@ -11,7 +11,7 @@ use minipod_proto::v1::{Object, ObjectMeta};
 
 use crate::content::{KindContent, ParsedContent, UnreadableObjectError};
 
-/// An object that keeps its parsed content once somebody has used it.
+/// An object that caches its parsed content on first use.
 #[derive(Debug)]
 pub struct DecodedObject {
     object: Object,
@@ -32,7 +32,7 @@ impl DecodedObject {
         &self.object
     }
 
-    /// Takes the object out.
+    /// Unwraps the object.
     #[must_use]
     pub fn into_object(self) -> Object {
         self.object
@@ -53,8 +53,8 @@ impl DecodedObject {
         self.parsed().map(|parsed| &parsed.value)
     }
 
-    /// The content of a custom resource, which has no generated type. `read` parses it at the first call. `None` if
-    /// somebody has asked for another type before.
+    /// The content of a custom resource, which has no generated type. `read` parses it on the first call. `None` if it
+    /// was already parsed as another type.
     pub fn custom_content<T: Any + Send + Sync>(&self, read: impl FnOnce(&Object) -> T) -> Option<&T> {
         self.content.get_or_init(|| Box::new(read(&self.object))).downcast_ref()
     }
@@ -72,7 +72,7 @@ impl AsRef<DecodedObject> for DecodedObject {
     }
 }
 
-/// An object that is shared with the view, so that reading copies nothing.
+/// An object that is shared with the API server's cache (`ClusterView`), so that reading copies nothing.
 #[derive(Clone)]
 pub struct SharedObject(pub Arc<dyn AsRef<DecodedObject> + Send + Sync>);
 
@@ -135,7 +135,7 @@ impl<T: KindContent> TypedObject<T> {
         &self.meta().name
     }
 
-    /// The content with its mistyped values.
+    /// The content with its type errors.
     #[must_use]
     pub fn parsed(&self) -> &ParsedContent<T> {
         self.object.decoded().parsed().expect("`TypedObject::of` has checked the kind")

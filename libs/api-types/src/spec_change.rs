@@ -3,7 +3,8 @@
 use minipod_proto::v1::{Document, Object};
 
 /// Whether the spec has changed between two states of an object, or its deletion has begun. For kinds without a
-/// generation, the function compares the specs of documents and PVCs. Other specs count as unchanged.
+/// generation, the function compares the specs of JSON-encoded objects (`Document`) and PVCs. Other specs count as
+/// unchanged.
 #[must_use]
 pub fn has_new_spec(old: &Object, new: &Object) -> bool {
     let generation = new.meta().generation;

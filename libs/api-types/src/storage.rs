@@ -9,14 +9,15 @@ use crate::{
     VolumeBindingMode,
 };
 
-/// The provisioner of a class whose volumes are made by hand.
+/// The provisioner of a class whose volumes are created manually.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The annotations that mark a class as the default.
 const IS_DEFAULT: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
 impl PersistentVolumeSpec {
-    /// The sources by their names, such as `nfs`, with those that minipod cannot mount. A valid volume has one.
+    /// The volume sources by name, such as `nfs`, including those that minipod cannot mount. A valid volume has exactly
+    /// one.
     #[must_use]
     pub fn sources(&self) -> OtherFields {
         let known: [(&str, &dyn JsonField); 4] =
@@ -64,7 +65,7 @@ fn has_label(labels: &BTreeMap<String, String>, wanted: &TopologySelectorLabelRe
 }
 
 impl CSIDriverSpec {
-    /// Whether the driver has volumes of this mode: `Persistent`, or `Ephemeral` for inline volumes.
+    /// Whether the driver supports volumes of this mode: `Persistent`, or `Ephemeral` for inline volumes.
     #[must_use]
     pub fn offers(&self, mode: &str) -> bool {
         match self.volume_lifecycle_modes.as_slice() {

@@ -1,4 +1,4 @@
-//! Reads single fields of a template of pods or PVCs, which stays JSON.
+//! Reads individual fields from a pod or PVC template, which is kept as raw JSON.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use crate::JsonField;
 
-/// The name; empty for a template of pods.
+/// The name; empty for a pod template.
 #[must_use]
 pub fn name(template: &Json) -> &str {
     template["metadata"]["name"].as_str().unwrap_or_default()
@@ -26,7 +26,7 @@ pub fn restarts_on_failure(template: &Json) -> bool {
     template["spec"]["restartPolicy"] == "OnFailure"
 }
 
-/// Whether a volume of the pods names this PVC.
+/// Whether one of the template's volumes refers to this PVC.
 #[must_use]
 pub fn references_claim(template: &Json, claim: &str) -> bool {
     let mut volumes = template["spec"]["volumes"].as_array().into_iter().flatten();

@@ -1,4 +1,4 @@
-//! Tests of reading and writing, for all generated types.
+//! Tests that all generated types read and write JSON-encoded objects (`Document`) correctly.
 
 use minipod_proto::v1::{Document, Object, ObjectMeta};
 use serde_json::{Value as Json, json};
@@ -66,7 +66,7 @@ fn a_shared_object_is_parsed_once_and_only_as_its_own_kind() {
     assert!(shared.content::<Ingress>().is_none());
 }
 
-/// Names of fields at several depths of the types, so that random values reach these depths.
+/// Field names from several nesting levels, so that random JSON reaches those levels.
 const NAMES: [&str; 16] = [
     "spec",
     "status",

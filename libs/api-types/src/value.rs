@@ -222,7 +222,7 @@ impl<T: JsonField + Default> JsonField for BTreeMap<String, T> {
 pub enum IntOrString {
     /// The number.
     Int(i64),
-    /// The text.
+    /// The string.
     String(String),
 }
 

@@ -17,23 +17,23 @@ pub trait ClusterView {
     /// One object. `key` is `namespace/name` or `name`.
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject>;
 
-    /// The objects with these labels, in the order of their keys. The empty namespace stands for all namespaces.
+    /// The objects with these labels, sorted by key. An empty namespace means all namespaces.
     fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject>;
 
-    /// The objects that name this uid in their `ownerReferences`.
+    /// The objects that list this uid in their `ownerReferences`.
     fn dependents(&self, uid: &str) -> Vec<SharedObject>;
 
     /// Whether the `ownerReferences` of the object with this uid take effect. References that minipod 0.1.0 has stored
     /// are ignored.
     fn obeys_owners(&self, uid: &str) -> bool;
 
-    /// Whether the Secret `namespace/name` exists, although the view lacks it, because this server cannot decrypt it.
+    /// Whether the Secret `namespace/name` exists but is missing from the view because this server cannot decrypt it.
     fn is_locked_secret(&self, _key: &str) -> bool {
         false
     }
 
-    /// The pods that have any version of the container that a Sidecar adds. `source` is the Sidecar's kind and name,
-    /// such as `Sidecar/logs`.
+    /// The pods that have any version of the container that a Sidecar object injects (listed in `spec.helpers`).
+    /// `source` is the Sidecar's kind and name, such as `Sidecar/logs`.
     fn pods_with_injected_sidecar(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
         let mut pods = self.list(Kind::Pod, namespace);
         pods.retain(|object| {
@@ -42,7 +42,7 @@ pub trait ClusterView {
         pods
     }
 
-    /// The Services that have this number among their [external ports](crate::ServiceSpec::outer_ports).
+    /// The Services that have this number among their [external ports](crate::ServiceSpec::external_ports).
     fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
         let mut services = self.list(Kind::Service, "");
         services.retain(|object| {
@@ -51,7 +51,7 @@ pub trait ClusterView {
         services
     }
 
-    /// The Services that [may have external addresses](crate::ServiceSpec::may_have_outer_addresses).
+    /// The Services that [may have external addresses](crate::ServiceSpec::may_have_external_addresses).
     fn exposed_services(&self) -> Vec<SharedObject> {
         let mut services = self.list(Kind::Service, "");
         services.retain(|object| {
@@ -88,13 +88,13 @@ pub trait ClusterView {
 }
 
 impl dyn ClusterView + '_ {
-    /// Like [`ClusterView::get`], with the content in its type.
+    /// Like [`ClusterView::get`], with typed content.
     #[must_use]
     pub fn get_typed<T: KindContent>(&self, key: &str) -> Option<TypedObject<T>> {
         self.get(T::KIND, key).and_then(TypedObject::of)
     }
 
-    /// Like [`ClusterView::list`], with the contents in their type.
+    /// Like [`ClusterView::list`], with typed content.
     #[must_use]
     pub fn list_typed<T: KindContent>(&self, namespace: &str) -> Vec<TypedObject<T>> {
         self.list(T::KIND, namespace).into_iter().filter_map(TypedObject::of).collect()

@@ -1,4 +1,4 @@
-//! The fields that the kinds of workloads have in common.
+//! The fields that all workload kinds have in common.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -16,11 +16,11 @@ use crate::{
 
 /// The common fields of a workload.
 pub struct WorkloadFields<'a> {
-    /// The template of the pods, exactly as it is stored.
+    /// The pod template, exactly as it is stored.
     pub template: &'a Json,
-    /// The replicas that the workload should have; 0 for a kind without replicas.
+    /// The desired replica count; 0 for a kind without replicas.
     pub replicas: i64,
-    /// The replicas that the workload has; 0 for a kind without replicas.
+    /// The current replica count; 0 for a kind without replicas.
     pub status_replicas: i64,
     /// How long a pod must be ready to count as available.
     pub min_ready_seconds: i64,

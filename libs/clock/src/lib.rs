@@ -12,13 +12,13 @@ use std::time::SystemTime;
 
 pub use timers::Timers;
 
-/// The environment variable that points to a file of clock offsets. Only a build of the tests reads it.
+/// The environment variable that points to a file of clock offsets. Only test builds read it.
 ///
-/// Each line is `SECONDS` or `SECONDS TEXT`, such as `-86400 minipod-scheduler`. A process takes the first line whose
+/// Each line is `SECONDS` or `SECONDS TEXT`, such as `-86400 minipod-scheduler`. A process uses the first line whose
 /// text is part of its command line. It reads the file whenever it reads the clock, so replace the file by renaming.
 pub const SHIFTS_VARIABLE: &str = "MINIPOD_CLOCK_SHIFTS";
 
-/// The time by the wall clock. It may be wrong by years, and it may jump in both directions.
+/// The wall clock time. It may be wrong by years, and it may jump in both directions.
 #[must_use]
 pub fn now() -> SystemTime {
     let now = SystemTime::now();

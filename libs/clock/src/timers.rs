@@ -5,7 +5,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 /// The wall clock has jumped if it gains or loses more than this on the monotonic clock between two readings.
 const JUMP_MS: u64 = 5_000;
-/// Timers wait for a start that is at most this far in the future, so that a small step of the clock repeats no work.
+/// A timer honors a start time up to this far in the future, so that a small clock step does not repeat work.
 const TOLERANCE_MS: i64 = 300_000;
 /// A clock that has run for this long without a jump is trusted. Without this limit, long timers would never expire on
 /// a machine that is off each night.
@@ -48,7 +48,7 @@ impl Timers {
         Timers { now_ms, steady_since_ms: if has_jumped { now_ms } else { self.steady_since_ms } }
     }
 
-    /// Whether the stored time of a past event comes from a clock that was ahead. Nothing may wait for such a time.
+    /// Whether a past event's stored timestamp comes from a clock that was ahead. Nothing may wait for such a time.
     #[must_use]
     pub fn is_ahead(self, event_ms: i64) -> bool {
         event_ms > self.now_ms + TOLERANCE_MS

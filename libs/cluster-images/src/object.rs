@@ -1,5 +1,5 @@
-//! Rust types for the ClusterImage kind, which records the versions of a loaded image and the nodes that hold replicas
-//! of them. `libs/kube-schema/own/images.proto` describes each field.
+//! Rust types for the ClusterImage kind, which records the versions of an image from `minictl image load` and the nodes
+//! that hold replicas of them. `libs/kube-schema/own/images.proto` describes each field.
 #![allow(missing_docs, reason = "images.proto describes the fields")]
 
 use minipod_proto::{
@@ -9,13 +9,13 @@ use minipod_proto::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The number of nodes that keep each version.
+/// The desired number of replicas of each version.
 pub const WANTED_COPIES: usize = 2;
 /// The condition that is false while a version has no copy on a reachable node.
 pub const AVAILABLE: &str = "Available";
 /// The condition that is false while a version has fewer than [`WANTED_COPIES`] such copies.
 pub const REDUNDANT: &str = "Redundant";
-/// The readable part of an object's name is cut at this length, because a name has at most 253 bytes.
+/// The readable part of an object's name is truncated to this length, because a name has at most 253 bytes.
 const READABLE_NAME_BYTES: usize = 200;
 
 /// Whether a node's agent supports cluster images.
@@ -92,7 +92,7 @@ impl ClusterImage {
         ClusterImage { metadata, spec: ClusterImageSpec { image: image.to_owned() }, ..ClusterImage::default() }
     }
 
-    /// `None` if the object is not a valid document.
+    /// `None` unless the object is a valid JSON-encoded object (`Document`) of this kind.
     pub fn read(object: &Object) -> Option<ClusterImage> {
         object.as_document()?.read().ok()
     }
@@ -116,7 +116,7 @@ impl ClusterImage {
 }
 
 impl ImageVersion {
-    /// The config and the layers, each once.
+    /// The config and layer blobs, without duplicates.
     pub fn blobs(&self) -> Vec<ImageBlob> {
         let mut blobs = Vec::from_iter(self.layers.iter().map(ImageLayer::blob).chain(self.config.clone()));
         blobs.sort();
@@ -124,7 +124,7 @@ impl ImageVersion {
         blobs
     }
 
-    /// The size of a copy.
+    /// The size of one replica.
     pub fn bytes(&self) -> u64 {
         self.blobs().iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
     }
@@ -134,7 +134,7 @@ impl ImageVersion {
         [&self.id].into_iter().chain(&self.manifests)
     }
 
-    /// The nodes that must not delete a blob of this version. Those with a whole copy come first.
+    /// The nodes that must not delete a blob of this version. Those with an intact copy come first.
     pub fn replica_holders(&self) -> impl Iterator<Item = &String> {
         self.nodes.iter().chain(&self.damaged_nodes)
     }
@@ -152,7 +152,7 @@ pub fn is_digest(text: &str) -> bool {
     text.strip_prefix("sha256:").is_some_and(|digits| digits.len() == 64 && is_hex(digits))
 }
 
-/// The name of the ClusterImage for an image's name in any spelling, such as `shop-web-1-5d41402abc`.
+/// The ClusterImage name, such as `shop-web-1-5d41402abc`, for any spelling of an image name.
 pub fn object_name(image: &str) -> String {
     let key = images::key(image);
     let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { '-' };
@@ -171,8 +171,8 @@ pub fn version_for<'a>(
     versions.into_iter().max_by_key(|version| (rank(version), version.load))
 }
 
-/// See [`ClusterImage::named_by`]. A digest also selects the other versions of the same load. So a pod with a pinned
-/// image runs on nodes of each architecture.
+/// See [`ClusterImage::named_by`]. A digest also selects the other versions that were loaded with it, so a pod with a
+/// pinned image runs on nodes of any of their architectures.
 pub(crate) fn named_versions<'a>(image: &str, versions: &'a [ImageVersion], reference: &str) -> Vec<&'a ImageVersion> {
     let digest = match reference.split_once('@') {
         Some((name, digest)) if repository(name) == repository(image) => digest,
@@ -188,7 +188,7 @@ pub(crate) fn named_versions<'a>(image: &str, versions: &'a [ImageVersion], refe
     versions.iter().filter(|version| loads.contains(&version.load)).collect()
 }
 
-/// A name without its tag, in the spelling of [`images::key`].
+/// A name without its tag, normalised as by [`images::key`].
 fn repository(name: &str) -> String {
     images::key(name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository))
 }

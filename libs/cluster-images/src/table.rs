@@ -1,5 +1,5 @@
-//! The table of all cluster images (loaded images that the cluster replicates), which the API server streams to each
-//! node agent.
+//! The table of all cluster images (images from `minictl image load`, replicated across nodes), which the API server
+//! streams to each node agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::object::{ImageBlob, ImageVersion, named_versions, version_for};
 pub struct ImageRow {
     /// The normalised name, such as `docker.io/library/web:1`.
     pub image: String,
-    /// The oldest comes first.
+    /// Oldest first.
     pub versions: Vec<ImageVersion>,
 }
 
@@ -25,7 +25,7 @@ impl ImageRow {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
-    /// The version that the name stands for on a node of this architecture.
+    /// The version that the name resolves to on a node of this architecture.
     pub fn current(&self, architecture: &str) -> Option<&ImageVersion> {
         version_for(self.versions.iter().filter(|version| version.current), architecture)
     }
@@ -65,7 +65,7 @@ impl ImageTable {
         self.blobs_of(|version| version.replica_holders().any(|holder| holder == node))
     }
 
-    /// The blobs that the cluster counts on a node to have. If the node lacks one, it calls `ImageBlobs.ReportLoss`.
+    /// The blobs that the cluster expects a node to have. If the node lacks one, it calls `ImageBlobs.ReportLoss`.
     pub fn expected_on(&self, node: &str) -> BTreeSet<ImageBlob> {
         self.blobs_of(|version| version.nodes.iter().any(|holder| holder == node))
     }

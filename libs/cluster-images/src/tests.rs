@@ -1,3 +1,5 @@
+//! Tests naming and version lookup for cluster images: images from `minictl image load`, replicated across nodes.
+
 use minipod_proto::{Kind, v1::ClusterImageChanges};
 
 use crate::{ImageRow, ImageTable, ImageVersion, object_name};

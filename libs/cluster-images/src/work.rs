@@ -1,5 +1,6 @@
 //! Cluster image requests from the API server to a node agent, and the responses. Each request uses its own tunnel (a
-//! gRPC stream that the agent opens to the API server).
+//! gRPC stream that the agent opens to the API server). Cluster images come from `minictl image load` and are
+//! replicated across nodes. Each agent receives a *table* of them, which says which nodes hold the replicas.
 
 use bytes::Bytes;
 use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
@@ -8,7 +9,7 @@ use tonic::Status;
 
 use crate::object::{ImageBlob, ImageVersion};
 
-/// Maximum size of a frame or message with the bytes of blobs.
+/// Maximum size of a frame or message that carries blob data.
 pub const BLOB_FRAME_BYTES: usize = 256 << 10;
 
 /// A request from the API server to an agent. `Missing`, `Receive` and `Describe` reserve the blobs that they find or
@@ -18,16 +19,16 @@ pub const BLOB_FRAME_BYTES: usize = 256 << 10;
 pub enum ImageWork {
     /// Asks which of these blobs the node lacks. The response is [`ImageWorkResponse::Missing`].
     Missing(Vec<ImageBlob>),
-    /// The API server sends the bytes of these blobs as `data` frames, one blob after the other. A frame may cross the
-    /// border of two blobs. The agent checks each digest, and closes the tunnel when all blobs are durable. It keeps
-    /// the complete blobs of a broken tunnel. RESOURCE_EXHAUSTED: its disk is full.
+    /// The API server sends the bytes of these blobs as `data` frames, one blob after the other. A frame may span two
+    /// blobs. The agent checks each digest, and closes the tunnel when all blobs are durable. If the tunnel breaks, it
+    /// keeps the blobs that were complete. RESOURCE_EXHAUSTED: its disk is full.
     Receive(Vec<ImageBlob>),
     /// The agent sends the bytes of these blobs in the same way. NOT_FOUND, before any data: it lacks one. DATA_LOSS: a
     /// blob did not match its digest, and the agent has deleted it.
     Send(Vec<ImageBlob>),
-    /// Reads an archive whose files the node has as blobs, and checks that the node can unpack its layers. The node's
-    /// images keep their names. The response is [`ImageWorkResponse::Described`]. The node then has each blob of the
-    /// response.
+    /// Reads an archive whose files the node has as blobs, and checks that the node can unpack its layers. It changes
+    /// no image names on the node. The response is [`ImageWorkResponse::Described`]. The node then has every blob in
+    /// the response.
     Describe {
         /// A single file with an empty path is the whole archive, perhaps compressed.
         files: Vec<ArchiveFile>,
@@ -38,7 +39,7 @@ pub enum ImageWork {
     },
     /// Fetches and unpacks a version, which the node's table may not have yet. The response is the frame `imageLoaded`.
     Provide {
-        /// The normalised name. If the version is current, the name then stands for it on this node, as after a load.
+        /// The normalised name. If the version is current, the name then resolves to it on this node, as after a load.
         image: String,
         /// The version.
         version: ImageVersion,
@@ -93,7 +94,7 @@ impl ImageWork {
 }
 
 impl ImageWorkResponse {
-    /// The response as the frame of a tunnel.
+    /// Encodes the response as a tunnel frame.
     pub fn to_frame(&self) -> Frame {
         Frame::ImageAnswer(encode(self))
     }

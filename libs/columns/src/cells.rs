@@ -1,4 +1,4 @@
-//! Computes single cells of `get` tables for JSON-encoded objects.
+//! Computes individual cells of `get` tables for JSON-encoded objects.
 //!
 //! Some kinds stay JSON here. Roles, ComponentStatuses and the status of a ResourceClaim have no generated type. The
 //! types of minipod's own kinds would show a phase for an object that has none yet.
@@ -35,7 +35,8 @@ pub(super) fn plan_status(plan: &Json) -> String {
     or_none(if is_suspended { "Suspended" } else { plan["status"]["phase"].as_str().unwrap_or_default() })
 }
 
-/// The phase of a Sidecar. A rollout also counts as complete if there was no pod to verify its revision.
+/// The rollout phase of a Sidecar, an object that injects a container into pods. A rollout also counts as complete if
+/// there was no pod to verify its revision (mark it `released`).
 pub(super) fn rollout_status(sidecar: &Json) -> String {
     let status = &sidecar["status"];
     let is_proof = |revision: &Json| revision["number"] == status["revision"] && revision["released"] == true;
@@ -79,7 +80,7 @@ pub(super) fn access_modes(volume: &Json) -> String {
     own.map(|(_, short)| *short).collect::<Vec<_>>().join(",")
 }
 
-/// The type would show the default phase for a volume that has none.
+/// Reads the raw JSON, because the generated type would show the default phase for a volume that has none.
 pub(super) fn volume_status(volume: &Json) -> String {
     if is_deleted(volume) { "Terminating" } else { volume["status"]["phase"].as_str().unwrap_or_default() }.to_owned()
 }
@@ -158,7 +159,7 @@ fn metric(wanted: &MetricSpec, measured: &[MetricStatus]) -> String {
     format!("{name}: {current}/{target}")
 }
 
-/// The value in `status`, if that is about the wanted metric.
+/// The value in `status`, if it belongs to the wanted metric.
 fn value_for<'a>(wanted: &MetricSpec, status: &'a MetricStatus) -> Option<&'a MetricValueStatus> {
     let (value, is_same) = match status {
         MetricStatus { resource: Some(found), .. } => (&found.current, found.name == wanted.resource().name),
@@ -203,7 +204,7 @@ pub(super) fn param_kind(policy: &Json) -> String {
     wanted.map_or_else(|| "<unset>".to_owned(), |wanted| format!("{}/{}", wanted.api_version, wanted.kind))
 }
 
-/// The parameters that a binding names: `default/limits`, `*/limits` without a namespace, or a selector.
+/// The parameters that a binding refers to: `default/limits`, `*/limits` without a namespace, or a selector.
 pub(super) fn param_ref(binding: &Json) -> String {
     match typed::<MutatingAdmissionPolicyBinding>(binding).spec.param_ref {
         None => "<unset>".to_owned(),

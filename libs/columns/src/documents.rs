@@ -1,4 +1,6 @@
-//! The columns for objects that are stored as JSON. `cells.rs` computes the cells that no path describes.
+//! The `get` table columns for objects that are stored as JSON (`Document`), including minipod's own kinds such as
+//! AlarmTarget (an alert receiver) and BackupDestination (where backups are stored). `cells.rs` computes the cells that
+//! a JSONPath cannot express.
 
 use minipod_proto::{
     Kind,
@@ -15,7 +17,7 @@ use crate::{
     or_none, size, sleep,
 };
 
-/// Says how a cell is made from an object. The strings in the variants are JSONPaths.
+/// How a cell is derived from an object. The strings in the variants are JSONPaths.
 #[derive(Clone, Copy)]
 enum Cell {
     /// The values that the path finds, separated by commas.
@@ -28,7 +30,8 @@ enum Cell {
     Length(&'static str),
     /// Two numbers: `2/3`.
     Ratio(&'static str, &'static str),
-    /// Ready and desired replicas, such as `2/3`, followed by the workload's sleep state.
+    /// Ready and desired replicas, such as `2/3`, followed by the workload's sleep state (paused or scaled to zero
+    /// while idle).
     ReadyReplicas,
     /// The time since a timestamp, such as `3m20s`, or `<none>`.
     Since(&'static str),
@@ -38,7 +41,8 @@ enum Cell {
     SelectorOrAll(&'static str),
     /// A function computes the cell from the object.
     Computed(fn(&Json) -> String),
-    /// Computed from a BackupDestination's maintenance record and the current time.
+    /// Computed from a BackupDestination's record of daily verification and pruning (`CareRecord`), and the current
+    /// time.
     Maintenance(fn(&CareRecord, Time) -> Option<String>),
 }
 use Cell::{Computed, Count, Length, Ratio, Selector, SelectorOrAll, Since, Text, TextOrNone};
@@ -91,7 +95,7 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     }
 }
 
-/// The columns of a kind that follow the column NAME, and the additional columns of `-o wide`.
+/// A kind's columns after NAME, and its additional `-o wide` columns.
 #[expect(clippy::too_many_lines, reason = "a lookup table with one entry for each kind")]
 fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     match kind {
@@ -331,12 +335,12 @@ fn shown(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'static Column> {
     narrow.iter().chain(extra)
 }
 
-/// The titles of the columns that follow the column NAME.
+/// The titles of the columns after NAME.
 pub(super) fn titles<'a>(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'a str> {
     shown(kind, is_wide).map(|(title, _)| *title)
 }
 
-/// The cells of the columns that follow the column NAME.
+/// The cells of the columns after NAME.
 pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String> {
     let object = document.to_json();
     let find = |path: &str| Path::parse(path).map(|path| path.of(&object)).unwrap_or_default();

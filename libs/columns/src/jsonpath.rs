@@ -220,8 +220,8 @@ fn children(value: &Value) -> Vec<&Value> {
     }
 }
 
-/// Converts an index of a path, which counts from the end if it is negative, to an index of the list. `None` for an
-/// index before the first element.
+/// Converts a JSONPath index, which counts from the end if negative, to a list index. `None` if it is before the first
+/// element.
 fn from_end(index: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     usize::try_from(if index < 0 { index.saturating_add(length) } else { index }).ok()
@@ -260,7 +260,7 @@ impl Operand {
 /// The rest of a template that is not parsed yet.
 struct Reader<'a> {
     text: &'a str,
-    /// Number of filters around the current position.
+    /// The filter nesting depth at the current position.
     depth: usize,
 }
 

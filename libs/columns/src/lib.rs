@@ -6,7 +6,7 @@
 //! | this file | columns of the protobuf kinds, such as pods and nodes |
 //! | `documents`, `cells` | columns of the JSON-encoded kinds |
 //! | `pod_status` | READY, STATUS and RESTARTS of a pod |
-//! | `age`, `sleep` | durations, and the state of sleeping workloads |
+//! | `age`, `sleep` | durations, and the state of workloads that are paused or scaled to zero while idle |
 //! | `jsonpath` | kubectl's JSONPath templates |
 #![forbid(unsafe_code)]
 
@@ -47,8 +47,8 @@ pub struct Columns<'a> {
     pub labels: bool,
     /// Whether each name begins with its kind, as in `pod/web`.
     pub kind: bool,
-    /// For the column ROLES of nodes: the `HOST:PORT` of each API server. `None` leaves the column out, because scripts
-    /// count the columns of minictl.
+    /// For the nodes' ROLES column: the `HOST:PORT` of each API server. `None` leaves the column out, because scripts
+    /// rely on minictl's column positions.
     pub api_servers: Option<&'a [String]>,
 }
 
@@ -242,8 +242,8 @@ fn pod_cells(pod: &Pod, now: Time) -> [String; 4] {
     ]
 }
 
-/// `Ready`, `NotReady` (also if the node no longer responds), or `Unknown` if the node has never reported its state. A
-/// cordoned node gets a suffix, as in `Ready,SchedulingDisabled`.
+/// `Ready`, `NotReady` (also if the node is unreachable, or `silent`), or `Unknown` if the node has never reported its
+/// state. A cordoned node gets a suffix, as in `Ready,SchedulingDisabled`.
 #[must_use]
 pub fn node_status(node: &Node) -> String {
     let ready = match node.condition("Ready").map(|condition| condition.status.as_str()) {
@@ -254,7 +254,7 @@ pub fn node_status(node: &Node) -> String {
     if node.spec().unschedulable { format!("{ready},SchedulingDisabled") } else { ready.to_owned() }
 }
 
-/// The roles of a node: those of its labels, and `control-plane` if an API server has one of its addresses.
+/// The roles of a node: those from its labels, and `control-plane` if an API server has one of its addresses.
 fn roles(node: &Node, api_servers: &[String]) -> String {
     let labels = &node.meta().labels;
     let mut roles: BTreeSet<&str> =
@@ -330,7 +330,7 @@ fn short_mode(mode: &str) -> &str {
     SHORT_MODES.into_iter().find(|(long, _)| *long == mode).map_or(mode, |(_, short)| short)
 }
 
-/// The label selector for the pods of a budget.
+/// A PodDisruptionBudget's label selector.
 #[must_use]
 pub fn budget_selector(budget: &PodDisruptionBudget) -> String {
     match budget.spec().selector.as_ref().map(LabelSelector::from_message) {
@@ -345,7 +345,7 @@ fn or_none(text: &str) -> String {
     if text.is_empty() { "<none>".to_owned() } else { text.to_owned() }
 }
 
-/// Formats bytes in powers of 1024, with one digit after the point.
+/// Formats bytes in powers of 1024, with one decimal place.
 #[must_use]
 pub fn size(bytes: u64) -> String {
     let mut whole = bytes;

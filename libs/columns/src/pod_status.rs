@@ -1,5 +1,6 @@
 //! The columns READY, STATUS and RESTARTS of a pod, computed as in kubectl (kubernetes/kubernetes,
-//! pkg/printers/internalversion, printPod).
+//! pkg/printers/internalversion, printPod). minipod adds two cases: injected sidecars (`PodHelper`), and idle pods that
+//! are paused, which show as `Sleeping` (`Depth` is the sleep mode).
 
 use minipod_proto::node_loss;
 use minipod_proto::sleep::Depth;
@@ -63,7 +64,7 @@ pub fn summary(pod: &Pod) -> Summary {
         summary.status = "Sleeping".to_owned();
     }
 
-    // The states of the containers are those of the node's last report. Unlike kubectl, the columns do not trust them.
+    // The container states date from before the node became unreachable. Unlike kubectl, the columns do not trust them.
     if node_loss::has_stale_status(pod) && !pod.is_terminal() {
         summary.ready = 0;
         summary.status = node_loss::NODE_NOT_READY.to_owned();
@@ -92,7 +93,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
     let mut sidecar_restarts = 0;
     let mut word = None;
     for (index, status) in pod.status().init_container_statuses.iter().enumerate() {
-        // The status of an injected sidecar that has left the spec stays until the node's next report.
+        // The status of an injected sidecar that was removed from the spec stays until the node's next report.
         let Some(container) = spec.init_containers.iter().find(|container| container.name == status.name) else {
             continue;
         };
@@ -185,7 +186,7 @@ fn termination_reason(ended: &ContainerStateTerminated) -> String {
     }
 }
 
-/// The later one of `known` and the end of the container's previous run.
+/// The later of `known` and the finish time of the container's previous run.
 fn latest_end(known: Option<Time>, status: &ContainerStatus) -> Option<Time> {
     let ended = status.last_state.as_ref().and_then(|state| state.terminated.as_ref()?.finished_at);
     known.into_iter().chain(ended).max_by_key(|time| (time.seconds, time.nanos))

@@ -1,4 +1,6 @@
-//! Tests of single cells. The tests of minictl compare whole tables.
+//! Tests individual table cells; minictl's tests compare whole tables. A `Document` is an object stored as JSON.
+//! `minipod.dev/care` records a backup destination's maintenance, and a Sidecar revision is `released` once it has
+//! rolled out to real pods.
 
 use minipod_proto::v1::{Document, NodeAddress};
 use serde_json::json;

@@ -1,10 +1,10 @@
-//! Exponential back-off: the wait before a retry doubles with each failure. It has a random part, so that a thousand
-//! nodes do not retry in the same millisecond.
+//! Exponential back-off: the delay before a retry doubles with each failure. Jitter ensures that a thousand nodes do
+//! not retry in the same millisecond.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Computes the waits. They double from `first` up to `limit`. Each wait is then cut to a random 50 to 100 %.
+/// Computes retry delays, which double from `first` up to `limit`. Jitter then scales each to between 50 and 100 %.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,
@@ -19,22 +19,22 @@ impl Backoff {
         Self { first, limit, failures: 0 }
     }
 
-    /// Counts a failure, and returns the wait before the retry.
+    /// Counts a failure, and returns the delay before the retry.
     pub fn next_wait(&mut self) -> Duration {
         let full = self.ceiling();
         self.failures = self.failures.saturating_add(1);
-        // Each new RandomState has different keys. That is random enough here, without a crate for random numbers.
+        // Each new RandomState has different keys. That is random enough here, and saves a dependency.
         let random = RandomState::new().hash_one(self.failures) % 1000;
         full / 2 + (full / 2).mul_f64(f64::from(u32::try_from(random).unwrap_or(0)) / 1000.0)
     }
 
-    /// The wait after the failures so far, without the random part.
+    /// The current delay, before jitter.
     fn ceiling(&self) -> Duration {
         let factor = 1_u32.checked_shl(self.failures.min(31)).unwrap_or(u32::MAX);
         self.first.checked_mul(factor).unwrap_or(self.limit).min(self.limit)
     }
 
-    /// Resets the back-off after a success: the waits start at `first` again.
+    /// Resets the back-off after a success: the delays start at `first` again.
     pub const fn reset(&mut self) {
         self.failures = 0;
     }

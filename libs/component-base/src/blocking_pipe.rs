@@ -19,7 +19,7 @@ pub struct Reader {
 pub struct Writer<T> {
     /// The channel.
     pub messages: mpsc::Sender<T>,
-    /// Makes the message for a chunk.
+    /// Wraps a chunk in a message.
     pub wrap: fn(Bytes) -> T,
     /// The maximum size of a chunk.
     pub chunk_bytes: usize,

@@ -1,11 +1,11 @@
-//! Two clocks of the machine. Decisions use the boot clock, because nobody can set it. Times that people read come from
-//! the wall clock.
+//! The boot clock and the wall clock. Decisions use the boot clock, because it cannot be set. Timestamps shown to users
+//! come from the wall clock.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
 
-/// Milliseconds since boot, including the time in which the machine was suspended.
+/// Milliseconds since boot, including time spent suspended.
 #[must_use]
 pub fn boot_ms() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default();

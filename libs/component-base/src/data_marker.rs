@@ -45,13 +45,13 @@ impl DataMarker {
         self.read().filter(|data| matches!(data.try_exists(), Ok(false)))
     }
 
-    /// Tells the user that `data` is missing.
+    /// The user-facing message that `data` is missing.
     #[must_use]
     pub fn problem(data: &Path) -> String {
         format!("this machine was part of a cluster, and waits for its disk: {} is missing", data.display())
     }
 
-    /// Tells the user how to end the wait.
+    /// Advice on how to unblock the daemon.
     #[must_use]
     pub fn remedy(&self) -> String {
         format!(

@@ -22,10 +22,10 @@ pub struct SeriesLabels(String);
 
 /// The value of a sample.
 pub trait SampleValue {
-    /// Appends the value to a page.
+    /// Appends the value to the output.
     ///
     /// # Errors
-    /// Never, because a `String` takes every write.
+    /// Never, because writing to a `String` cannot fail.
     fn print(&self, text: &mut String) -> fmt::Result;
 }
 
@@ -73,7 +73,7 @@ impl Exposition {
         self.family(name, "gauge", help)
     }
 
-    /// Begins a counter. A name without `_total` gets the type `untyped`: Prometheus' tools refuse such a counter, and
+    /// Begins a counter. A name without `_total` gets the type `untyped`: Prometheus' tools reject such a counter, and
     /// the kubelet has one.
     pub fn counter<'a>(&'a mut self, name: &'a str, help: &str) -> MetricFamily<'a> {
         self.family(name, if name.ends_with("_total") { "counter" } else { "untyped" }, help)
@@ -88,7 +88,7 @@ impl Exposition {
         MetricFamily { text: &mut self.0, name, header: Some(format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")) }
     }
 
-    /// The text of the page.
+    /// The finished response body.
     #[must_use]
     pub fn finish(self) -> String {
         self.0
@@ -122,7 +122,7 @@ impl MetricFamily<'_> {
         }
     }
 
-    /// Adds one series of a histogram. `buckets` has each upper bound with the number of all observations up to it.
+    /// Adds one series of a histogram. `buckets` has each upper bound with its cumulative count.
     pub fn buckets(
         &mut self,
         labels: &SeriesLabels,
@@ -153,7 +153,7 @@ impl MetricFamily<'_> {
     }
 }
 
-/// Turns the counts of single buckets into the counts that [`MetricFamily::buckets`] takes.
+/// Converts per-bucket counts to the cumulative counts that [`MetricFamily::buckets`] expects.
 pub fn cumulative(counts: impl IntoIterator<Item = u64>) -> impl Iterator<Item = u64> {
     counts.into_iter().scan(0, |sum, count| {
         *sum += count;

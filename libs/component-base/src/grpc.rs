@@ -1,4 +1,4 @@
-//! Implements the traits of gRPC services in a form that compiles fast.
+//! A macro that implements gRPC service traits in a form that compiles quickly.
 
 /// Implements the trait of a gRPC service with the inherent `async fn`s of the same names.
 ///
@@ -64,8 +64,8 @@ macro_rules! grpc_service {
                 service: &$service,
                 request: ::tonic::Request<$request>,
             ) -> $crate::grpc::Call<'_, $response> {
-                // Without the inherent function, the call below would find the service's trait and never end. This
-                // second candidate makes that an error at compile time.
+                // Without the inherent function, the call below would resolve to the trait method and recurse forever.
+                // This second candidate makes that an error at compile time.
                 #[allow(dead_code)]
                 trait InherentFunctionIsMissing {
                     fn $body() {}

@@ -1,5 +1,5 @@
-//! Serves `/healthz`, `/readyz` and `/metrics` over HTTP/1.1, with one response for each connection. That is so little
-//! that it needs no HTTP library.
+//! Serves `/healthz`, `/readyz` and `/metrics` over HTTP/1.1, with one response per connection. This is simple enough
+//! to need no HTTP library.
 
 use crate::metrics::Registry;
 use crate::shutdown::Shutdown;
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// Maximum length of a request's head, in bytes.
+/// Maximum length of the request line and headers, in bytes.
 const MAX_HEAD: usize = 8 * 1024;
 /// Timeout for a request and its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,8 +29,8 @@ pub struct Checks {
     pub ready: Arc<Health>,
 }
 
-/// Serves `/healthz`, `/readyz` and `/metrics` on `address` in the background, until the shutdown. `/healthz` and
-/// `/readyz` use the same check. Returns the real address, which has the chosen port if `address` has port 0.
+/// Serves `/healthz`, `/readyz` and `/metrics` on `address` in the background, until shutdown. `/healthz` and `/readyz`
+/// use the same check. Returns the bound address, which has the chosen port if `address` has port 0.
 ///
 /// # Errors
 /// When the daemon cannot listen on the address.

@@ -14,17 +14,17 @@ const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
 /// Flags in that list (`linux/if_addr.h`).
 const TEMPORARY: u32 = 0x01;
 const DEPRECATED: u32 = 0x20;
-/// Maximum number of connections that wait to be accepted. All nodes connect while an API server starts, and a node
-/// that finds the queue full loses seconds. The kernel's `net.core.somaxconn` may lower the number.
+/// The listen backlog. All nodes connect while an API server starts, and a node that finds the queue full loses
+/// seconds. The kernel's `net.core.somaxconn` may lower the number.
 const BACKLOG: u32 = 8_192;
 
-/// The address for [`listen`] that stands for all addresses: `::`, or `0.0.0.0` if the kernel has no IPv6.
+/// The wildcard address for [`listen`]: `::`, or `0.0.0.0` if the kernel has no IPv6.
 #[must_use]
 pub fn any_address() -> IpAddr {
     if is_own(Ipv6Addr::UNSPECIFIED.into()) { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// Listens at an address. With `takes_both_families`, `::` accepts IPv4 too, whatever `net.ipv6.bindv6only` says. The
+/// Listens on an address. With `takes_both_families`, `::` accepts IPv4 too, whatever `net.ipv6.bindv6only` says. The
 /// address of an IPv4 client then has the form `::ffff:A.B.C.D`, which [`IpAddr::to_canonical`] undoes.
 ///
 /// # Errors
@@ -78,14 +78,14 @@ pub fn interface_addresses() -> Vec<IpAddr> {
     addresses
 }
 
-/// The source addresses of this machine's default routes, that of IPv4 first.
+/// The source addresses of this machine's default routes, IPv4 first.
 #[must_use]
 pub fn default_addresses() -> Vec<IpAddr> {
     BEYOND_DEFAULT_ROUTES.into_iter().filter_map(address_towards).collect()
 }
 
 /// The address at which `target` can reach this machine: the source address of the route there. `None` without a route,
-/// or if the source is valid only on its link. The kernel sends no packet for this.
+/// or if the source is link-local. The kernel sends no packet for this.
 #[must_use]
 pub fn address_towards(target: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -1,4 +1,4 @@
-//! Keeps each record of a log on one line, so that no user's text can pass for a record or control a terminal.
+//! Keeps each log record on one line, so that user input cannot forge records or control a terminal.
 
 use std::fmt::Write as _;
 use std::io;
@@ -20,7 +20,7 @@ pub fn escape(text: &str) -> String {
     line
 }
 
-/// Takes one whole record with each write, and passes it on as one line.
+/// Expects one complete record per write, and forwards it as a single line.
 pub(crate) struct OneLine<W>(pub W);
 
 impl<W: io::Write> io::Write for OneLine<W> {

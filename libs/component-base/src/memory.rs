@@ -1,4 +1,4 @@
-//! The allocator of minipod's daemons: mimalloc. With 100,000 pods, glibc's allocator needs 40 % of the API server's
+//! The allocator of minipod's daemons: mimalloc. With 100,000 pods, glibc's allocator takes 40 % of the API server's
 //! time.
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -8,20 +8,20 @@ use std::sync::Once;
 
 use libmimalloc_sys::{mi_collect, mi_free, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc_aligned};
 
-/// The size of the heap's first part, which has no huge pages. Huge pages make a large heap faster, but each one keeps
+/// The size of the heap's first arena, which has no huge pages. Huge pages make a large heap faster, but each one keeps
 /// 2 MiB resident. mimalloc uses whole multiples of 32 MiB; the last MiB lets it align the start.
 const FIRST_ARENA_BYTES: usize = (128 + 1) << 20;
 
 /// The global allocator of each daemon.
 pub struct Allocator;
 
-/// Returns freed memory to the kernel now. mimalloc alone does so only while the program allocates.
+/// Returns freed memory to the kernel now. mimalloc alone does so only while the process allocates.
 pub fn release_unused() {
     // SAFETY: takes no pointer, and may be called by any thread at any time.
     unsafe { mi_collect(true) };
 }
 
-// SAFETY: mimalloc returns null or a block of the size and alignment that were asked for, and any thread may free it.
+// SAFETY: mimalloc returns null or a block of the requested size and alignment, and any thread may free it.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         prepare();
@@ -46,15 +46,15 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Rust's runtime allocates before `main`, so the first allocation has to make the first arena.
+/// Rust's runtime allocates before `main`, so the first allocation has to create the first arena.
 #[inline]
 fn prepare() {
     static FIRST_ARENA: Once = Once::new();
     FIRST_ARENA.call_once(add_first_arena);
 }
 
-/// Gives mimalloc memory without huge pages; mimalloc asks for huge pages in the arenas that it maps itself. Its own
-/// option against huge pages does not fit: child processes, and so all pods, would inherit the setting.
+/// Gives mimalloc memory without huge pages; mimalloc requests huge pages in the arenas that it maps itself. Its own
+/// option to disable huge pages is unsuitable: child processes, and so all pods, would inherit the setting.
 fn add_first_arena() {
     // From mimalloc.h; libmimalloc-sys does not declare this function.
     unsafe extern "C" {
@@ -89,7 +89,7 @@ mod tests {
     #[global_allocator]
     static ALLOCATOR: Allocator = Allocator;
 
-    /// The value of a field of the mapping that has an address; see proc_pid_smaps(5).
+    /// Reads a field of the mapping that contains an address; see proc_pid_smaps(5).
     fn mapping_field(address: usize, field: &str) -> String {
         let has_address = |line: &str| {
             let (start, end) = line.split(' ').next()?.split_once('-')?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::exposition::{self, Exposition, MetricFamily, SeriesLabels};
 
-/// The usual upper bounds of buckets, in seconds. The smallest suits a write to a fast disk, and the largest suits a
-/// call that almost reaches its timeout.
+/// The default bucket upper bounds, in seconds. The smallest suits a write to a fast disk, and the largest suits a call
+/// that almost reaches its timeout.
 const BOUNDS_S: [f64; 16] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -56,13 +56,13 @@ impl Gauge {
     }
 }
 
-/// Counts durations in buckets, by their length.
+/// A histogram of durations.
 #[derive(Debug)]
 pub struct Histogram {
     bounds_s: &'static [f64],
     buckets: Box<[AtomicU64]>,
     count: AtomicU64,
-    /// The sum has two parts, because the lifetimes of certificates would soon overflow a sum of microseconds.
+    /// The sum has two parts, because certificate lifetimes would soon overflow a sum of microseconds.
     whole_s: AtomicU64,
     fractions_us: AtomicU64,
 }
@@ -116,7 +116,7 @@ struct Family {
 /// A function that sets gauges to their current values, or returns more lines.
 type Collector = Box<dyn Fn() -> String + Send + Sync>;
 
-/// All metrics of a process. Asking twice for the same name and labels returns the same metric.
+/// All metrics of a process. Requesting the same name and labels twice returns the same metric.
 #[derive(Default)]
 pub struct Registry {
     families: Mutex<BTreeMap<&'static str, Family>>,
@@ -153,7 +153,7 @@ impl Registry {
         self.histogram_with_bounds(name, labels, help, &BOUNDS_S)
     }
 
-    /// Like [`Registry::histogram`], with these upper bounds of the buckets, in rising order.
+    /// Like [`Registry::histogram`], with these bucket upper bounds, in ascending order.
     pub fn histogram_with_bounds(
         &self,
         name: &'static str,
@@ -193,13 +193,13 @@ impl Registry {
         self.collectors.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(collect));
     }
 
-    /// The text of `/metrics`, with the current values.
+    /// Renders the `/metrics` page with the current values.
     #[must_use]
     pub fn render(&self) -> String {
         let appended: String =
             self.collectors.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|collect| collect()).collect();
 
-        // Requests need the lock, so the long formatting works on a copy.
+        // Requests need the lock, so the slow formatting works on a copy.
         let families = self.families.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut page = Exposition::default();
         for (name, family) in &families {

@@ -1,4 +1,4 @@
-//! Locks a mutex without an error to handle.
+//! Locks a mutex, ignoring poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -7,10 +7,10 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// kernel refuses.
 ///
 /// systemd starts services with a soft limit of 1024, because `select(2)` breaks with more. minipod does not call
-/// `select`, and a daemon with a connection for each of a thousand pods needs more files. Programs that the daemon
+/// `select`, and a daemon with a connection for each of a thousand pods needs more files. Processes that the daemon
 /// starts for users should get the old limits back.
 ///
-/// A refusal of the kernel is only logged, because the current limit may be enough.
+/// A failure is only logged, because the current limit may be enough.
 pub fn raise_open_files() -> Option<(u64, u64)> {
     let warn = |errno: Errno| tracing::warn!(error = errno.desc(), "raise the number of open files");
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).inspect_err(|errno| warn(*errno)).ok()?;

@@ -3,12 +3,12 @@
 use std::error::Error;
 
 /// Maximum length of an error's text, in bytes. An error may quote megabytes of text from an image or a registry. But
-/// the text goes into statuses, events and gRPC trailers. A receiver refuses trailers of more than 16 KiB in total, and
+/// the text goes into statuses, events and gRPC trailers. A receiver rejects trailers of more than 16 KiB in total, and
 /// their percent-encoding can triple the text's length.
 const MAX_BYTES: usize = 2048;
 
-/// An error and its sources, with `: ` between them. Leaves out a source if the text so far already ends with it. Cuts
-/// a string that is too long.
+/// Joins an error and its sources with `: `. Skips a source if the text already ends with it, and truncates an overlong
+/// result.
 #[must_use]
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();

@@ -28,9 +28,9 @@ use crate::log_line::OneLine;
 
 /// The target of the spans that go to the collector. Spans of libraries have other targets, and stay in the process.
 pub(crate) const TARGET: &str = "minipod_component_base::trace";
-/// The collector's address if `OTEL_TRACES_EXPORTER` asks for OTLP and no variable names an address.
+/// The collector's address if `OTEL_TRACES_EXPORTER` selects OTLP and no variable specifies an address.
 const DEFAULT_ENDPOINT: &str = "http://localhost:4317";
-/// The service name of the spans that the agent sends for the supervisors of its pods.
+/// The service name for spans that the node agent sends on behalf of pod supervisors (the per-pod shim processes).
 const SUPERVISOR: &str = "minipod-podshim";
 
 /// See [`set_program_name`].
@@ -50,13 +50,14 @@ struct Collector {
     /// The value of `OTEL_EXPORTER_OTLP_TRACES_PROTOCOL`, or else of `OTEL_EXPORTER_OTLP_PROTOCOL`, if it is not
     /// `grpc`.
     other_protocol: Option<String>,
-    /// Whether the environment names the service: `OTEL_SERVICE_NAME`, or `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
+    /// Whether the environment sets the service name: `OTEL_SERVICE_NAME`, or `service.name` in
+    /// `OTEL_RESOURCE_ATTRIBUTES`.
     names_service: bool,
 }
 
 impl Collector {
-    /// Reads the settings. `None` if the daemon must not send traces, because there is no endpoint,
-    /// `OTEL_SDK_DISABLED` is `true`, or `OTEL_TRACES_EXPORTER` does not name `otlp`.
+    /// Reads the settings. `None` if the daemon must not send traces, because there is no endpoint, `OTEL_SDK_DISABLED`
+    /// is `true`, or `OTEL_TRACES_EXPORTER` does not include `otlp`.
     fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Option<Collector> {
         let non_empty = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
         let is = |value: &str, word: &str| value.trim().eq_ignore_ascii_case(word);
@@ -93,7 +94,7 @@ pub enum TelemetryError {
     Filter {
         /// The value of the variable.
         value: String,
-        /// The parser's reason.
+        /// The parse error.
         #[source]
         source: tracing_subscriber::filter::ParseError,
     },
@@ -105,11 +106,11 @@ pub enum TelemetryError {
     Endpoint {
         /// The value of the variable.
         endpoint: String,
-        /// The exporter's reason.
+        /// The exporter's error.
         #[source]
         source: ExporterBuildError,
     },
-    /// The environment asks for OTLP over HTTP.
+    /// The environment selects OTLP over HTTP.
     #[error(
         "OTEL_EXPORTER_OTLP_PROTOCOL {0:?}: only grpc is supported; name the collector's port for gRPC, often 4317"
     )]
@@ -117,20 +118,20 @@ pub enum TelemetryError {
     /// A certificate or key for the connection to the collector cannot be read.
     #[error("OTEL_EXPORTER_OTLP_{setting} {}; name a PEM file", file.display())]
     Certificate {
-        /// The end of the variable's name, such as `CLIENT_KEY`.
+        /// The environment variable's suffix, such as `CLIENT_KEY`.
         setting: &'static str,
         /// The value of the variable.
         file: PathBuf,
-        /// The system's reason.
+        /// The OS error.
         #[source]
         source: std::io::Error,
     },
-    /// The process has a subscriber for logs already.
+    /// A log subscriber is already installed.
     #[error("logging was set up twice")]
     Twice,
 }
 
-/// Makes the spans of one service, and keeps them until the exporter sends them.
+/// Creates one service's spans, and buffers them until the exporter sends them.
 struct Traces {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
@@ -163,7 +164,7 @@ pub(crate) fn supervisor_tracer() -> Option<&'static SdkTracer> {
 }
 
 /// Sends the process's log to stderr: level info unless `RUST_LOG` says otherwise, as text or, with
-/// `MINIPOD_LOG_FORMAT=json`, as one JSON object a line. Also begins to send traces if the environment names a
+/// `MINIPOD_LOG_FORMAT=json`, as one JSON object per line. Also begins to send traces if the environment specifies a
 /// collector. Call this function within a tokio runtime.
 ///
 /// # Errors
@@ -200,7 +201,7 @@ pub fn init() -> Result<(), TelemetryError> {
     Ok(())
 }
 
-/// Sends the remaining traces. Call this at the very end of the process. It blocks for a moment.
+/// Sends the remaining traces. Call this just before the process exits. It blocks for a moment.
 pub fn flush() {
     for traces in TRACES.get().into_iter().chain(SUPERVISOR_TRACES.get().into_iter().flatten()) {
         if let Err(error) = traces.provider.shutdown() {
@@ -212,7 +213,7 @@ pub fn flush() {
 /// The layer that passes the spans of [`crate::trace`] to OpenTelemetry.
 fn span_layer(tracer: SdkTracer) -> Box<dyn Layer<Registry> + Send + Sync> {
     let layer = tracing_opentelemetry::layer().with_tracer(tracer);
-    // One function makes all spans, so their source location would be useless.
+    // One function creates all spans, so their source location would be useless.
     let layer = layer.with_location(false).with_target(false).with_threads(false).with_tracked_inactivity(false);
     layer.with_filter(Targets::new().with_target(TARGET, LevelFilter::INFO)).boxed()
 }
@@ -250,7 +251,7 @@ fn exporter(collector: Collector, service: Option<&'static str>) -> Result<SdkTr
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build())
 }
 
-/// An exporter that logs when the collector stops taking spans, and when it takes them again.
+/// An exporter that logs when the collector stops accepting spans, and when it recovers.
 #[derive(Debug)]
 struct LoggingExporter {
     exporter: SpanExporter,
@@ -326,7 +327,7 @@ mod tests {
 
     use super::*;
 
-    /// A collector that passes the requests that it gets to the test.
+    /// A collector that forwards its requests to the test.
     struct TestCollector(mpsc::Sender<ExportTraceServiceRequest>);
 
     #[tonic::async_trait]
@@ -340,7 +341,7 @@ mod tests {
         }
     }
 
-    /// Sends one span to a collector and checks that it arrives. `scheme`: the beginning of the collector's address.
+    /// Sends one span to a collector and checks that it arrives. `scheme`: the prefix of the collector's address.
     /// `identity`: the certificate and key for TLS, if any. Both sides use them.
     async fn assert_span_arrives(scheme: &str, identity: Option<(&str, &str)>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -1,6 +1,6 @@
 //! The spans of a pod's trace. [`crate::telemetry`] sends them to the collector.
 //!
-//! Processes join their spans with a *traceparent*, the text of W3C Trace Context that names a trace and one of its
+//! Processes join their spans with a *traceparent*, the W3C Trace Context string that identifies a trace and one of its
 //! spans. The API server keeps the traceparent with the pod. An empty traceparent means that the pod has no trace.
 //! `Span::child`, `PastSpan::send` and `passed_on` then return immediately, without an allocation.
 
@@ -53,14 +53,15 @@ fn sampled(context: &Context) -> String {
     if context.span().span_context().is_sampled() { format(context).unwrap_or_default() } else { String::new() }
 }
 
-/// The traceparent that a process passes on when it makes no span of its own.
+/// The traceparent that a process passes on when it creates no span of its own.
 #[must_use]
 pub fn passed_on(caller: &str) -> String {
     if caller.is_empty() { String::new() } else { sampled(&context(caller)) }
 }
 
-/// Begins the span of a request that a gateway serves for an Ingress, in the trace of `caller` if that is a
-/// traceparent. Also returns the traceparent for the backend. The gateway records the fields that are empty here.
+/// Begins the span of a request that the gateway (a node's built-in reverse proxy) serves for an Ingress, in the trace
+/// of `caller` if that is a traceparent. Also returns the traceparent for the backend. The gateway records the fields
+/// that are empty here.
 #[must_use]
 pub fn gateway_request(ingress: &str, caller: &str) -> (tracing::Span, Option<String>) {
     use tracing::field::Empty;
@@ -125,7 +126,7 @@ impl Span {
         }
     }
 
-    /// Sets the attributes that name a pod.
+    /// Sets the attributes that identify a pod.
     pub fn set_pod(&self, pod: PodName<'_>) {
         pod.attributes().into_iter().for_each(|(key, value)| self.set(key, value));
     }
@@ -186,16 +187,16 @@ pub enum Service {
     Supervisor,
 }
 
-/// A span that has already ended. Its beginning may be older than this process.
+/// A span that has already ended. It may have started before this process did.
 #[derive(Debug, Clone)]
 pub struct PastSpan<'a> {
     /// The process that did the work.
     pub service: Service,
     /// The span's name.
     pub name: &'static str,
-    /// The beginning of the work.
+    /// The start time.
     pub began: SystemTime,
-    /// The end of the work.
+    /// The end time.
     pub ended: SystemTime,
     /// The span's attributes. Empty values are left out.
     pub attributes: &'a [(&'static str, &'a str)],

@@ -8,8 +8,8 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// Accepts every certificate and every signature. A signature proves nothing without a trusted certificate. Checking
-/// it would only refuse the certificates of X.509 version 1 that many pods make for themselves.
+/// Accepts every certificate and every signature. A signature proves nothing without a trusted certificate. Checking it
+/// would only reject the X.509 v1 certificates that many pods generate for themselves.
 #[derive(Debug)]
 pub struct AnyCertificate;
 

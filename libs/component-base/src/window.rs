@@ -5,9 +5,9 @@
 ///
 /// When a client stops reading a stream, the stream's own window fills and the server stops sending on this stream.
 /// Other streams must continue. With a connection window of only a few stream windows, a few paused readers would stop
-/// all others on the connection, and a program that reads several streams in turn would wait for ever.
+/// all others on the connection, and a client that reads several streams in turn would wait forever.
 ///
-/// There is a second reason for a large window. The library h2 closes a connection with all its streams
+/// There is a second reason for a large window. The h2 crate closes a connection with all its streams
 /// (`ENHANCE_YOUR_CALM`) when it holds too many small unread messages. Its budget for them is `window / 2`, and a
 /// message below 256 bytes costs `256 - length`. A log of short lines in an open pager has tens of thousands of such
 /// messages.

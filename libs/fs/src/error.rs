@@ -11,18 +11,18 @@ pub struct FileError {
     pub operation: &'static str,
     /// The file or directory.
     pub path: PathBuf,
-    /// The system's error.
+    /// The OS error.
     #[source]
     pub source: io::Error,
 }
 
-/// Returns a function for `map_err` that adds the operation and the path to the system's error.
+/// Returns a function for `map_err` that adds the operation and the path to the OS error.
 pub fn file_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError + use<> {
     let path = path.to_owned();
     move |source| FileError { operation, path, source }
 }
 
-/// Counts it as a success if the file or the entry does not exist.
+/// Treats a missing file or entry as success.
 ///
 /// # Errors
 /// Any other error of `result`.

@@ -2,7 +2,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`replace`] | replaces a file so that no reader sees half of it |
+//! | [`replace`] | replaces a file atomically |
 //! | [`lookup`], [`remove`] | open paths and remove trees in directories that a container can change |
 //! | [`mountinfo`] | parses the kernel's list of mounts |
 //! | [`line_count`] | keeps the line counts of rotated logs |

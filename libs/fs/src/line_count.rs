@@ -1,6 +1,6 @@
-//! Stores line counts in a log file's extended attributes: how many lines the container had written when the file began
-//! and when it ended. If files are rotated away before a reader gets to them, the reader can compute how many lines it
-//! has missed.
+//! Stores line counts in a log file's extended attributes: how many lines the container had written when the file was
+//! created and when it was rotated. If files are rotated away before a reader gets to them, the reader can compute how
+//! many lines it has missed.
 
 use std::ffi::CStr;
 use std::os::fd::AsFd;

@@ -9,7 +9,7 @@ use nix::fcntl::{OpenHow, openat2};
 /// The maximum number of retries if files keep being renamed during the lookup.
 const MAX_TRIES: usize = 1000;
 
-/// Calls openat2(2), and repeats it if the kernel gives up because a file was renamed during the lookup. The number of
+/// Calls openat2(2), and retries if the kernel gives up because a file was renamed during the lookup. The number of
 /// retries is limited, because a container could rename files forever.
 ///
 /// # Errors

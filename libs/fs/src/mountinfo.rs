@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
-/// The list of this process's mount namespace.
+/// The mount list of this process's mount namespace.
 pub const OF_PROCESS: &str = "/proc/self/mountinfo";
 
 /// One mount of the list.
@@ -21,13 +21,13 @@ pub struct MountLine<'a> {
     options: &'a [u8],
 }
 
-/// The mounts of a list, in its order. Skips lines of another form.
+/// Parses a mount list in order, skipping malformed lines.
 pub fn parse(list: &[u8]) -> impl DoubleEndedIterator<Item = MountLine<'_>> {
     list.split(|byte| *byte == b'\n').filter_map(MountLine::parse)
 }
 
 impl<'a> MountLine<'a> {
-    /// Parses a line without its newline. `None` if the line has another form.
+    /// Parses a line without its newline. `None` if the line is malformed.
     #[must_use]
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let mut fields = line.split(|byte| *byte == b' ');
@@ -47,13 +47,13 @@ impl<'a> MountLine<'a> {
         unescape(self.root)
     }
 
-    /// The mount point, as a path without links.
+    /// The mount point, as a path without symlinks.
     #[must_use]
     pub fn point(&self) -> PathBuf {
         unescape(self.point)
     }
 
-    /// Whether the file system has this option. The controllers of a cgroup hierarchy of version 1 are options.
+    /// Whether the file system has this option. cgroup v1 controllers appear as options.
     #[must_use]
     pub fn has_option(&self, name: &str) -> bool {
         self.options.split(|byte| *byte == b',').any(|option| option == name.as_bytes())
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// A path of bytes that look like other parts of a line, and its form in the list.
+    /// A random path made of bytes that resemble mountinfo syntax, and its escaped form.
     fn random_path(random: &mut Rng) -> (Vec<u8>, Vec<u8>) {
         const PIECES: [&[u8]; 10] = [b"/", b" ", b"\t", b"\n", b"\\", b"040", b" - ", b" shared:1", b"\xff", b"a"];
         let pieces = (0..random.usize(..8)).map(|_| PIECES[random.usize(..PIECES.len())]);

@@ -1,7 +1,7 @@
-//! Removes directory trees that containers and images have made. A tree can have any depth and any number of files.
+//! Removes directory trees that containers and images have created. A tree can have any depth and any number of files.
 //!
 //! `remove_dir_all` of the standard library is recursive and keeps a descriptor open for each level. A container can
-//! easily make a tree of some thousand levels. Removing it in that way would use up the agent's stack or its
+//! easily create a tree thousands of levels deep. Removing it in that way would use up the node agent's stack or its
 //! descriptors, and the agent would die. So would every restarted agent that tries again.
 
 use std::ffi::{CStr, CString, OsStr};
@@ -68,9 +68,9 @@ pub fn content(top: &OwnedFd) -> io::Result<()> {
     Remover { top: top.as_fd(), moved: 0, unmounts: false }.empty_top(top)
 }
 
-/// Unmounts the uppermost mount on an entry of `dir`, with the mounts below it.
+/// Unmounts the topmost mount on an entry of `dir`, with the mounts below it.
 fn unmount(dir: &OwnedFd, name: &CStr) -> nix::Result<()> {
-    // The path begins at the descriptor, so a link that replaces a directory above cannot redirect it.
+    // The path begins at the descriptor, so replacing a parent directory with a symlink cannot redirect it.
     let path =
         Path::new("/proc/thread-self/fd").join(dir.as_raw_fd().to_string()).join(OsStr::from_bytes(name.to_bytes()));
     match umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
@@ -145,7 +145,7 @@ impl Remover<'_> {
         loop {
             match self.unlink(parent, name, UnlinkatFlags::RemoveDir) {
                 Err(Errno::ENOTEMPTY | Errno::EEXIST) if depth < MAX_DEPTH => match open_child(parent.as_fd(), name) {
-                    // Another thread removes the same directory and was faster.
+                    // Another thread removed the directory first.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                     dir => {
                         self.empty(&dir?, depth + 1)?;
@@ -220,7 +220,7 @@ mod tests {
         }
 
         let part = top.join("part");
-        // The other thread may already have removed the directory, so any result is right.
+        // The other thread may already have removed the directory, so any result is acceptable.
         let other = std::thread::spawn(move || drop(tree(&part)));
         tree(&top).expect("removed");
         other.join().expect("it does not die of it");

@@ -1,4 +1,4 @@
-//! Replaces a file in one step, so that no reader sees half of it.
+//! Replaces files atomically, so that readers never see partial content.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -19,7 +19,7 @@ pub enum ReadableBy {
     Group(u32),
 }
 
-/// The parts of a replacement that are on the disk when the call returns. Each part costs one fsync(2).
+/// What is durable when the call returns. Each level costs one more fsync(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fsync {
     /// After a power loss the file may be old, new or empty.
@@ -39,7 +39,7 @@ pub fn replace(path: &Path, temp_path: &Path, bytes: &[u8], readers: ReadableBy,
     replace_and_keep_open(path, temp_path, bytes, readers, fsync).map(drop)
 }
 
-/// Like [`replace`], and returns the new file. Further writes append to it.
+/// Like [`replace`], and returns the new file. Subsequent writes append to it.
 ///
 /// # Errors
 /// As [`replace`].

@@ -1,35 +1,35 @@
-//! Names, keys and annotations of the Secrets and ConfigMaps that hold the gateway's TLS certificates. All of them are
-//! in the namespace [`crate::NAMESPACE`].
+//! Names, keys and annotations of the Secrets and ConfigMaps that hold the TLS certificates of the gateway (minipod's
+//! ingress proxy). All of them are in the namespace [`crate::NAMESPACE`].
 
 use ring::digest::{SHA256, digest};
 
 /// The name prefix of Secrets that hold a cluster-managed certificate.
 pub const SECRET_PREFIX: &str = "minipod-gateway-tls-";
-/// The key of a Secret's data with the certificate and its issuers, as PEM.
+/// Secret data key: the certificate chain, as PEM.
 pub const CHAIN_KEY: &str = "tls.crt";
-/// The key of a Secret's data with the private key, as PEM.
+/// Secret data key: the private key, as PEM.
 pub const PRIVATE_KEY: &str = "tls.key";
-/// The key of a Secret's data with the JSON of a `Row::Challenge`. It exists only during an ACME order.
+/// Secret data key: the JSON of a `Row::Challenge`. It exists only during an ACME order.
 pub const CHALLENGE_KEY: &str = "challenge";
-/// The annotation of a Secret with its host. It is empty for the default certificate.
+/// Secret annotation: the host name; empty for the default certificate.
 pub const HOST_ANNOTATION: &str = "minipod.dev/host";
-/// The annotation of a Secret with one sentence on its certificate.
+/// Secret annotation: a one-sentence summary of the certificate's state.
 pub const STATE_ANNOTATION: &str = "minipod.dev/certificate-state";
-/// The annotation of a Secret The reason why the host lacks a better certificate. It exists only after a failure.
+/// Secret annotation: why the host did not get a better certificate. Present only after a failure.
 pub const PROBLEM_ANNOTATION: &str = "minipod.dev/certificate-problem";
-/// The annotation with which `minictl gateway renew` asks for a new certificate. The next attempt removes it.
+/// The annotation with which `minictl gateway renew` requests a new certificate. The next attempt removes it.
 pub const RENEW_ANNOTATION: &str = "minipod.dev/renew";
-/// The Secret with the administrator's credentials for the CA and for the DNS.
+/// The Secret with the administrator's credentials for the ACME CA and the DNS provider.
 pub const CREDENTIALS: &str = "minipod-gateway-acme";
-/// The ConfigMap with the certificate of the CA for browsers.
+/// The ConfigMap with the CA certificate for browsers to trust.
 pub const CA_CONFIG_MAP: &str = "minipod-gateway-ca";
 /// The key of [`CA_CONFIG_MAP`] with the certificate, as PEM.
 pub const CA_KEY: &str = "ca.crt";
 
-/// The number of a host's characters that its Secret's name shows.
+/// How many characters of a host name appear in its Secret's name.
 const SHOWN: usize = 40;
 
-/// The name of the Secret with the cluster's certificate for a host. The host "" stands for the default certificate.
+/// The name of the Secret with the cluster's certificate for a host. An empty host means the default certificate.
 #[must_use]
 pub fn secret_name(host: &str) -> String {
     if host.is_empty() {

@@ -1,4 +1,4 @@
-//! Decides which Ingresses the gateway serves, and at which addresses.
+//! Decides which Ingresses the gateway (minipod's ingress proxy) serves, and on which addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,7 +50,7 @@ impl Classes {
         if controller == CONTROLLER {
             self.ours.insert(name.to_owned());
             self.own_defaults.extend(is_default.then(|| name.to_owned()));
-            // A typing error must not make a site public.
+            // A typo must not expose an internal host.
             let addresses = annotations.get(ADDRESSES).map(|text| parse_addresses(text).unwrap_or_default());
             self.internal.extend(addresses.map(|addresses| (name.to_owned(), addresses)));
         } else {
@@ -64,8 +64,8 @@ impl Classes {
         class.map_or(!self.own_defaults.is_empty() && !self.has_other_default, |class| self.ours.contains(class))
     }
 
-    /// The internal class of an Ingress that names this class; `None`: the Ingress is public. Among several default
-    /// classes, an internal one counts.
+    /// The internal class that applies to an Ingress with this class name; `None` if the Ingress is public. If there
+    /// are several default classes, an internal one wins.
     #[must_use]
     pub fn internal(&self, class: Option<&str>) -> Option<&str> {
         let find = |name: &str| self.internal.get_key_value(name).map(|(name, _)| name.as_str());

@@ -14,11 +14,11 @@ use crate::matching::pattern;
 pub struct Conditions {
     /// Its method.
     pub method: Option<String>,
-    /// Whether it must be a call of gRPC.
+    /// Whether it must be a gRPC call.
     pub is_grpc: bool,
-    /// By the header's name in lower case.
+    /// Keyed by lower-case header name.
     pub headers: Vec<(String, ValueMatch)>,
-    /// By the parameter's name. Only the first value of a parameter counts.
+    /// Keyed by parameter name. Only the first value of a parameter counts.
     pub query: Vec<(String, ValueMatch)>,
 }
 
@@ -26,7 +26,7 @@ pub struct Conditions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ValueMatch {
-    /// This text.
+    /// An exact string.
     Exact(String),
     /// A [`pattern`].
     Pattern(String),
@@ -41,12 +41,12 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// The query without its `?`.
     pub query: &'a str,
-    /// Returns all values of a header, with commas between them.
+    /// Returns all values of a header, joined with commas.
     pub header: &'a dyn Fn(&str) -> Option<Cow<'a, str>>,
 }
 
 impl<'a> Request<'a> {
-    /// A request with the method GET, and without a query and headers.
+    /// A GET request with no query or headers.
     #[must_use]
     pub fn get(path: &'a str) -> Request<'a> {
         Request { method: "GET", path, query: "", header: &|_| None }

@@ -1,5 +1,5 @@
-//! The control protocol between a node agent and its gateway process. The agent connects to a Unix socket, sends one
-//! query as a line of JSON, and reads the response until the gateway closes the connection.
+//! The control protocol between a node agent and its gateway process (the node's ingress proxy). The agent connects to
+//! a Unix socket, sends one query as a line of JSON, and reads the response until the gateway closes the connection.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum GatewayQuery {
-    /// The response is text in the format of Prometheus.
+    /// Returns metrics in the Prometheus text format.
     Metrics,
     /// Returns the new lines for the access log file. Each line is returned once.
     LogLines,
@@ -19,8 +19,7 @@ pub enum GatewayQuery {
     AccessLog {
         /// `NAMESPACE/NAME` of an Ingress.
         source: String,
-        /// The cursor of an earlier response. With an empty one, or one of another process, the response has all
-        /// entries.
+        /// The cursor from an earlier response. An empty cursor, or one from another process, returns all entries.
         cursor: String,
     },
 }
@@ -29,7 +28,7 @@ pub enum GatewayQuery {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLog {
-    /// In the order in which the responses have begun.
+    /// Ordered by response start time.
     pub entries: Vec<AccessLogEntry>,
     /// The cursor for the next query.
     pub cursor: String,
@@ -39,26 +38,26 @@ pub struct AccessLog {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLogEntry {
-    /// The time at which the response has begun, in milliseconds since 1970.
+    /// When the response started, in milliseconds since 1970.
     pub time_ms: u64,
     /// The node of the gateway. The API server fills it in.
     pub node: String,
-    /// The client's address. Behind a trusted proxy it is the one that the proxy names.
+    /// The client's address. Behind a trusted proxy it is the one that the proxy reports.
     pub client: Option<IpAddr>,
     /// The method.
     pub method: String,
     /// The host, without a port.
     pub host: String,
-    /// The path, cut at 200 bytes. The query is left out, because it often has tokens.
+    /// The path, truncated to 200 bytes. The query is left out, because it often contains tokens.
     pub path: String,
     /// The status of the response.
     pub status: u16,
     /// The time from the request headers to the response headers, in microseconds.
     pub duration_us: u64,
-    /// The endpoint that has responded; empty if the gateway has responded itself.
+    /// The endpoint that responded; empty if the gateway generated the response.
     pub endpoint: String,
-    /// Why the gateway has responded itself.
+    /// Why the gateway generated the response itself.
     pub reason: String,
-    /// The header `X-Request-ID` that the backend has got.
+    /// The `X-Request-ID` header sent to the backend.
     pub request_id: String,
 }

@@ -1,5 +1,5 @@
 //! Gateway API names, and how a request is routed through a Gateway: from its port to a listener, and from there to the
-//! listener's sites (virtual hosts).
+//! listener's sites (virtual hosts). In lower case, *gateway* means minipod's ingress proxy, which implements Gateways.
 
 use std::{borrow::Cow, fmt, ops::Range};
 
@@ -61,7 +61,7 @@ impl ApiKind {
         self.names().1
     }
 
-    /// The kind for its name or its plural, in upper or lower case, and with or without the group.
+    /// Parses a kind's name or plural, ignoring case. The group is optional.
     #[must_use]
     pub fn parse(word: &str) -> Option<ApiKind> {
         let word = word.strip_suffix(GROUP).and_then(|word| word.strip_suffix('.')).unwrap_or(word);
@@ -89,13 +89,13 @@ pub struct Source {
 }
 
 impl Source {
-    /// Names an object.
+    /// Identifies an object.
     #[must_use]
     pub fn new(kind: ApiKind, namespace: &str, name: &str) -> Source {
         Source { kind, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
-    /// Reads the text of a source; `None` for the key of an Ingress.
+    /// Parses the string form; `None` for an Ingress key.
     #[must_use]
     pub fn parse(text: &str) -> Option<Source> {
         let (namespace, rest) = text.split_once('/')?;
@@ -103,7 +103,7 @@ impl Source {
         Some(Source::new(ApiKind::parse(kind)?, namespace, name))
     }
 
-    /// The object with this key among the custom resources of the datastore.
+    /// Parses a custom resource's datastore key.
     #[must_use]
     pub fn of_stored_key(key: &str) -> Option<Source> {
         let (plural, rest) = key.strip_prefix(GROUP)?.strip_prefix('/')?.split_once('/')?;
@@ -117,7 +117,7 @@ impl Source {
         if self.namespace.is_empty() { self.name.clone() } else { format!("{}/{}", self.namespace, self.name) }
     }
 
-    /// The opposite of [`Source::of_stored_key`].
+    /// The inverse of [`Source::of_stored_key`].
     #[must_use]
     pub fn stored_key(&self) -> String {
         format!("{GROUP}/{}/{}", self.kind.plural(), self.key())
@@ -174,13 +174,13 @@ pub enum Mode {
 }
 
 impl Port {
-    /// The rest of the row's key.
+    /// The port's routing table key, without its prefix.
     #[must_use]
     pub fn name_of(gateway: &str, number: u16) -> String {
         format!("{gateway}:{number}")
     }
 
-    /// Whether clients begin with TLS.
+    /// Whether connections start with a TLS handshake.
     #[must_use]
     pub fn has_tls(&self) -> bool {
         self.listeners.iter().any(|listener| listener.mode != Mode::Http)

@@ -35,7 +35,7 @@ pub mod table;
 pub const CONTROLLER: &str = "minipod.dev/gateway";
 /// The name of the built-in IngressClass and GatewayClass.
 pub const CLASS: &str = "minipod";
-/// The namespace of the gateway's settings and certificates. NetworkPolicies see the gateway as a pod of it.
+/// The namespace of the gateway's settings and certificates. NetworkPolicies see the gateway as a pod in it.
 pub const NAMESPACE: &str = "kube-system";
 /// The key of the pod label by which NetworkPolicies select the gateway.
 pub const POD_LABEL_KEY: &str = "app.kubernetes.io/name";
@@ -47,7 +47,7 @@ pub const SETTINGS: &str = "minipod-gateway";
 pub const HOSTS: &str = "minipod-gateway-hosts";
 /// The ConfigMap in [`NAMESPACE`] that maps each Gateway port to a port inside the gateway's network namespace.
 pub const PORTS: &str = "minipod-gateway-ports";
-/// The port of a node for HTTP.
+/// The nodes' HTTP port.
 pub const HTTP_PORT: u16 = 80;
-/// The port of a node for HTTPS.
+/// The nodes' HTTPS port.
 pub const HTTPS_PORT: u16 = 443;

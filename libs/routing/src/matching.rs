@@ -1,4 +1,5 @@
-//! Request matching in the gateway: finds the site (virtual host) for a host name, and the route for a path.
+//! Request matching in the gateway (minipod's ingress proxy): finds the site (virtual host) for a host name, and the
+//! route for a path. A route's `guards` are its access rules.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -13,7 +14,7 @@ use crate::{
 /// Memory limit for one compiled regex, and separately for its match cache.
 const PATTERN_BYTES: usize = 256 << 10;
 
-/// The name in a header `Host`: without the port and a last dot, in lower case.
+/// The host name in a `Host` header, lower-cased and without its port or trailing dot.
 #[must_use]
 pub fn host_name(authority: &str) -> Cow<'_, str> {
     let name = match authority.rsplit_once(':') {
@@ -24,7 +25,7 @@ pub fn host_name(authority: &str) -> Cow<'_, str> {
     if name.bytes().any(|byte| byte.is_ascii_uppercase()) { name.to_ascii_lowercase().into() } else { name.into() }
 }
 
-/// The site for a [host name](host_name): its own, else that of its wildcard, else the one without a host.
+/// The site for a [host name](host_name): an exact match, else a wildcard match, else the default site.
 pub fn site_for<T>(host: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
     let wildcard = || host.split_once('.').and_then(|(_, parent)| find(&format!("*.{parent}")));
     find(host).or_else(wildcard).or_else(|| find(""))
@@ -38,22 +39,22 @@ pub fn pattern(text: &str) -> Result<Regex, regex::Error> {
     let build = |text: &str| {
         RegexBuilder::new(text).case_insensitive(true).size_limit(PATTERN_BYTES).dfa_size_limit(PATTERN_BYTES).build()
     };
-    // The first call refuses a string such as `a)|(b`, which would escape from the anchor.
+    // The first call rejects a string such as `a)|(b`, which would escape from the anchor.
     build(text)?;
     build(&format!("^(?:{text})"))
 }
 
-/// Finds the first route of a site that matches a request. The time grows with the site's patterns and with the routes
-/// that match the path, and not with its other routes.
+/// Finds the first route of a site that matches a request. The cost depends only on the site's regex routes and on the
+/// routes that match the path.
 #[derive(Debug, Default)]
 pub struct Matcher {
     exact: HashMap<String, Vec<usize>>,
-    /// By the prefix without its last slash.
+    /// Keyed by prefix, without the trailing slash.
     prefixes: HashMap<String, Vec<usize>>,
     longest_prefix: usize,
-    /// In the order of the routes.
+    /// In route order.
     patterns: Vec<(usize, Regex)>,
-    /// By the position of their route.
+    /// Keyed by route index.
     conditions: HashMap<usize, CompiledConditions>,
     /// For each route, whether it denies some clients.
     is_restricted: Vec<bool>,
@@ -70,7 +71,8 @@ pub enum RouteMatch {
     Route(usize),
     /// No route matches.
     None,
-    /// A [lenient backend](lenient_reading) would read the path as one of another route, which has an access rule.
+    /// A [lenient backend](lenient_reading) would interpret the path as belonging to another route, which has an access
+    /// rule.
     Ambiguous,
 }
 
@@ -142,13 +144,13 @@ impl Matcher {
         let Ok(decoded) = decode_unreserved(sent) else { return false };
         // An external auth server evaluates the normalized path, while a backend may leave the letters encoded.
         let could_mislead_server = self.uses_external_auth[index] && decoded.len() != sent.len();
-        // Parsers of URLs take the first segment of `//a/admin` for a host.
+        // URL parsers treat the first segment of `//a/admin` as a host.
         let could_leave = has_dots(sent) || sent.starts_with("//") || could_mislead_server;
         !could_leave && [sent, &decoded].into_iter().all(|reading| self.first(reading, request) == Some(index))
     }
 
-    /// The path for the backend: `target` with the groups of the route's pattern in place of `$1` to `$9`. The caller
-    /// must normalise the result, because the groups are the client's text.
+    /// The path for the backend: `target` with the route's capture groups in place of `$1` to `$9`. The caller must
+    /// normalise the result, because the groups contain client input.
     #[must_use]
     pub fn rewrite(&self, index: usize, path: &str, target: &str) -> String {
         let position = self.patterns.binary_search_by_key(&index, |(index, _)| *index);

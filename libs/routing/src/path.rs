@@ -1,6 +1,6 @@
-//! URL path normalization. The gateway matches routes against the normalized path and also forwards it to the backend,
-//! unless the client's original is [safe](crate::matching::Matcher::may_keep). A backend therefore cannot interpret
-//! `/admin/../open` as a path that the access rules of `/admin` have not seen.
+//! URL path normalization. The gateway (minipod's ingress proxy) matches routes against the normalized path and also
+//! forwards it to the backend, unless the client's original is [safe](crate::matching::Matcher::may_keep). A backend
+//! therefore cannot interpret `/admin/../open` as a path that the access rules of `/admin` have not seen.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use std::borrow::Cow;
 pub enum PathError {
     /// It does not begin with a slash.
     Relative,
-    /// A `%` lacks its two hexadecimal digits, or stands for the byte 0.
+    /// A `%` lacks its two hexadecimal digits, or encodes a NUL byte.
     Escape,
     /// Some backends would find a segment `.` or `..` in it, and others would not: `/a%2F..%2Fb`, `/a\..\b`, `/..;/b`.
     HiddenDots,
@@ -39,7 +39,7 @@ pub fn normalise(path: &str) -> Result<Cow<'_, str>, PathError> {
     }
 }
 
-/// Like [`normalise`], for a caller that decides about hidden dots when it knows the route.
+/// Like [`normalise`], for a caller that handles hidden dot segments itself once it knows the route.
 ///
 /// # Errors
 /// [`PathError::Relative`] and [`PathError::Escape`].
@@ -61,8 +61,8 @@ pub fn has_dots(path: &str) -> bool {
     split_loosely(&decoded).split('/').any(|segment| segment == "." || segment == "..")
 }
 
-/// A normal path as the most lenient backends read it: `%2F`, `%5C` and a backslash separate segments, and `;` begins
-/// the parameters of a segment. `None` if that is the same path.
+/// A normalized path as the most lenient backends read it: `%2F`, `%5C` and a backslash separate segments, and `;`
+/// begins the parameters of a segment. `None` if that is the same path.
 #[must_use]
 pub fn lenient_reading(normal: &str) -> Option<String> {
     if !normal.bytes().any(|byte| matches!(byte, b'%' | b'\\' | b';')) {
@@ -127,7 +127,7 @@ pub(crate) fn decode_unreserved(path: &str) -> Result<String, PathError> {
     Ok(decoded)
 }
 
-/// Merges slashes, and resolves `.` and `..`. A path that names a directory keeps its last slash.
+/// Merges slashes, and resolves `.` and `..`. A directory path keeps its trailing slash.
 fn resolve(path: &str) -> String {
     let mut segments = Vec::new();
     for segment in path.split('/') {

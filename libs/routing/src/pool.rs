@@ -14,15 +14,15 @@ use ipnet::Ipv4Net;
 pub const CONFIG_MAP: &str = "minipod-addresses";
 /// The key with the addresses for LoadBalancers, see [`parse_addresses`].
 pub const POOL: &str = "pool";
-/// The key with the gateway's address.
+/// The key with the address of the gateway, minipod's ingress proxy.
 pub const GATEWAY: &str = "gateway";
 /// The key with the gateway's additional addresses, for internal IngressClasses.
 pub const CLASSES: &str = "classes";
-/// The key with the grants to share an address: entries `ADDRESS=NAMESPACE` with commas between them.
+/// The key that grants namespaces permission to share an address: comma-separated `ADDRESS=NAMESPACE` entries.
 pub const SHARE: &str = "share";
 /// The key with the API's address.
 pub const API: &str = "api";
-/// The key with the time since which the cluster has a pool, in seconds since 1970.
+/// The key with the time when the cluster's pool was set up, in seconds since 1970.
 pub const SINCE: &str = "pool-since";
 /// Maximum number of addresses in a pool. All of them fit into one node heartbeat.
 pub const MAX_ADDRESSES: usize = 256;
@@ -50,9 +50,9 @@ pub struct Pool {
     /// The keys of those LoadBalancers, if an annotation of the ConfigMap lists them. The list then replaces the
     /// timestamp comparison.
     pub older: Option<BTreeSet<String>>,
-    /// The address of each Service that has one, by the Service's key.
+    /// The assigned addresses, by Service key.
     pub given: BTreeMap<String, Ipv4Addr>,
-    /// The mistakes in the ConfigMap.
+    /// The errors in the ConfigMap.
     pub problems: Vec<String>,
 }
 
@@ -119,19 +119,19 @@ impl Pool {
         result
     }
 
-    /// Whether the administrator has named this address for any purpose.
+    /// Whether the administrator has configured this address for any purpose.
     #[must_use]
     pub fn contains(&self, address: Ipv4Addr) -> bool {
         self.addresses.contains(&address) || self.is_of_gateway(address) || self.api == Some(address)
     }
 
-    /// Whether the gateway has this address, for public or for internal sites.
+    /// Whether the gateway has this address, for public or internal hosts.
     #[must_use]
     pub fn is_of_gateway(&self, address: Ipv4Addr) -> bool {
         self.gateway == Some(address) || self.classes.contains(&address)
     }
 
-    /// Whether [`SHARE`] names this address with the namespace of the Service with this key.
+    /// Whether [`SHARE`] grants this address to the given Service's namespace.
     #[must_use]
     pub fn is_granted(&self, address: Ipv4Addr, service: &str) -> bool {
         let namespace = service.split('/').next().unwrap_or_default();
@@ -144,7 +144,7 @@ impl Pool {
         self.given.get(service).copied()
     }
 
-    /// The number of addresses that no Service has.
+    /// The number of unassigned addresses.
     #[must_use]
     pub fn count_free(&self) -> usize {
         self.addresses.difference(&self.given.values().copied().collect()).count()
@@ -163,7 +163,7 @@ fn parse_of_classes(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
     }
 }
 
-/// Reads one address that a machine may have.
+/// Parses one address that is valid for a host.
 ///
 /// # Errors
 /// A message with the input and the expected format.
@@ -177,7 +177,8 @@ pub fn parse_address(text: &str) -> Result<Ipv4Addr, String> {
     Ok(address)
 }
 
-/// Reads addresses and ranges, such as `192.0.2.7, 192.0.2.10-192.0.2.20, 192.0.2.64/28`. Lines separate them too.
+/// Parses addresses and ranges, such as `192.0.2.7, 192.0.2.10-192.0.2.20, 192.0.2.64/28`. Newlines also separate
+/// entries.
 ///
 /// # Errors
 /// A message with the input and the expected format.

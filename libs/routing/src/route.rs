@@ -1,4 +1,4 @@
-//! One route of a site (virtual host) in the gateway's routing table.
+//! One route of a site (virtual host) in the routing table of the gateway, minipod's ingress proxy.
 //!
 //! The gateway evaluates a route in this order: destination address, HTTPS redirect, source ranges, rate and connection
 //! limits, CORS preflight, basic authentication, external authentication, body size, and finally the action.
@@ -13,9 +13,9 @@ use crate::{conditions::Conditions, table::Range};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Route {
-    /// `NAMESPACE/NAME` of the Ingress, or the text of a [`Source`](crate::gateway_api::Source).
+    /// `NAMESPACE/NAME` of the Ingress, or the string form of a [`Source`](crate::gateway_api::Source).
     pub source: String,
-    /// The paths that the route gets.
+    /// The paths that the route matches.
     pub path: PathMatch,
     /// Additional match conditions.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,19 +26,19 @@ pub struct Route {
     pub guards: AccessRules,
     /// The CORS settings.
     pub cors: Option<Cors>,
-    /// The changes of headers that an Ingress asks for.
+    /// The header edits that an Ingress specifies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Box<Headers>>,
     /// The action for a request that has passed the access rules.
     pub action: Action,
 }
 
-/// Changes of headers, with [variables](VARIABLES) in their values. An empty value is not sent. A gateway skips
-/// hop-by-hop headers, and `Content-Length`.
+/// Header edits, with [variables](VARIABLES) in their values. An empty value is not sent. A gateway skips hop-by-hop
+/// headers, and `Content-Length`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Headers {
-    /// The changes of a request that has passed the access rules.
+    /// Changes to a request that has passed the access rules.
     pub request: Vec<HeaderEdit>,
     /// Changes to every response, including those that the gateway generates.
     pub answer: Vec<HeaderEdit>,
@@ -79,13 +79,13 @@ pub enum Action {
     Relocate(Box<Relocation>),
     /// One of these actions is chosen at random, by weight.
     Split(Vec<WeightedAction>),
-    /// The action, with changes of the headers.
+    /// An action combined with header edits.
     Edit(Box<ActionWithHeaderEdits>),
     /// The gateway responds with an error, because the route lacks a valid backend or filter.
     Fail {
         /// The status.
         status: u16,
-        /// The text for `minictl why`. No client gets it.
+        /// The explanation for `minictl why`. It is never sent to clients.
         cause: String,
     },
     /// The gateway responds with 503, because the route is not safe to serve. `minictl why` has the reason.
@@ -94,7 +94,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// All backend forwardings that the action can result in.
+    /// All proxy targets that the action can lead to.
     #[must_use]
     pub fn forwards(&self) -> Vec<&Forward> {
         match self {
@@ -116,19 +116,19 @@ pub struct WeightedAction {
     pub action: Action,
 }
 
-/// An action with changes of the headers.
+/// An action combined with header edits.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ActionWithHeaderEdits {
-    /// The changes of the request, in their order.
+    /// Request header edits, applied in order.
     pub request: Vec<HeaderEdit>,
-    /// The changes of the response.
+    /// Response header edits.
     pub answer: Vec<HeaderEdit>,
     /// The action.
     pub action: Action,
 }
 
-/// A change of a header. The first text is its name.
+/// A header edit. The first string is the header name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum HeaderEdit {
@@ -140,7 +140,7 @@ pub enum HeaderEdit {
     Remove(String),
 }
 
-/// The parts of a URL that a redirect replaces. The query stays.
+/// The parts of a URL that a redirect replaces. The query is preserved.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Relocation {
@@ -150,23 +150,23 @@ pub struct Relocation {
     pub is_https: Option<bool>,
     /// The host.
     pub host: Option<String>,
-    /// `None`: the usual port of the new scheme. Without a new scheme it is the listener's port.
+    /// `None`: the default port of the new scheme. Without a new scheme it is the listener's port.
     pub port: Option<u16>,
     /// The path.
     pub path: Option<NewPath>,
 }
 
-/// A replacement for a path, or for its start.
+/// A replacement for a path, or for its prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum NewPath {
     /// The whole path.
     Full(String),
-    /// The first segments. Their number is certain, while their length depends on the client's escapes.
+    /// The leading segments. They are counted, because their byte length depends on how the client escaped them.
     Prefix {
         /// The number of segments to replace.
         segments: usize,
-        /// The new start.
+        /// The new prefix.
         with: String,
     },
 }
@@ -187,7 +187,7 @@ impl NewPath {
 }
 
 /// The variables in a redirect's location, in [`Headers`] and in an [`ExternalAuth`]. They mean the same as in
-/// ingress-nginx. No name begins with another one.
+/// ingress-nginx. No name is a prefix of another.
 pub const VARIABLES: [&str; 21] = [
     "$args",
     "$best_http_host",
@@ -211,10 +211,10 @@ pub const VARIABLES: [&str; 21] = [
     "$uri",
     LITERAL_DOLLAR,
 ];
-/// The variable that stands for `$` itself.
+/// The variable that expands to a literal `$`.
 pub const LITERAL_DOLLAR: &str = "${literal_dollar}";
 
-/// How a request goes to a backend.
+/// How a request is proxied to a backend.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Forward {
@@ -222,7 +222,7 @@ pub struct Forward {
     pub backend: String,
     /// The protocol that its endpoints speak.
     pub protocol: Protocol,
-    /// The new path. `$1` to `$9` stand for the groups of a [`PathMatch::Pattern`]. The query stays.
+    /// The new path. `$1` to `$9` expand to the capture groups of a [`PathMatch::Pattern`]. The query is preserved.
     pub rewrite: Option<String>,
     /// The header `X-Forwarded-Prefix`, with `$1` to `$9` as in `rewrite`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -245,7 +245,7 @@ pub struct Forward {
     pub send_timeout_ms: Option<u64>,
     /// The session affinity cookie.
     pub sticky: Option<StickyCookie>,
-    /// Requests that agree in these parts go to the same endpoint, unless their cookie names one.
+    /// Requests with equal values for these parts go to the same endpoint, unless an affinity cookie selects one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hash_by: Vec<RequestPart>,
     /// Another backend for some of the requests.
@@ -258,7 +258,7 @@ pub struct Forward {
 pub enum RequestPart {
     /// One of the [`VARIABLES`].
     Variable(String),
-    /// A parameter of the query, in upper or lower case.
+    /// A query parameter, matched case-insensitively.
     Parameter(String),
     /// A header, as the backend gets it.
     Header(String),
@@ -281,7 +281,7 @@ pub enum Protocol {
     H2,
 }
 
-/// A cookie that names an endpoint without showing its address.
+/// A cookie that identifies an endpoint without revealing its address.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StickyCookie {
@@ -295,8 +295,8 @@ pub struct StickyCookie {
     pub same_site: Option<String>,
 }
 
-/// Another backend for some requests. The header decides first, then the cookie, then the weight. The values `always`
-/// and `never` of the header and of the cookie decide.
+/// An alternative backend for some requests. The header takes precedence, then the cookie, then the weight. The header
+/// and cookie apply only if their value is `always` or `never`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Canary {
@@ -306,7 +306,7 @@ pub struct Canary {
     pub backend: String,
     /// The name of the header.
     pub header: Option<String>,
-    /// If set, only this value of the header decides, and it chooses the canary.
+    /// If set, this header value selects the canary, and all other values are ignored.
     pub header_value: Option<String>,
     /// The name of the cookie.
     pub cookie: Option<String>,
@@ -330,14 +330,14 @@ pub struct AccessRules {
     pub denied: Vec<Range>,
     /// The limit for one client at one gateway. The routes of an Ingress share it.
     pub rate: Option<RateLimit>,
-    /// The limit for the open requests of one client at one gateway. The routes of an Ingress share it.
+    /// The concurrent request limit for one client at one gateway. The routes of an Ingress share it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<ConnectionLimit>,
     /// Requires a user name and password.
     pub basic: Option<BasicAuth>,
     /// Delegates the decision to an external auth server.
     pub external: Option<ExternalAuth>,
-    /// Whether a request passes with one of `allowed`, `basic` and `external`. `denied` and the limits always hold.
+    /// Whether satisfying any one of `allowed`, `basic` and `external` is enough. `denied` and the limits always apply.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_any_enough: bool,
 }
@@ -346,9 +346,9 @@ pub struct AccessRules {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct RateLimit {
-    /// The requests in a minute.
+    /// Requests per minute.
     pub per_minute: u32,
-    /// The requests that may come at once.
+    /// The burst size.
     pub burst: u32,
     /// The clients without a limit.
     pub exempt: Vec<Range>,
@@ -358,7 +358,7 @@ pub struct RateLimit {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct ConnectionLimit {
-    /// The requests that may be open at once.
+    /// The maximum number of concurrent requests.
     pub limit: u32,
     /// The clients without a limit.
     pub exempt: Vec<Range>,
@@ -390,13 +390,13 @@ pub struct ExternalAuth {
     pub host: String,
     /// The path and the query of the auth request, with [variables](VARIABLES).
     pub path: String,
-    /// The headers of its response that the route's backend gets. The client's headers of these names are removed. An
-    /// entry `NAME=SOURCE` gives the header `SOURCE` another name.
+    /// Auth response headers to forward to the route's backend. Client headers with these names are removed. An entry
+    /// `NAME=SOURCE` renames the header `SOURCE`.
     pub response_headers: Vec<String>,
-    /// If set, 401 becomes a redirect to this URL, with [variables](VARIABLES). A URL without the parameter `rd` gets
-    /// the request's URL in it.
+    /// If set, 401 becomes a redirect to this URL, with [variables](VARIABLES). The original URL is added as the `rd`
+    /// parameter, unless that is already present.
     pub sign_in: Option<String>,
-    /// The parameter of `sign_in` that takes the place of `rd`.
+    /// The parameter name to use instead of `rd`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sign_in_parameter: Option<String>,
     /// The method of the auth request. `None`: GET.
@@ -411,7 +411,7 @@ pub struct ExternalAuth {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cors {
-    /// `*`, origins such as `https://a.example:8443`, or `https://*.example` for one more label.
+    /// `*`, origins such as `https://a.example:8443`, or `https://*.example` where `*` matches one label.
     pub origins: Vec<String>,
     /// The value of `Access-Control-Allow-Methods`.
     pub methods: String,
@@ -423,8 +423,8 @@ pub struct Cors {
     pub allows_credentials: bool,
     /// The value of `Access-Control-Max-Age`.
     pub max_age_s: u64,
-    /// Whether `*` has its meaning of the Gateway API. It then stands for several labels too, and the gateway responds
-    /// with the request's own origin, method and headers, so that browsers accept it with credentials.
+    /// Whether `*` has Gateway API semantics. It then matches several labels too, and the gateway responds with the
+    /// request's own origin, method and headers, so that browsers accept it with credentials.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub echoes_wildcards: bool,
 }

@@ -1,6 +1,6 @@
-//! The rows of the routing table of the gateway (minipod's ingress proxy). Each row is one line of its file: the key, a
+//! The routing table rows for the gateway (minipod's ingress proxy). Each row is one line of its file: the key, a
 //! space, and JSON. A row refers to other rows only by their keys, so a new endpoint or certificate changes one line. A
-//! *site* is a virtual host.
+//! *site* is a virtual host. A workload that *sleeps* is paused or scaled to zero while idle, and traffic *wakes* it.
 
 use std::{
     fmt,
@@ -31,15 +31,15 @@ pub enum Row {
     Port(Port),
 }
 
-/// The start of the key of a [`Site`]. The rest is its host, after the name of its listener if it has one.
+/// The key prefix of a [`Site`]. It is followed by the listener name, if any, and the host.
 pub const SITE_PREFIX: &str = "site/";
-/// The start of the key of a [`Backend`].
+/// The key prefix of a [`Backend`].
 pub const BACKEND_PREFIX: &str = "backend/";
-/// The start of the key of a [`Port`].
+/// The key prefix of a [`Port`].
 pub const PORT_PREFIX: &str = "port/";
 
 impl Row {
-    /// The key of the row. It has no space.
+    /// The row's key, which contains no spaces.
     #[must_use]
     pub fn key(&self) -> String {
         match self {
@@ -63,7 +63,7 @@ impl Row {
     /// Reads the JSON of a row.
     ///
     /// # Errors
-    /// When the row is damaged, or from a newer release with something that this release must not ignore.
+    /// When the row is corrupt, or from a newer release with something that this release must not ignore.
     pub fn from_json(json: &[u8]) -> Result<Row, serde_json::Error> {
         serde_json::from_slice(json)
     }
@@ -91,15 +91,15 @@ pub fn rows_of(file: &str) -> impl Iterator<Item = (&str, &str)> {
 pub struct Settings {
     /// The proxies whose `X-Forwarded-*` headers the gateway trusts.
     pub trusted_proxies: Vec<Range>,
-    /// The name of the certificate for a client that names no host, or a host without a certificate.
+    /// The certificate to use when a client sends no SNI, or requests a host without a certificate.
     pub default_certificate: Option<String>,
-    /// The senders whose connections must begin with a header of the PROXY protocol. No other sender may send one.
+    /// The senders whose connections must begin with a PROXY protocol header. No other sender may send one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proxy_protocol: Vec<Range>,
-    /// The addresses of the nodes that belong to other Services. The gateway closes each connection to them.
+    /// Node addresses that belong to other Services. The gateway closes each connection to them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub foreign_addresses: Vec<IpAddr>,
-    /// The ports for HTTP and HTTPS in the gateway's own network, which serve the same sites as the nodes' ports.
+    /// The ports for HTTP and HTTPS in the gateway's network namespace, which serve the same sites as the nodes' ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_ports: Option<[u16; 2]>,
     /// The format of the access log file. `None`: no such file is written.
@@ -107,7 +107,8 @@ pub struct Settings {
     pub access_log: Option<LogFormat>,
 }
 
-/// The [`Settings::service_ports`] of a cluster. They are below the inner ports of Gateways.
+/// The [`Settings::service_ports`] of a cluster. They are below the range that Gateway API listeners use in that
+/// namespace.
 pub const SERVICE_PORTS: [u16; 2] = [8_080, 8_443];
 
 /// The format of an access log line.
@@ -116,7 +117,7 @@ pub const SERVICE_PORTS: [u16; 2] = [8_080, 8_443];
 pub enum LogFormat {
     /// The format of Apache and nginx, with more fields at the end.
     Combined,
-    /// One object of JSON. It also stands for the formats of newer releases.
+    /// One JSON object per line. Also the fallback for formats from newer releases.
     #[serde(other)]
     Json,
 }
@@ -126,13 +127,13 @@ pub enum LogFormat {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Site {
-    /// A name in lower case. `*.example.org` stands for one more label. Empty: every host without a site.
+    /// A lower-case host name. In `*.example.org`, the `*` matches one label. Empty for the default site.
     pub host: String,
     /// The name of a [`Certificate`].
     pub certificate: Option<String>,
     /// The first route that matches a path gets the request.
     pub routes: Vec<Route>,
-    /// The name of the listener that has the site. `None`: the site is at the nodes' ports.
+    /// The Gateway listener that the site belongs to. `None`: the site is served on the nodes' ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listener: Option<String>,
     /// `NAMESPACE/NAME` of the Gateway whose ports 80 and 443 get the requests, instead of `routes`.
@@ -141,8 +142,8 @@ pub struct Site {
     /// The value of `Strict-Transport-Security` for the responses over TLS that have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hsts: Option<String>,
-    /// The route for whole TLS connections, whose backend terminates TLS. `routes` then get only plain HTTP. A route
-    /// with authentication lets no connection pass.
+    /// The TLS passthrough route, whose backend terminates TLS. `routes` then handle only plain HTTP. If this route
+    /// requires authentication, it rejects every connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passthrough: Option<Box<Route>>,
 }
@@ -171,9 +172,9 @@ pub const IGNORED_SOURCE_PORTS: RangeInclusive<u16> = 61_000..=65_535;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct IgnoredTraffic {
-    /// Whether that holds for all requests, because of the backend's port.
+    /// Whether all requests are ignored, because the backend's port is.
     pub is_all: bool,
-    /// Whole paths. A `*` at the end stands for any rest.
+    /// Exact paths. A trailing `*` matches any suffix.
     pub paths: Vec<String>,
     /// The clients.
     pub clients: Vec<Range>,
@@ -187,7 +188,7 @@ pub struct IgnoredTraffic {
 pub struct Wake {
     /// The Service's cluster IP and port. A connection to it wakes the workload.
     pub address: SocketAddr,
-    /// The longest time for which a request waits for an endpoint.
+    /// How long a request may wait for an endpoint.
     pub timeout_s: u32,
 }
 

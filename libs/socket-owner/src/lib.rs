@@ -30,7 +30,7 @@ pub struct ClientSocket {
     pub uid: u32,
     /// The socket's inode, as in the links `socket:[INODE]` in `/proc/PID/fd`; 0 if no process has the socket any more.
     pub inode: u32,
-    /// Id of the cgroup (version 2) of the process that made the socket. Kernels before 5.7 do not tell it.
+    /// The cgroup v2 id of the process that created the socket. Kernels before 5.7 do not report it.
     pub cgroup: Option<u64>,
 }
 
@@ -47,7 +47,7 @@ impl ClientSocket {
 /// Finds the client's socket by the two addresses of a connection. `None` if there is none in this network namespace.
 ///
 /// # Errors
-/// An error of netlink, or a response that is not understood.
+/// A netlink error, or an unexpected response.
 pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Option<ClientSocket>> {
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;

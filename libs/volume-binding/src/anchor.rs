@@ -1,5 +1,5 @@
-//! Recognizes the *anchor* of a compose project: the empty PVC that binds its services with host paths to one node.
-//! Moving it would start those services on empty directories.
+//! Recognizes the *anchor* of a Docker Compose project: the empty PVC that pins its services with host paths to one
+//! node. Moving it would start those services on empty directories.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
@@ -44,7 +44,7 @@ impl<'a> HostPathAnchor<'a> {
         node == self.node || self.copied_to() == Some(node)
     }
 
-    /// Why the PVCs stay, and how to let them move.
+    /// Explains why the PVCs cannot move, and how to allow it.
     #[must_use]
     pub fn explanation(&self) -> String {
         let namespace = self.claim.namespace();

@@ -4,8 +4,8 @@
 use minipod_api_types::{StorageClass, TypedObject, inactive};
 use minipod_proto::{claim_data::Policy, claims};
 
-/// The settings for the directories of a class with the built-in provisioner. `None` for any other class, and for a
-/// second such class that only an earlier release has written.
+/// The volume settings of a class with the built-in provisioner. `None` for any other class, and for an additional such
+/// class that an earlier release stored and no client has written since.
 #[must_use]
 pub fn directory_policy(class: &TypedObject<StorageClass>) -> Option<Policy> {
     let has_effect = class.name() == claims::CLASS || inactive::is_enforced(class.meta());

@@ -23,7 +23,7 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    /// `None` if the object has no size or no topology, and so offers nothing.
+    /// Parses the JSON-encoded object. `None` if it has no size or no topology, and so offers nothing.
     pub(crate) fn read(document: &Document) -> Option<Capacity> {
         let content = CSIStorageCapacity::of_document(document);
         Some(Capacity {

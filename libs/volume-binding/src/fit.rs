@@ -40,11 +40,12 @@ impl Host {
 pub struct VolumeChoice {
     /// The PVC, as `namespace/name`.
     pub claim: String,
-    /// A free volume. `None` if the provisioner makes one.
+    /// A free volume. `None` if the provisioner will create one.
     pub volume: Option<String>,
 }
 
-/// Whether a pod needs [`Inventory::fit`] even if all its PVCs are directories.
+/// Whether a pod needs [`Inventory::fit`] even if all its PVCs are node-local directories from the built-in
+/// provisioner.
 #[must_use]
 pub fn has_own_storage(pod: &Pod) -> bool {
     pod.spec().volumes.iter().any(|volume| volume.nfs.is_some() || volume.csi.is_some() || volume.ephemeral.is_some())
@@ -54,7 +55,7 @@ fn size(claim: &Claim) -> Option<Quantity> {
     claims::size(claim)?.parse().ok()
 }
 
-/// A volume's node affinity for users, such as `zone In [a, b] and ssd Exists []`.
+/// Formats a volume's node affinity for users, such as `zone In [a, b] and ssd Exists []`.
 fn affinity_text(volume: &Volume) -> String {
     let selector = volume.spec.node_affinity.iter().flat_map(|affinity| &affinity.required);
     let terms = selector.flat_map(|selector| &selector.node_selector_terms).map(|term| {
@@ -110,7 +111,7 @@ impl Inventory {
         self.free.iter().filter_map(|name| self.volumes.get(name)).filter(|volume| volume.is_offered_to(claim))
     }
 
-    /// The best free volume on the node, or `None` if the provisioner can make one there.
+    /// The best free volume on the node, or `None` if the provisioner can create one there.
     fn choose(&self, claim: &Claim, host: &Host, chosen: &[VolumeChoice]) -> Result<Option<&Volume>, String> {
         let is_chosen = |volume: &Volume| chosen.iter().any(|it| it.volume.as_ref() == Some(&volume.meta.name));
         let offers = self.offers(claim).filter(|it| it.allows_node(&host.name, &host.labels) && !is_chosen(it));
@@ -148,7 +149,7 @@ impl Inventory {
         Ok(None)
     }
 
-    /// A volume that is not made yet counts with the PVC's uid as its handle.
+    /// A volume that is not provisioned yet uses the PVC's uid as its handle.
     fn csi_volume(&self, claim: &Claim, volume: Option<&Volume>) -> Option<CsiVolume> {
         if let Some(volume) = volume {
             return volume.csi();

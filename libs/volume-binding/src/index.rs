@@ -1,4 +1,5 @@
 //! An index of the relations between PersistentVolumes, PVCs, VolumeAttachments and pods, which avoids full scans.
+//! Volumes and attachments arrive as JSON-encoded objects (`Document`).
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,7 @@ use minipod_proto::{
 
 use crate::volume::Volume;
 
-/// Annotation of an attachment: the driver's handle of the volume. The PersistentVolume may be deleted before the
-/// attachment.
+/// Annotation of an attachment: the driver's volume handle. The PersistentVolume may be deleted before the attachment.
 pub const HANDLE: &str = "minipod.dev/volume-handle";
 
 /// A query to the [`StorageIndex`]. Each variant says which name the query needs.
@@ -22,13 +22,14 @@ pub enum StorageQuery {
     VolumesOfClaim,
     /// The volumes with this `volumeHandle`, of any driver.
     VolumesOfHandle,
-    /// The volumes of this class that have no `claimRef` and are not inactive, ordered by [`Volume::rank`].
+    /// The volumes of this class that have no `claimRef`, except legacy ones that an earlier release stored without
+    /// effect (*inactive*), ordered by [`Volume::rank`].
     FreeVolumes,
     /// The volumes of this class whose phase is not `Bound`.
     UnboundVolumes,
-    /// The PVCs that name this volume, or whose directory it stands for.
+    /// The PVCs that refer to this volume, or whose node-local directory it represents.
     ClaimsOfVolume,
-    /// The *waiting* PVCs of this class: they name no volume, and have no directory on a node.
+    /// The *waiting* PVCs of this class: they refer to no volume, and have no directory on a node.
     WaitingClaims,
     /// The waiting PVCs that have selected this node.
     WaitingOnNode,
@@ -38,7 +39,7 @@ pub enum StorageQuery {
     PodsOnNode,
     /// The attachments with this handle in their annotation [`HANDLE`].
     AttachmentsOfHandle,
-    /// The attachments that name this volume.
+    /// The attachments that refer to this volume.
     AttachmentsOfVolume,
     /// The attachments to this node.
     AttachmentsOnNode,
@@ -48,7 +49,7 @@ pub enum StorageQuery {
 #[derive(Debug, Default)]
 pub struct StorageIndex(BTreeSet<Member>);
 
-/// The order of the fields keeps the members of a group together.
+/// An index entry. The field order keeps the results of one query (a *group*) together.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Member {
     group: StorageQuery,
@@ -69,7 +70,7 @@ impl StorageIndex {
     pub const KINDS: [Kind; 4] =
         [Kind::PersistentVolume, Kind::PersistentVolumeClaim, Kind::VolumeAttachment, Kind::Pod];
 
-    /// Applies the change of an object. Replaying changes that the index already has ends in the right state.
+    /// Applies a change to an object. Replaying changes that the index already has converges to the correct state.
     pub fn change(&mut self, before: Option<&Object>, after: Option<&Object>) {
         for member in before.into_iter().flat_map(memberships) {
             self.0.remove(&member);
@@ -77,7 +78,7 @@ impl StorageIndex {
         self.0.extend(after.into_iter().flat_map(memberships));
     }
 
-    /// The keys of the group's objects, in their order unless the group names another one.
+    /// The keys of the matching objects, sorted by key unless the query specifies another order.
     pub fn keys<'a>(&'a self, group: StorageQuery, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.members(group, name).map(|member| &*member.key)
     }

@@ -1,5 +1,5 @@
 //! The storage objects that volume binding depends on: PersistentVolumes, StorageClasses, CSIDrivers, CSINodes and
-//! CSIStorageCapacities.
+//! CSIStorageCapacities. All of them arrive as JSON-encoded objects (`Document`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ impl Inventory {
         self.volumes.values()
     }
 
-    /// Gives a free volume to a PVC, and returns the volume's new state.
+    /// Reserves a free volume for a PVC, and returns the volume's new state.
     pub fn reserve(&mut self, name: &str, claim: &Claim) -> Option<Volume> {
         self.free.remove(name);
         let volume = self.volumes.get_mut(name)?;

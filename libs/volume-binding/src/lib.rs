@@ -34,6 +34,6 @@ pub use wait::VolumeWaitReason;
 /// Annotation of a PVC: the uid of the pod for which its node was selected. Schedulers reserve that pod's capacity on
 /// the node until the volume exists.
 pub const SELECTED_FOR: &str = "minipod.dev/selected-for";
-/// Annotation of a cordoned Node: its PVCs do not follow their pods, whatever their class says. The API server removes
-/// it when the node is uncordoned.
+/// Annotation of a cordoned Node: its node-local PVCs do not move with their pods, regardless of their class. The API
+/// server removes it when the node is uncordoned.
 pub const LEAVE_CLAIMS: &str = "minipod.dev/leave-claims";

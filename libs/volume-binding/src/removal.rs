@@ -3,8 +3,8 @@
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
 use minipod_proto::{Resource, claims};
 
-/// Annotation of a deleted PVC: a client has removed the finalizer [`claims::PROTECTION`]. The lack of the finalizer
-/// does not show that, because the PVCs of earlier releases never had it.
+/// Annotation of a deleted PVC: a client has removed the finalizer [`claims::PROTECTION`]. A missing finalizer alone
+/// does not prove that, because the PVCs of earlier releases never had it.
 pub const UNPROTECTED: &str = "minipod.dev/unprotected";
 
 /// Whether the pod blocks the removal of the deleted PVC. An unscheduled pod does not, because its binding fails once
@@ -20,7 +20,7 @@ pub fn keeps_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     }
 
     if claims::is_ephemeral(pod, claim.name()) {
-        // After a deletion in the foreground, the pod stays until its PVC is gone.
+        // After a foreground deletion, the pod stays until its PVC is gone.
         let has_ended = pod.meta().deletion_grace_period_seconds == Some(0);
         return !has_ended && claims::check_owner(pod, claim).is_ok();
     }

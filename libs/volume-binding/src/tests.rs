@@ -1,3 +1,5 @@
+//! Tests which volumes a pod's PersistentVolumeClaims (PVCs) get on a node, and why a pod has to wait.
+
 use minipod_proto::{
     Kind, Resource, claims, features, manifest,
     v1::{Document, Node, PersistentVolumeClaim as Claim},
@@ -10,7 +12,7 @@ const BY_HAND: &str = "StorageClass late volumeBindingMode: WaitForFirstConsumer
 const IN_ZONE_A: &str = "nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, \
     values: [a]}]}]}}";
 
-/// Each text has a kind, a name and the fields.
+/// Builds an inventory from `KIND NAME FIELDS` strings, each of which becomes a JSON-encoded object (`Document`).
 fn inventory(objects: &[&str]) -> Inventory {
     let mut inventory = Inventory::default();
     for text in objects {

@@ -15,17 +15,17 @@ use minipod_proto::{
 
 /// The finalizer that keeps a volume while it is bound to a PVC.
 pub const PROTECTION: &str = "kubernetes.io/pv-protection";
-/// Annotation of a volume: the provisioner that has made it, and that deletes it.
+/// Annotation of a volume: the provisioner that created it and will delete it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// Annotation of a volume whose `claimRef` the API server has chosen, and no user.
+/// Marks a volume whose `claimRef` was set by the API server rather than by a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
 /// A PersistentVolume with its metadata.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Volume {
-    /// The document has the metadata apart from its content.
+    /// The metadata, which the stored object keeps separate from its JSON content.
     pub meta: ObjectMeta,
-    /// The storage, and the PVC that has it.
+    /// The volume source and its `claimRef`.
     pub spec: PersistentVolumeSpec,
     /// The phase.
     pub status: PersistentVolumeStatus,
@@ -41,7 +41,7 @@ pub struct CsiVolume {
 }
 
 impl Volume {
-    /// Reads a document. `None` if its content is not a PersistentVolume.
+    /// Parses a JSON-encoded object (`Document`). `None` if its content is not a PersistentVolume.
     #[must_use]
     pub fn read(document: &Document) -> Option<Volume> {
         let meta = document.meta();
@@ -50,7 +50,7 @@ impl Volume {
         Some(Volume { meta: meta.clone(), spec, status, other_fields })
     }
 
-    /// The volume as a document, without the defaults that it lacks.
+    /// Converts the volume to a `Document`, without applying defaults.
     #[must_use]
     pub fn to_document(&self) -> Document {
         let Volume { meta, spec, status, other_fields } = self.clone();
@@ -77,7 +77,7 @@ impl Volume {
         required.is_none_or(|selector| scheduling::node_selector_matches(selector, labels, name))
     }
 
-    /// Why the volume lacks the size or the modes that a PVC asks for; `None` if it has them.
+    /// Why the volume lacks the size or the modes that a PVC requests; `None` if it has them.
     #[must_use]
     pub fn mismatch(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
         let Some(wanted) = &claim.spec else { return Some("cannot serve a claim without a spec") };
@@ -97,10 +97,10 @@ impl Volume {
         }
     }
 
-    /// Why a PVC that names this volume does not get it; `None` if it does.
+    /// Why a PVC that requests this volume by name cannot bind to it; `None` if it can.
     #[must_use]
     pub fn refusal(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-        // A PVC that names its volume and no class takes a volume without a class too.
+        // A PVC that specifies a volume but no class also accepts a volume without a class.
         let stated_class = claim.spec.as_ref().map_or("", |spec| spec.storage_class_name.as_str());
         if self.is_inactive() {
             Some("is from an earlier release, and has no effect until you write it again")
@@ -115,7 +115,7 @@ impl Volume {
         }
     }
 
-    /// Whether the volume is free, and fits a PVC that names no volume.
+    /// Whether the volume is free, and fits a PVC that requests no specific volume.
     #[must_use]
     pub fn is_offered_to(&self, claim: &PersistentVolumeClaim) -> bool {
         let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -132,7 +132,7 @@ impl Volume {
         (self.spec.access_modes.len(), self.size())
     }
 
-    /// Whether a PVC takes the volume because of its `claimRef`. The classes need not agree then.
+    /// Whether the volume is pre-bound to a PVC through its `claimRef`. The classes need not match in that case.
     #[must_use]
     pub fn is_promised_to(&self, claim: &PersistentVolumeClaim) -> bool {
         self.is_reserved_for(claim)
@@ -147,7 +147,7 @@ impl Volume {
         }
     }
 
-    /// The size; `None` if it is missing or no quantity.
+    /// The size; `None` if it is missing or not a valid quantity.
     #[must_use]
     pub fn size(&self) -> Option<Quantity> {
         self.spec.capacity.get(claims::STORAGE)?.parse().ok()
@@ -159,7 +159,7 @@ impl Volume {
         !inactive::is_enforced(&self.meta)
     }
 
-    /// Whether the volume stands for the directory that minipod has made for its PVC.
+    /// Whether the volume represents a node-local directory that minipod created for its PVC.
     #[must_use]
     pub fn is_built_in(&self) -> bool {
         let is_named_after = |claim: &ObjectReference| self.meta.name.strip_prefix("pvc-") == Some(claim.uid.as_str());
@@ -173,7 +173,7 @@ impl Volume {
         self.spec.claim_ref.as_ref().map(|named| format!("{}/{}", named.namespace, named.name))
     }
 
-    /// Whether `claimRef` names this PVC, with its uid or without any.
+    /// Whether `claimRef` refers to this PVC, with a matching or empty uid.
     #[must_use]
     pub fn is_reserved_for(&self, claim: &PersistentVolumeClaim) -> bool {
         self.spec.claim_ref.as_ref().is_some_and(|named| {

@@ -5,16 +5,16 @@ use minipod_proto::{Resource, claims, unsupported, v1::PersistentVolumeClaim as 
 
 use crate::Inventory;
 
-/// Why a PVC has no usable volume. Each variant has the message for users.
+/// Why a PVC has no usable volume. Each variant has a user-facing message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeWaitReason {
     /// The PVC has found its volume, and the API server is about to bind the two.
     Binding(String),
-    /// A provisioner has to make the volume.
+    /// A provisioner has to create the volume.
     Provisioner(String),
-    /// No volume fits, and nobody makes one.
+    /// No volume fits, and no provisioner will create one.
     NoVolume(String),
-    /// The PVC has had a volume, and that is gone.
+    /// The PVC's volume no longer exists.
     Lost(String),
 }
 
@@ -29,7 +29,7 @@ impl VolumeWaitReason {
         text
     }
 
-    /// Whether the wait should end without a user's help.
+    /// Whether the wait should resolve without user action.
     #[must_use]
     pub fn is_in_progress(&self) -> bool {
         matches!(self, VolumeWaitReason::Binding(_) | VolumeWaitReason::Provisioner(_))
@@ -37,8 +37,9 @@ impl VolumeWaitReason {
 }
 
 impl Inventory {
-    /// Why no node can be chosen for a pod with these PVCs, none of which is a built-in directory volume. While a PVC
-    /// lacks its node, those that have one do not count: the pod must be placed to give it one.
+    /// Why no node can be chosen for a pod with these PVCs, none of which is a built-in directory volume. While any PVC
+    /// still needs a node, PVCs that already have one are ignored, because only scheduling the pod can select that
+    /// node.
     #[must_use]
     pub fn wait_of_pod(&self, claims: &[&Claim]) -> Option<VolumeWaitReason> {
         let has_open_claim = claims.iter().any(|claim| self.needs_node(claim));
