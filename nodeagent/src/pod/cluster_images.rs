@@ -1,6 +1,6 @@
-//! Connects cluster images to the agent's API session, its pods and its eviction thresholds. Cluster images are loaded
-//! with `minictl image load`, and nodes hold replicas of their blobs (layers and configs). `image::cluster` has the
-//! implementation.
+//! Connects cluster images to the node agent's session (its control stream to an API server), its pods and its eviction
+//! thresholds. Cluster images are loaded with `minictl image load`, and nodes hold replicas of their blobs (layers and
+//! configs). `image::cluster` has the implementation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::node::pressure::thresholds::Signal;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Images {
-    /// Applies changes to the cluster image table from `server`. Pods that arrive later get the new image versions.
+    /// Applies changes from `server` to the table that lists the cluster images. Pods that arrive later get the new
+    /// image versions.
     pub fn apply_table(&self, server: &str, changes: &ClusterImageChanges) {
         self.blob_client.use_server(Some(server));
         if self.cluster.apply_changes(changes) {

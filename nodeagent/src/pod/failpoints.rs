@@ -1,9 +1,9 @@
-//! Places where the crash tests kill the agent: before and after each step, and inside steps that create or remove
-//! several things.
+//! Failpoints at which the crash tests kill the node agent: before and after each step (one operation on a pod), and
+//! inside steps that create or remove several things. In step names, the shim is the process that runs the pod's
+//! containers, and a helper is an injected sidecar.
 //!
-//! The failpoints are active only in a build with the feature `failpoints`. With `FAILPOINTS=before:spawn-shim=return`
-//! the agent sends itself SIGKILL when it reaches that place. With `=1*off->return` it does so only when it reaches the
-//! place for the second time.
+//! The failpoints are active only in builds with the `failpoints` feature. With `FAILPOINTS=before:spawn-shim=return`
+//! the agent sends itself SIGKILL when it hits that failpoint. With `=1*off->return` it does so only on the second hit.
 
 use crate::pod::plan::model::Step;
 

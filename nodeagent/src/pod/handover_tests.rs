@@ -1,5 +1,6 @@
-//! Table-driven tests of the node agent's handover between two versions of an injected sidecar, in a pod whose app is
-//! running.
+//! Table-driven tests of the *handover*: how the node agent replaces one version of an injected sidecar (the
+//! predecessor) with another while the pod's app keeps running. An injected sidecar (`PodHelper` in the API) is a
+//! container that a Sidecar object adds to a pod. With `overlap`, the new version starts before the old one stops.
 
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::{Container, Pod, PodHelper};
@@ -12,9 +13,9 @@ use super::plan::plan;
 use crate::manifest::sidecars::use_versioned_names;
 use crate::pod::spec_view::pod_spec_view;
 
-/// Each row has keywords for the states of versions `v1` and `v2`, and the expected result: the versions to stop, the
-/// planned steps, the versions that have terminated for good (`gone`), the version shown in the container status, and
-/// whether the pod is unready.
+/// Each row has keywords for the states of versions `v1` and `v2`, and the expected result: the versions to stop
+/// (`end`), the planned steps, the versions that have terminated for good (`gone`), the version shown in the container
+/// status, and whether the pod is unready.
 const CASES: &str = "
     predecessor runs           | current                              | PrepareImage v2, shows v1
     predecessor runs           | current no-image                     | shows v1

@@ -1,4 +1,4 @@
-//! The parts of the agent that all pods share. Each pod has a *worker*, a task that runs *steps* such as starting a
+//! The node agent components that all pods share. Each pod has a *worker*, a task that runs *steps* such as starting a
 //! container, and a *supervisor*, the parent process of its containers.
 
 use std::fs::File;
@@ -46,18 +46,18 @@ pub struct PodSettings {
     pub resolv_conf: PathBuf,
     /// Size at which a container's log file is rotated.
     pub log_max_bytes: u64,
-    /// Number of log files that are kept of each run of a container, including the current one.
+    /// The number of log files kept per container instance, including the current file.
     pub log_max_files: u32,
     /// The soft and hard limit of open files for containers: the agent's own limits before it raised them.
     pub open_files: Option<(u64, u64)>,
 }
 
-/// The parts of the agent that the workers of pods and their steps use.
+/// The agent components that pod workers and their steps use.
 #[derive(Debug)]
 pub struct PodHost {
-    /// Knows the pods that are frozen.
+    /// Tracks which pods are frozen.
     pub freezer: Freezer,
-    /// Detects idle pods and puts them to sleep.
+    /// Detects idle pods and puts them to sleep, by freezing them or scaling their workload to zero.
     pub sleep: Arc<NodeSleep>,
     /// The settings for pods.
     pub settings: PodSettings,
@@ -75,27 +75,27 @@ pub struct PodHost {
     pub services: Arc<NodeServices>,
     /// The NetworkPolicies, which must be enforced before a pod gets its network.
     pub policies: Arc<NodePolicies>,
-    /// The ConfigMaps, Secrets and volume claims that the pods refer to.
+    /// The ConfigMaps, Secrets and PersistentVolumeClaims that the pods refer to.
     pub sources: Arc<Sources>,
-    /// The tokens of the pods' service accounts.
+    /// The pods' ServiceAccount tokens.
     pub tokens: Arc<Tokens>,
-    /// Mounts the volumes of drivers, file servers and PersistentVolumes.
+    /// Mounts CSI volumes, network file systems and PersistentVolumes.
     pub mounter: Arc<Mounter>,
     /// Held while volumes are updated, so that older contents never replace newer ones.
     pub refreshing: Mutex<()>,
-    /// Queues the reports and events of pods for the API server.
+    /// Queues pod statuses and events for the API server.
     pub outbox: Arc<Outbox>,
-    /// The devices of plugins.
+    /// The devices that device plugins provide.
     pub devices: Arc<DeviceManager>,
     /// The node's images.
     pub images: Arc<Images>,
-    /// The pods' user ids, and the rules for their security.
+    /// The pods' user id ranges and security settings.
     pub security: Arc<Security>,
     /// Starts the supervisors of pods.
     pub supervisors: Supervisors,
     /// Limits the number of running steps.
     pub steps: StepPermits,
-    /// The time-limited permissions to run, for the pods that move when their node is lost.
+    /// The time-limited permissions to run, for pods that fail over when their node is lost.
     pub leases: Arc<Leases>,
     /// The pods' states, which their workers publish for other tasks.
     pub states: Arc<PodStates>,
@@ -107,7 +107,7 @@ pub struct PodHost {
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
     /// The file lock that prevents a second agent from managing these pods. Every running step shares this `PodHost`,
-    /// so the lock is held until the last step has ended.
+    /// so the lock is held until the last step has finished.
     pub lock: File,
 }
 

@@ -1,4 +1,5 @@
-//! Removes images that no pod uses, and announces new images to waiting pods and to the API server.
+//! Manages the node's images: removes those that no pod uses, and announces new ones to waiting pods and to the API
+//! server.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The cause of an image's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemovalCause {
-    /// The garbage collection.
+    /// Garbage collection.
     Collection,
     /// A user's request.
     User,
@@ -51,9 +52,10 @@ pub struct Images {
     pub pods: Arc<PodStates>,
     /// The node, whose status lists the images.
     pub node: Arc<LocalNode>,
-    /// Signals that an input of container starts has changed. Here it wakes the pods that wait for an image.
+    /// Signals a change that may let a failed container start succeed. Here it wakes the pods that are waiting for an
+    /// image.
     pub start_inputs: watch::Sender<()>,
-    /// The connection to the API server, which knows the other users of images.
+    /// The current connection to the API server, which knows what else needs an image.
     pub session: watch::Receiver<Option<Channel>>,
 }
 

@@ -14,9 +14,9 @@ use super::record::Record;
 use crate::clock::wall_ms;
 use crate::manifest::Uid;
 
-/// The reason of a run that the agent has stopped.
+/// The termination reason for a run that the agent stopped.
 const STOPPED: &str = "Stopped";
-/// The reason of a run that the agent has killed because of a probe or a postStart hook.
+/// The termination reason for a run that the agent killed because a probe or postStart hook failed.
 const UNHEALTHY: &str = "Unhealthy";
 /// A pod has failed if it was not ready for this long before its deletion. The initial delays of probes do not count.
 const UNREADY_SECONDS: i64 = 10;
@@ -45,7 +45,7 @@ pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
     }
 }
 
-/// Injected sidecars in `pod` have their versioned container names (`run_name`).
+/// Injected sidecars (`helpers`) appear in `pod` under their versioned container names (`run_name`).
 fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
     let spec = pod.spec();
     let has_succeeded = record.terminal.as_ref().is_some_and(|terminal| terminal.succeeded);
@@ -92,7 +92,7 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
     }
 }
 
-/// The reason and the message for a pod that has not done its work, although no exit code says so.
+/// The reason and message for a pod that did not complete its work, although no exit code shows a failure.
 fn failure_without_crash(pod: &Pod, record: &Record) -> Option<(&'static str, &'static str)> {
     let spec = pod.spec();
     let end_of = |container: &Container| record.containers.get(&container.name)?.run.as_ref()?.ended();
@@ -120,7 +120,7 @@ fn failure_without_crash(pod: &Pod, record: &Record) -> Option<(&'static str, &'
     has_failed.then_some(("NotReady", "The pod was not ready when it was deleted."))
 }
 
-/// For how long the containers were not ready before the pod's deletion, without the time that a start may take.
+/// How long the containers were unready before the pod's deletion, excluding the time allowed for startup.
 fn unready_seconds(pod: &Pod, started_at: Time) -> Option<i64> {
     let meta = pod.meta();
     let deleted = meta.deletion_timestamp?.seconds.saturating_sub(meta.deletion_grace_period_seconds?);

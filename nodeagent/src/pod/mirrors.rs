@@ -48,7 +48,7 @@ pub(super) fn add(host: &PodHost, uid: &Uid, pod: &Pod) -> Result<(), FileError>
     Ok(())
 }
 
-/// Removes the pod's mirrors. No reader adds one while the caller keeps the returned lock.
+/// Removes the pod's mirrors. None can be added while the caller holds the returned lock.
 pub(super) fn remove(host: &PodHost, uid: &Uid) -> Result<Option<File>, VolumeError> {
     let lock = lock(&host.paths.pod(uid).data);
     host.mounter.remove_mirrors(&uid.0).map_err(|error| VolumeError::Mirror(Box::new(error)))?;

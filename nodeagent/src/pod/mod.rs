@@ -1,16 +1,17 @@
 //! Runs the pods of this node.
 //!
-//! - [`pods`]: the set of the node's pods. Each has a [`worker`].
-//! - [`plan`] decides the next steps of a pod, from its desired and its observed state. Pure.
-//! - [`execute`] performs the steps. [`host`] has the parts of the agent that the steps need.
-//! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
-//! - [`probe`] checks whether containers work, and [`sidecar_observation`] whether they still do after an injected
-//!   sidecar is updated.
-//! - [`record`] saves the state of a pod on disk, and [`recover`] finds the pods again after a restart of the agent.
+//! - [`pods`]: the set of the node's pods. Each has its own task, a [`worker`].
+//! - [`plan`] decides a pod's next steps from its desired and observed state, without I/O.
+//! - [`execute`] performs the steps. [`host`] holds the agent components that they need.
+//! - [`container`] builds sandbox and container specs, and [`shim`] sends them to the pod's supervisor, the process
+//!   that runs its containers.
+//! - [`probe`] checks whether containers are healthy, and [`sidecar_observation`] whether they still are after an
+//!   injected sidecar is updated.
+//! - [`record`] checkpoints a pod's state to disk, and [`recover`] finds the pods again after an agent restart.
 //! - [`log_retention`] describes a pod for the logs that the node retains after its removal.
 //! - `mirrors` exposes volumes to backup tools, and [`volume_hooks`] reacts when drivers republish or expand volumes.
-//! - [`stages`] records how long the parts of a pod's start take. Pure.
-//! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
+//! - [`stages`] records how long each part of pod startup takes, without I/O.
+//! - [`state`] and [`status`]: the pod as seen by other tasks and by the API server.
 
 mod cluster_images;
 pub mod container;

@@ -49,7 +49,7 @@ impl Desired {
     }
 }
 
-/// Starts the workers of pods. When a worker exits, it has to call [`Pods::ended`].
+/// Starts pod workers. When a worker exits, it has to call [`Pods::ended`].
 pub trait Spawn: Send + Sync {
     /// Starts a worker for the pod.
     fn spawn(&self, uid: Uid, desired: watch::Receiver<Desired>);
@@ -70,7 +70,7 @@ struct Inner {
     /// Pods that are removed from the node, but that the API server has not deleted yet. Until then, the API server may
     /// send an old version of such a pod again, which must not start a new worker.
     ended: HashSet<Uid>,
-    /// Whether the machine shuts down, so that new pods must not start.
+    /// Whether the machine is shutting down, so that new pods must not start.
     is_shutting_down: bool,
 }
 
@@ -152,7 +152,7 @@ impl Pods {
     /// The pod gets a new worker in two cases. Either the API server still wants the pod, and the old worker has only
     /// removed the pod's unusable files. Or the API server still needs a report that nothing of the pod is left.
     ///
-    /// Otherwise a pod of the same name can start, if one waits.
+    /// Otherwise a pod of the same name can start, if one is waiting.
     pub fn ended(&self, uid: &Uid, is_reported: bool) {
         let mut inner = lock(&self.inner);
         let Some(ended) = inner.live.remove(uid) else { return };
@@ -174,7 +174,7 @@ impl Pods {
         }
     }
 
-    /// Call this when the API server has refused the report that nothing of the pod is left. If the API server then
+    /// Call this when the API server has rejected the report that nothing of the pod is left. If the API server then
     /// sends the pod again, the pod gets a new worker.
     pub fn on_removal_report_rejected(&self, uid: &Uid) {
         lock(&self.inner).ended.remove(uid);
@@ -191,8 +191,8 @@ impl Pods {
         }
     }
 
-    /// Tells the selected pods to stop by `deadline_ms` on the boot clock, because the machine shuts down. Returns
-    /// their uids. A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
+    /// Instructs the selected pods to stop by `deadline_ms` on the boot clock, because the machine is shutting down.
+    /// Returns their uids. A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
     pub fn shut_down(&self, deadline_ms: u64, selects: impl Fn(&Pod) -> bool) -> Vec<Uid> {
         let mut inner = lock(&self.inner);
         inner.is_shutting_down = true;

@@ -36,11 +36,11 @@ pub struct Record {
     pub start_wall_ms: u64,
     /// Number of the newest sandbox.
     pub sandbox_attempt: u32,
-    /// Number of the newest sandbox that has got a network.
+    /// The number of the latest sandbox whose network is attached.
     pub network_attempt: u32,
     /// The pod's address; empty before it has one.
     pub pod_ip: String,
-    /// Number of the newest sandbox that has got its /etc files.
+    /// The number of the latest sandbox whose /etc files are written.
     pub etc_attempt: u32,
     /// Whether the pod's volumes exist.
     pub volumes: bool,
@@ -59,7 +59,8 @@ pub struct Record {
     pub containers: BTreeMap<String, Box<ContainerRecord>>,
     /// The stages of the pod's first start.
     pub stages: Stages,
-    /// The pod's health during the observation periods of updated injected sidecars.
+    /// The pod's health in the period after an injected sidecar is updated, which decides whether the rollout
+    /// continues.
     #[serde(rename = "watches", skip_serializing_if = "Observations::is_empty")]
     pub observations: Observations,
 }
@@ -70,7 +71,7 @@ pub struct Record {
 pub struct ContainerRecord {
     /// The newest run.
     pub run: Option<Run>,
-    /// How the run before the newest one ended.
+    /// How the previous run terminated.
     pub previous: Option<Ended>,
     /// The id of the container's newest image.
     pub image_id: String,
@@ -92,11 +93,11 @@ pub struct ContainerRecord {
     pub started_from: String,
     /// When the container may start again, in milliseconds on the boot clock.
     pub retry_ms: u64,
-    /// The length of the present restart delay, in milliseconds.
+    /// The length of the current restart delay, in milliseconds.
     pub backoff_ms: u64,
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
-    /// Set for a version of an injected sidecar.
+    /// Set for a version of an injected sidecar (a `helper` in the API).
     #[serde(rename = "helper", skip_serializing_if = "Option::is_none")]
     pub injected: Option<Box<ObservedSidecar>>,
     /// The runs that an older agent version started, which keep the older container id format. Records written by that
@@ -141,13 +142,13 @@ pub struct ProcessSettings {
     pub gid: u32,
     /// Supplementary group ids of this process.
     pub groups: Vec<u32>,
-    /// The number of the signal that asks the container to stop.
+    /// The container's stop signal number.
     pub stop_signal: i32,
 }
 
 impl Record {
-    /// Reads the record. A missing or unreadable file gives an empty record. The agent then gets the facts from the
-    /// pod's supervisor and the API server.
+    /// Reads the record. A missing or unreadable file gives an empty record. The agent then recovers the state from the
+    /// pod's supervisor (shim) and the API server.
     #[must_use]
     pub fn load(dir: &Path) -> Self {
         let Ok(bytes) = std::fs::read(dir.join(RECORD)) else { return Self::default() };
@@ -204,7 +205,7 @@ impl Record {
         Ok(())
     }
 
-    /// Copies the recorded facts into `observed`. `now_ms` is the present time on the boot clock.
+    /// Copies the recorded state into `observed`. `now_ms` is the current time on the boot clock.
     pub fn restore(&self, observed: &mut ObservedPod, now_ms: u64) {
         observed.sandbox_attempt = self.sandbox_attempt;
         observed.network_attempt = self.network_attempt;
@@ -231,7 +232,7 @@ impl Record {
         }
     }
 
-    /// Copies the facts that must be saved from `observed` into this record.
+    /// Copies the state that must be saved from `observed` into this record.
     pub fn update_from(&mut self, observed: &ObservedPod) {
         self.sandbox_attempt = observed.sandbox_attempt;
         self.network_attempt = observed.network_attempt;
@@ -392,7 +393,7 @@ mod tests {
         assert_eq!(Record::load(dir.path()), Record::default());
     }
 
-    /// An agent reads the records of older agents, so the names in the file stay when a field gets another name.
+    /// An agent reads the records of older agents, so the serialized names must stay the same when a field is renamed.
     #[test]
     fn record_field_names_are_stable() {
         let dir = tempfile::tempdir().expect("tempdir");

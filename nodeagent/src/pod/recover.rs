@@ -21,7 +21,7 @@ use crate::report::chain;
 use crate::volumes::removal::remove_tree;
 use crate::volumes::{claims, generated};
 
-/// Starts a worker for every pod that has a run directory on this node. Returns the number of these pods.
+/// Starts a worker for every pod that has a directory below the agent's `--run-dir`. Returns the number of these pods.
 pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
     // A deliberate bug that the chaos tests must find. Only a build with the feature `failpoints` has it.
     fail::fail_point!("bug:pods-forgotten", |_| 0);
@@ -31,7 +31,7 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
         let (pod, is_deleted) = match record::load_spec(&paths.pod(&uid).run) {
             Some(pod) if Uid::of(&pod).as_ref() == Some(&uid) => (pod, false),
             // The agent died before it had saved the spec, or the file is damaged. So the worker removes this pod. If
-            // the API server still has the pod, it sends the pod soon, and the pod starts from the beginning.
+            // the API server still has the pod, it sends the pod soon, and the pod starts from scratch.
             _ => (placeholder_pod(&uid), true),
         };
         pods.adopt(uid, Desired { is_from_server: false, is_deleted, ..Desired::from_server(Arc::new(pod)) });
@@ -47,12 +47,13 @@ pub fn saved_pods(paths: &Paths) -> Vec<Pod> {
     uids_in(&paths.pods_run()).iter().map(|uid| saved(uid).unwrap_or_else(|| placeholder_pod(uid))).collect()
 }
 
-/// The uids of the pods that opt in to moving when their node is lost, but that an older version of the agent has
-/// started without a lease deadline. Nothing would stop them on a lost node, so the API server must not move them.
+/// The uids of the pods that opt in to failover when their node is lost, but that an older version of the agent has
+/// started without a lease deadline (the time at which the pod is killed unless the API server renews its lease).
+/// Nothing would stop them on a lost node, so the API server must not move them.
 #[must_use]
 pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
-    /// How long to wait for supervisors that are still starting. It is short, because the other pods' leases keep
-    /// running out meanwhile.
+    /// How long to wait for pod supervisors (shims) that are still starting. It is short, because the other pods'
+    /// leases keep running out meanwhile.
     const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
     let wait_until = Instant::now() + STARTUP_TIMEOUT;
     let is_movable_without_deadline = |uid: &Uid| {
@@ -63,8 +64,8 @@ pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
     uids_in(&paths.pods_run()).into_iter().filter(is_movable_without_deadline).map(|uid| uid.0).collect()
 }
 
-/// Whether anything of any pod is on this node: a worker or a data directory. After a reboot the agent has no workers
-/// until the API server sends the pods, but the data directories still exist.
+/// Whether any pod has a worker or a data directory on this node. After a reboot the agent has no workers until the API
+/// server sends the pods, but the data directories still exist.
 #[must_use]
 pub fn has_pods(paths: &Paths, pods: &Pods) -> bool {
     !pods.uids().is_empty() || !uids_in(&paths.pods_data()).is_empty()
@@ -132,7 +133,8 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
 }
 
 /// The log directories of pods, which are named `NAMESPACE_NAME_UID`. An administrator may have linked their parent to
-/// a directory that also has the logs of other programs. Only the directories of the pods that `is_wanted` are read.
+/// a directory that also has the logs of other software. Only the directories of the pods that `is_wanted` selects are
+/// read.
 pub(crate) fn pod_log_dirs(paths: &Paths, is_wanted: impl Fn(&Uid) -> bool) -> Vec<(Uid, PathBuf)> {
     let entries = std::fs::read_dir(paths.logs()).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

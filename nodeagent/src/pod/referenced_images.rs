@@ -77,7 +77,8 @@ impl NamedImages {
 }
 
 impl ProtectedImages {
-    /// A node under disk pressure evicts pods and wakes none, so it removes a protected pulled image as a last resort.
+    /// A node under disk pressure evicts pods and wakes no scaled-to-zero workloads, so it removes a protected pulled
+    /// image as a last resort.
     fn choose(
         &self,
         all: &[GcCandidate],
@@ -90,10 +91,11 @@ impl ProtectedImages {
     }
 }
 
-/// The image names and digests needed to wake a scaled-to-zero workload on this node, or to roll back a Sidecar.
+/// The image names and digests needed to wake a scaled-to-zero workload on this node, or to roll back an injected
+/// sidecar.
 ///
 /// # Errors
-/// When no API server answers.
+/// When no API server responds.
 pub async fn needed_references(images: &Images) -> Result<HashSet<String>, Status> {
     match query(images, &[], &images.store.list()).await {
         Ok(response) => Ok(response.needed.into_iter().collect()),

@@ -1,5 +1,6 @@
 //! Converts a pod from the API server into the planner's input, [`PodSpecView`]. The planner decides the next steps for
-//! a pod, and the pod's task, the worker, performs them.
+//! a pod, and the pod's task, the worker, performs them. A `PodHelper` is an injected sidecar, and `Gates` lists a
+//! container's probes and hooks.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::pod::plan::model::{
 };
 
 /// The planner's view of the desired pod. The worker adds the deletion, the deadline, the eviction, the shutdown and
-/// the refusal, because they depend on this node.
+/// the admission rejection, because they depend on this node.
 #[must_use]
 pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let spec = pod.spec();
@@ -54,8 +55,8 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
 
 /// The pod with the resources that it may use now.
 ///
-/// While the node lacks the capacity for a change of resources, the pod and each container keep their old resources.
-/// They come from `former`, the pod before the change. If `former` does not have them, they come from the pod's status.
+/// While the node lacks the capacity for a resize, the pod and each container keep their old resources. They come from
+/// `former`, the pod before the change. If `former` does not have them, they come from the pod's status.
 #[must_use]
 pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     if resize::pending(&pod).is_none() {

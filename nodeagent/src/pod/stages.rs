@@ -1,8 +1,9 @@
-//! Records the stages of a pod's first start, such as the pull of an image, with their times. `minictl timeline` shows
-//! them, and each becomes a span in the pod's trace. Pure.
+//! Records the stages of a pod's first start, such as an image pull, with their times. `minictl timeline` shows them,
+//! and each becomes a span in the pod's trace. This module does no I/O.
 //!
-//! A stage begins with its first step, and continues through all failed attempts. Recording stops (the record is
-//! "closed") when the pod is ready or terminates, so later restarts add nothing. All times are microseconds since 1970.
+//! A stage begins with its first step (one operation of the node agent), and continues through all failed attempts.
+//! Recording stops (the record is "closed") when the pod is ready or terminates, so later restarts add nothing. All
+//! times are microseconds since the Unix epoch.
 
 use minipod_podshim::protocol::Timing;
 use minipod_proto::v1::pod_stage::Kind;
@@ -12,14 +13,14 @@ use serde::{Deserialize, Serialize};
 use crate::pod::plan::model::{Kind as ContainerKind, ObservedPod, PodSpecView, SandboxState, Step};
 use crate::pod::plan::view::{PodView, StateView};
 
-/// Maximum length of an error's text in a stage, in bytes. The pod's events have the whole text.
+/// The maximum length of a stage's error message, in bytes. The pod's events have the full message.
 const MAX_DETAIL_BYTES: usize = 300;
 
 /// A part of a pod's start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Stage {
-    /// The [`Kind`] as a number. So an older version of the agent can read a record with kinds that it does not know.
+    /// The [`Kind`] as a number, so that an older agent can read a record with kinds that it does not know.
     kind: i32,
     /// The container; empty for a stage of the whole pod.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -31,13 +32,13 @@ pub struct Stage {
     /// Number of failed attempts.
     #[serde(skip_serializing_if = "is_default")]
     pub failures: u32,
-    /// The result in words, or the error of the last attempt.
+    /// A description of the result, or the last attempt's error.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
     /// Whether the stage ended only because the pod terminated.
     #[serde(skip_serializing_if = "is_default")]
     pub is_aborted: bool,
-    /// The beginning and the end of the supervisor's work for the last attempt.
+    /// When the pod supervisor (shim) started and finished its part of the last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub supervisor_us: Option<(u64, u64)>,
 }
@@ -53,7 +54,7 @@ impl Stage {
         Kind::try_from(self.kind).unwrap_or(Kind::Unknown)
     }
 
-    /// Ends the stage. The end is never before the beginning, even if somebody has set the clock back.
+    /// Finishes the stage. Its end time is never before its start time, even if the clock was set back.
     fn end(&mut self, at_us: u64, detail: &str) -> Stage {
         let supervisor_us = self.supervisor_us.map_or(0, |(_, ended_us)| ended_us);
         self.ended_us = Some(at_us.max(self.began_us).max(supervisor_us));
@@ -72,7 +73,7 @@ pub struct Stages {
     list: Vec<Stage>,
 }
 
-/// The state of a pod from which [`Stages::update`] sees that stages have ended.
+/// The pod state from which [`Stages::update`] detects finished stages.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress<'a> {
     /// The pod's spec.
@@ -128,8 +129,8 @@ impl Stages {
         self.running(step, spec).map(|stage| stage.end(now_us, origin))
     }
 
-    /// Ends the stages whose goal the pod has reached, and returns them. This function looks at the pod's state and not
-    /// at the outcomes of steps, because a container may start or exit while no agent runs.
+    /// Finishes the stages whose goal the pod has reached, and returns them. This function checks the pod's state
+    /// rather than step outcomes, because a container may start or exit while no agent runs.
     pub fn update(&mut self, progress: Progress<'_>, now_us: u64) -> Vec<Stage> {
         let mut ended = Vec::new();
         if !self.is_open {
@@ -325,7 +326,7 @@ mod tests {
         pod.start("prepare", 10_000, exit(1, 12));
         assert!(pod.update(false, 13_000).is_empty(), "a failed init container goes on");
 
-        // The agent sees the end much later, as after its restart.
+        // The agent sees the exit much later, as it would after its own restart.
         pod.start("prepare", 20_000, exit(0, 25));
         assert_eq!(pod.update(false, 90_000), ["Init prepare 10000-25000"]);
 

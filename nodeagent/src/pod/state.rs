@@ -1,7 +1,7 @@
 //! The states of this node's pods, which their workers publish for other tasks.
 //!
-//! A worker is the agent's task for one pod. A supervisor is the process that runs the pod's containers, and survives a
-//! restart of the agent. A run is one start of a container.
+//! A worker is the agent's task for one pod. A supervisor (shim) is the process that runs the pod's containers, and
+//! survives a restart of the agent. A run is one start of a container.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,10 +32,10 @@ pub struct PodState {
     pub shim: Option<Shim>,
     /// The newest run of each container that has ever started.
     pub runs: BTreeMap<String, LatestRun>,
-    /// Whether the agent has found out the pod's state on this node. Before that, the other fields are incomplete.
+    /// Whether the agent has determined the pod's state on this node. Before that, the other fields are incomplete.
     pub is_known: bool,
-    /// Whether the pod is stopped for a shutdown of the machine: it has no process any more, and its status report is
-    /// queued for the API server.
+    /// Whether the pod is stopped for a node shutdown: it has no processes left, and its status report is queued for
+    /// the API server.
     pub is_stopped: bool,
     /// Ids of the images that the pod uses.
     pub images: BTreeSet<String>,
@@ -51,8 +51,8 @@ impl PodState {
         self.shim.is_some() && self.runs.values().any(|run| run.running || !is_ending)
     }
 
-    /// Resolves a user-facing container name to its name on the node. For an injected sidecar that is the versioned
-    /// name of the current version, unless only the predecessor has a run that `fits`.
+    /// Resolves a user-facing container name to its name on the node. For an injected sidecar (a `helper` in the API)
+    /// that is the versioned name of the current version, unless only the previous version has a run that `fits`.
     #[must_use]
     pub fn run_name<'a>(&'a self, name: &'a str, fits: fn(&LatestRun) -> bool) -> &'a str {
         let spec = self.pod.spec();
@@ -108,20 +108,20 @@ impl PodStates {
         self.has_snapshot.load(Ordering::Relaxed)
     }
 
-    /// The present state of a pod.
+    /// The current state of a pod.
     #[must_use]
     pub fn get(&self, uid: &Uid) -> Option<PodState> {
         lock(&self.states).get(uid).map(|state| state.borrow().clone())
     }
 
-    /// The present states of all pods, in the order of their uids.
+    /// The current states of all pods, ordered by uid.
     #[must_use]
     pub fn all(&self) -> BTreeMap<Uid, PodState> {
         lock(&self.states).iter().map(|(uid, state)| (uid.clone(), state.borrow().clone())).collect()
     }
 
-    /// Waits until the agent knows the state of a pod, and returns it. After a start of the agent this takes until the
-    /// pod's supervisor has answered. If that takes too long, returns the incomplete state, with `is_known: false`.
+    /// Waits until the agent knows the state of a pod, and returns it. After an agent restart this takes until the
+    /// pod's supervisor has responded. If that takes too long, returns the incomplete state, with `is_known: false`.
     /// `None` if the pod is not on this node.
     pub async fn get_when_known(&self, uid: &Uid) -> Option<PodState> {
         let mut state = lock(&self.states).get(uid).cloned()?;
@@ -141,7 +141,7 @@ impl PodStates {
         let _ = state.wait_for(|state| state.is_stopped || state.pod.is_terminal() || state.pod.is_terminating()).await;
     }
 
-    /// Waits until this run of the container, or the whole pod, has ended.
+    /// Waits until this run of the container, or the whole pod, has terminated.
     pub fn run_over(&self, uid: &Uid, container: &str, attempt: u32) -> impl Future<Output = ()> + Send + use<> {
         let state = lock(&self.states).get(uid).cloned();
         let container = container.to_owned();

@@ -1,5 +1,6 @@
-//! Builds the `PodStatus` that the agent reports. Phase, conditions and container states come from the planner's
-//! [`PodView`]. This module adds times, addresses and ids.
+//! Builds the `PodStatus` that the node agent reports. The phase, conditions and container states come from a
+//! [`PodView`]. This module adds timestamps, addresses and ids. Injected sidecars (`helpers` in the API) run under
+//! versioned container names (`run_name`), which the container statuses hide.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +22,11 @@ use crate::pod::plan::model::{Ended, Kind, REPLACED};
 use crate::pod::plan::view::{ConditionView, ContainerView, PodView, StateView};
 use crate::pod::record::{ContainerRecord, ProcessSettings};
 
-/// Maximum length of all termination messages in one pod's status together, in bytes. Each container gets an equal
+/// The maximum total length of the termination messages in a pod's status, in bytes. Each container gets an equal
 /// share.
 const MAX_MESSAGES_BYTES: usize = 12 << 10;
 
-/// Facts for the status that are not in the planner's view.
+/// The status inputs that are not in the `PodView`.
 #[derive(Debug, Clone, Default)]
 pub struct PodStatusInputs<'a> {
     /// The node's address.
@@ -34,7 +35,7 @@ pub struct PodStatusInputs<'a> {
     pub pod_ip: String,
     /// When this node accepted the pod, in milliseconds since the Unix epoch.
     pub start_wall_ms: u64,
-    /// The record of each container.
+    /// Each container's checkpointed state.
     pub containers: BTreeMap<&'a str, &'a ContainerRecord>,
 }
 
@@ -239,7 +240,7 @@ fn image_id(record: &ContainerRecord) -> String {
     if record.image_pulled_as.is_empty() { record.image_id.clone() } else { record.image_pulled_as.clone() }
 }
 
-/// The user and groups of the container's first process.
+/// The user and groups of the container's main process.
 fn user(process: &ProcessSettings) -> ContainerUser {
     let linux = LinuxContainerUser {
         uid: Some(process.uid.into()),

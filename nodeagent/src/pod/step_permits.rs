@@ -17,9 +17,10 @@ const MAX_STEPS: usize = 512;
 pub struct StepPermits {
     /// Each running step holds one of these permits. The semaphore is closed when the agent exits.
     all: Semaphore,
-    /// Like `all`, but only steps that create something take a permit. So it shows whether such a step is running.
+    /// Like `all`, but only steps that create something take a permit. This shows whether such a step is running, in
+    /// which case the agent holds off pre-starting a spare pod supervisor (shim).
     creating: Semaphore,
-    /// Whether a step has asked for a permit since the last call of [`Self::take_has_worked`].
+    /// Whether a step has requested a permit since the last call of [`Self::take_has_worked`].
     has_worked: AtomicBool,
 }
 
@@ -52,16 +53,15 @@ impl StepPermits {
         self.creating.available_permits() < MAX_STEPS
     }
 
-    /// Returns whether a step has asked for a permit since the last call, and resets that flag.
+    /// Returns whether a step has requested a permit since the last call, and resets that flag.
     pub fn take_has_worked(&self) -> bool {
         self.has_worked.swap(false, Ordering::Relaxed)
     }
 
-    /// Allows no new steps, and waits at most for `time_limit` until the running steps have finished.
+    /// Stops admitting steps, and waits up to `time_limit` for the running ones to finish.
     pub async fn drain(&self, time_limit: Duration) {
         let all = u32::try_from(MAX_STEPS).unwrap_or(u32::MAX);
-        // The semaphore serves requests in their order. So later requests for a permit wait behind this request for all
-        // permits.
+        // The semaphore is FIFO, so later requests queue behind this request for all permits.
         let drained = tokio::time::timeout(time_limit, self.all.acquire_many(all)).await;
         if drained.is_err() {
             tracing::warn!("steps are still under way: the next start finds what they leave");

@@ -36,8 +36,8 @@ pub fn environment(
     pod_context: &PodContext,
 ) -> Result<Environment, ConfigError> {
     let mut out = Environment::default();
-    // The position of each name in `out.all`. A search through the list would take too long, because an image or a
-    // manifest can have several hundred thousand variables.
+    // The position of each name in `out.all`. A linear search would be too slow, because an image or a manifest can
+    // have several hundred thousand variables.
     let mut positions: HashMap<String, usize> = HashMap::new();
     let mut set = |name: &str, value: String| match positions.get(name) {
         Some(index) => out.all[*index].1 = value,
@@ -152,7 +152,7 @@ fn text(name: &str, bytes: &[u8]) -> Result<String, ConfigError> {
     text.map(str::to_owned).ok_or_else(|| ConfigError::NotText(name.to_owned()))
 }
 
-/// The variables of `envFrom`, in order. If a name occurs twice, the later value counts.
+/// The variables of `envFrom`, in order. If a name occurs twice, the later value wins.
 fn from_sources(container: &Container, sources: &KnownObjects) -> Result<Vec<(String, String)>, ConfigError> {
     let mut out = Vec::new();
     for from in &container.env_from {
@@ -170,7 +170,7 @@ fn from_sources(container: &Container, sources: &KnownObjects) -> Result<Vec<(St
 
         for (key, bytes) in &content.data {
             let name = format!("{}{key}", from.prefix);
-            // Kubernetes allows all printable characters except `=` since version 1.34. The API server already refuses
+            // Kubernetes allows all printable characters except `=` since version 1.34. The API server already rejects
             // keys and prefixes with other characters.
             if name.is_empty() || !name.chars().all(|c| (c.is_ascii_graphic() || c == ' ') && c != '=') {
                 return Err(ConfigError::BadName(name));

@@ -1,10 +1,10 @@
-//! Reads files with environment variables. A container writes such a file into a volume for the containers that start
-//! later (KEP-3721).
+//! Reads environment variable files. A container writes such a file into a volume for the containers that start later
+//! (KEP-3721).
 //!
 //! A line is `NAME='value'`. The text between the quotes is the value, without escapes, and can span several lines.
 //! Spaces around the name and the value, empty lines, and lines that begin with `#` are ignored. Any other shell
-//! syntax, such as double quotes, is an error that names the line. If the parser accepted such a line, it could read a
-//! different value than a shell does.
+//! syntax, such as double quotes, is an error that reports the line number. If the parser accepted such a line, it
+//! could read a different value than a shell does.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,16 +18,16 @@ use nix::sys::stat::Mode;
 
 use minipod_fs::lookup::open_within;
 
-/// Larger files are refused. The data of a ConfigMap has the same limit.
+/// Larger files are rejected. ConfigMap data has the same limit.
 const MAX_BYTES: u64 = 1 << 20;
 
 /// Reads the variables from the file `path` in a volume. `None` if there is no such file.
 ///
 /// The container that writes to the volume is not trusted. A symlink cannot lead out of the volume, and only regular
-/// files are opened: reading a pipe could block, and opening a device can have an effect (`/dev/watchdog`).
+/// files are opened: reading a pipe could block, and opening a device can have side effects (`/dev/watchdog`).
 ///
 /// # Errors
-/// When the file cannot be used. The text says why.
+/// When the file cannot be used. The message gives the reason.
 pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>>, String> {
     let failed = |errno: Errno| format!("open it: {}", errno.desc());
     let dir = open(volume, OFlag::O_DIRECTORY | OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).map_err(failed)?;
@@ -46,7 +46,7 @@ pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>
         return Err("it is not a regular file".to_owned());
     }
 
-    // Opens exactly the file that was checked. By now another file may have its name.
+    // Reopen through the descriptor to get exactly the file that was checked, which may have been replaced since.
     let path = format!("/proc/self/fd/{}", path_fd.as_raw_fd());
     let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let file = File::from(open(path.as_str(), flags, Mode::empty()).map_err(failed)?);
@@ -60,7 +60,7 @@ pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>
     parse(&text).map(Some)
 }
 
-/// Parses the variables. If a name occurs several times the last value counts, as in a shell.
+/// Parses the variables. If a name occurs several times the last value wins, as in a shell.
 fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut values = BTreeMap::new();
     let mut rest = text;

@@ -24,7 +24,7 @@ pub fn oom_score_adj(spec: &PodSpec, stored_class: &str, container: &Container, 
         return GUARANTEED_OOM_SCORE_ADJ;
     }
 
-    // A pod keeps the QoS class in its status when its injected sidecars change.
+    // A pod keeps the QoS class in its status when its injected sidecars (`helpers` in the API) change.
     let classes = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
     let stored = classes.into_iter().find(|class| class.as_str() == stored_class);
 

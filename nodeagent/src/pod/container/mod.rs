@@ -1,5 +1,5 @@
-//! Builds the specs of sandboxes and containers from the pod, the image and facts about the node. The agent sends these
-//! specs to the pod's supervisor (podshim).
+//! Builds the runtime specs for pod sandboxes and containers from the pod, the image and the node's properties. The
+//! node agent sends them to the pod's supervisor (podshim), the process that runs its containers.
 
 pub mod env;
 pub mod env_file;
@@ -30,7 +30,7 @@ pub enum ConfigError {
     /// A mount of a volume that the pod does not have.
     #[error("volumeMounts refers to volume {0:?}, which the pod does not have")]
     UnknownVolume(String),
-    /// A subPathExpr that does not give a valid path in the volume.
+    /// A subPathExpr that does not expand to a valid path within the volume.
     #[error("volumeMounts.subPathExpr {expression:?}: {why}")]
     SubPathExpr {
         /// The expression from the manifest.

@@ -1,4 +1,5 @@
-//! Lists the mounts of a container: the kernel's file systems, the pod's own files, and its volumes.
+//! Lists the mounts of a container: the kernel's file systems, the pod's own files, and its volumes. An injected
+//! sidecar (a `helper` in the API) also gets the files that its Sidecar object defines.
 
 use std::path::{Component, Path};
 
@@ -51,10 +52,10 @@ fn bind_shared_memory(source: &Path) -> Mount {
     Mount { nosuid: true, nodev: true, noexec: true, idmapped: false, ..bind(source, SHM, false) }
 }
 
-/// All mounts of the container, in the order in which the supervisor creates them.
+/// All mounts of the container, in the order in which the pod supervisor (shim) creates them.
 ///
 /// # Errors
-/// When a mount names a volume that the pod does not have, or its subPathExpr does not give a valid path.
+/// When a mount refers to a volume that the pod does not have, or its subPathExpr does not expand to a valid path.
 pub(super) fn all(
     input: &Input<'_>,
     environment: &Environment,
@@ -143,7 +144,7 @@ pub(super) fn all(
     Ok(kernels)
 }
 
-/// Whether a mount prevents the mount of the service account's token.
+/// Whether a mount conflicts with the ServiceAccount token mount.
 fn conflicts_with_token(mount: &Mount) -> bool {
     let forbids_submounts = mount.readonly || mount.propagation() == Propagation::Bidirectional;
     token_volume::is_in_way(Path::new(&mount.target), forbids_submounts)
@@ -312,8 +313,8 @@ mod tests {
         }
     }
 
-    /// Files that the agent creates in memory already belong to the node's ids for the pod's users. Files on a disk
-    /// belong to the ids that the pod sees, so they need an idmapped mount.
+    /// In-memory files that the agent creates are already owned by the host ids that the pod's users map to. Files on
+    /// disk are owned by the ids as the pod sees them, so they need an idmapped mount.
     #[test]
     fn volumes_on_disk_get_idmapped_mounts() {
         let spec = made(|pod| {

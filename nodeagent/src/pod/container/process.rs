@@ -88,8 +88,8 @@ pub fn user(
         }
     }
 
-    // The primary group must also be a supplementary group. Otherwise a set-gid program could give it up, and could
-    // then open files that deny access to members of this group (CVE-2023-25173).
+    // The primary group must also be a supplementary group. Otherwise a set-gid binary could drop it and then open
+    // files that deny access to members of this group (CVE-2023-25173).
     if !out.groups.contains(&out.gid) {
         out.groups.insert(0, out.gid);
     }
@@ -116,8 +116,8 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
     }
 
     let Some(change) = context.and_then(|context| context.capabilities.as_ref()) else { return Ok(set) };
-    // ALL is applied first, then the single names. So "drop ALL, add CHOWN" gives only CHOWN, and "add ALL, drop MKNOD"
-    // gives all but MKNOD.
+    // ALL is applied first, then the individual capabilities. So "drop ALL, add CHOWN" gives only CHOWN, and "add ALL,
+    // drop MKNOD" gives all but MKNOD.
     let is_all = |name: &String| name.eq_ignore_ascii_case("ALL");
     if change.add.iter().any(is_all) {
         set = ALL_CAPABILITIES;
@@ -135,8 +135,8 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
     Ok(set)
 }
 
-/// The signal that asks a container to stop: the container's own, else the image's, else SIGTERM. `own` and `image` can
-/// each be a name, with or without `SIG`, or a number.
+/// The stop signal: the container's own, else the image's, else SIGTERM. `own` and `image` can each be a name, with or
+/// without `SIG`, or a number.
 #[must_use]
 pub fn stop_signal(own: &str, image: &str) -> i32 {
     [own, image].into_iter().find_map(parse_signal).unwrap_or(libc::SIGTERM)

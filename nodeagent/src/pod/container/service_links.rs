@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use minipod_proto::v1::{ServiceRoute, service_route::Port};
 
-/// The Service of the API. Pods get its variables only if they can reach the API, and in every namespace.
+/// The Kubernetes API's Service. Pods in every namespace get its variables, but only if they can reach the API.
 const API_SERVICE: &str = "default/kubernetes";
 
-/// The variables of `services`, and those by which Kubernetes' client libraries find the API at the address `api`.
+/// The environment variables for `services`, plus those that point Kubernetes client libraries at the API address
+/// `api`.
 pub(super) fn variables(services: &[Arc<ServiceRoute>], api: Option<SocketAddrV4>) -> Vec<(String, String)> {
     let api = api.map(|address| ServiceRoute {
         key: API_SERVICE.into(),
@@ -17,7 +18,7 @@ pub(super) fn variables(services: &[Arc<ServiceRoute>], api: Option<SocketAddrV4
         ..ServiceRoute::default()
     });
     let others = services.iter().map(Arc::as_ref).filter(|service| service.key != API_SERVICE);
-    // No Service may replace the variables of the API, so those come later.
+    // The API's variables come last, so that no Service can override them.
     others.chain(&api).flat_map(of_service).collect()
 }
 
@@ -38,7 +39,7 @@ fn of_service(service: &ServiceRoute) -> Vec<(String, String)> {
         add(&format!("SERVICE_PORT_{}", upper(&port.name)), port.port.to_string());
     }
 
-    // The other variables have the form of Docker's links.
+    // The remaining variables use the Docker links format.
     for (index, port) in service.ports.iter().enumerate() {
         let protocol = port.protocol.to_ascii_lowercase();
         let url = format!("{protocol}://{host}:{}", port.port);

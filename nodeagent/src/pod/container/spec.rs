@@ -1,5 +1,6 @@
-//! Builds the specs of a sandbox and of a container's run for the pod's supervisor (podshim). A spec depends only on
-//! the pod, the image, the given facts, and the files that `fileKeyRef` variables refer to.
+//! Builds the sandbox and container specs for the pod's supervisor (podshim), the process that runs its containers. A
+//! spec depends only on the pod, the image, the caller's other inputs, and the files that `fileKeyRef` variables refer
+//! to.
 //!
 //! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
 //! (`pause`), keeps them alive. A run is one start of a container, and `attempt` is its number.
@@ -61,7 +62,7 @@ pub struct Input<'a> {
     pub image_user: &'a ResolvedUser,
     /// The directories of the image's layers, the topmost first.
     pub lowers: Vec<PathBuf>,
-    /// Facts that environment variables can refer to.
+    /// The pod and node values that environment variables can refer to.
     pub pod_context: &'a PodContext,
     /// The pod's directories.
     pub paths: &'a PodPaths,
@@ -73,7 +74,7 @@ pub struct Input<'a> {
     pub seccomp_filter: Vec<u8>,
     /// The name of the AppArmor profile. Empty if the container has no profile.
     pub apparmor_profile: String,
-    /// The ids of the pod's user namespace. `None` if the pod uses the node's users.
+    /// The id range of the pod's user namespace. `None` if the pod runs in the host user namespace.
     pub users: Option<IdRange>,
     /// The source of the container's /dev/shm.
     pub memory: SharedMemory,
@@ -141,7 +142,7 @@ pub fn sandbox(
         host_ipc: spec.host_ipc,
         host_pid: spec.host_pid,
         share_pid: spec.share_process_namespace.unwrap_or(false) && !spec.host_pid,
-        // The pod's own sysctls come last, because the last value counts.
+        // The pod's own sysctls come last, because the last value wins.
         sysctls: default_sysctls(spec).into_iter().chain(own).collect(),
         limits: Some(Limits { pids_limit, ..Resources::of_pod(spec).parent_limits() }),
         oom_score_adj: PAUSE_OOM_SCORE_ADJ,
@@ -203,7 +204,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         cwd: [&container.working_dir, &input.image.working_dir]
             .into_iter()
             .find(|dir| !dir.is_empty())
-            // A relative directory begins at the root.
+            // A relative working directory is resolved against `/`.
             .map(|dir| if dir.starts_with('/') { dir.clone() } else { format!("/{dir}") })
             .unwrap_or_default(),
         user: Some(User { uid: user.uid, gid: user.gid, groups: user.groups }),
@@ -211,7 +212,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
             bounding: set,
             permitted: set,
             effective: set,
-            // Empty, because a program with file capabilities could regain inheritable ones (CVE-2022-24769).
+            // Empty, because a binary with file capabilities could regain inheritable ones (CVE-2022-24769).
             inheritable: 0,
             ambient: 0,
         }),
@@ -239,7 +240,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     })
 }
 
-/// Refuses fields that this agent does not support. The API server already refuses them. If such a field still arrives,
+/// Rejects fields that this agent does not support. The API server already rejects them. If such a field still arrives,
 /// the start must fail instead of ignoring the field.
 fn check_supported(spec: &PodSpec, context: Option<&SecurityContext>) -> Result<(), ConfigError> {
     let own_users = spec.has_own_users();

@@ -2,7 +2,7 @@
 //!
 //! A *run* is one execution of a container, and `attempt` is its number. Its root file system is an overlay of the
 //! image's layers and a writable upper directory. The *supervisor* (`shim`) is the process that starts the pod's
-//! containers.
+//! containers. `helper_run_as` looks up an injected sidecar by its container name.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -54,8 +54,8 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
     let permit = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
     let mut dirs = Vec::from(["", "dev", "proc", "sys", "etc"].map(Path::new));
     if has_token {
-        // The token's path is below /var/run, which in most images is a symbolic link to /run. So both places get the
-        // mount point.
+        // The token's path is below /var/run, which in most images is a symbolic link to /run. So both locations get
+        // the mount point.
         let both = ["/", "/var/"].map(|prefix| Path::new(TOKEN_PATH.trim_start_matches(prefix)));
         dirs.extend(both.into_iter().flat_map(Path::ancestors));
     }
@@ -186,7 +186,7 @@ fn pod_context_for_container(
     })
 }
 
-/// Asks the device plugins for the container's devices, if it needs any.
+/// Requests the container's devices from the device plugins, if it needs any.
 pub(super) async fn obtain_devices(context: &StepContext, name: &str) -> Result<Option<Box<DeviceEdits>>, StepError> {
     let container = container(context, name)?;
     if !context.host.devices.concerns(context.pod.spec(), &container) {
@@ -237,7 +237,7 @@ pub(super) async fn start_container(
     }
 
     let StepContext { host, uid, pod, record, sandbox, .. } = context;
-    // The start does not wait for the log retention checkpoint.
+    // Save the pod's description in the background. It accompanies the logs that are retained after the pod is deleted.
     tokio::task::spawn_blocking(move || log_retention::save_checkpoint(&host, &uid, &pod, &record));
     Ok(StepOutput::Started { sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
@@ -285,8 +285,8 @@ fn attempt_of(path: &Path) -> Option<u32> {
 pub(super) async fn kill_container(context: &StepContext, name: &str, grace_ms: u64) -> Result<StepOutput, StepError> {
     let process = context.record.containers.get(name).and_then(|container| container.process.as_ref());
     let signal = match process.map(|process| process.stop_signal).filter(|signal| *signal > 0) {
-        // Prefer the stop signal that was recorded when the run started. By now the manifest may name another image,
-        // which can have another stop signal.
+        // Prefer the stop signal that was recorded when the run started. By now the manifest may specify a different
+        // image, which can have a different stop signal.
         Some(signal) => signal,
         None => {
             let container = container(context, name).unwrap_or_default();
@@ -299,7 +299,7 @@ pub(super) async fn kill_container(context: &StepContext, name: &str, grace_ms: 
     Ok(StepOutput::Nothing)
 }
 
-/// The signal that asks the container to stop: the container's own, or its image's.
+/// The container's stop signal, falling back to its image's.
 fn stop_signal(container: &Container, image: Option<&ImageRecord>) -> i32 {
     let own = container.lifecycle.as_ref().map_or("", |lifecycle| lifecycle.stop_signal.as_str());
     spec::stop_signal(own, image.map_or("", |image| image.config.stop_signal.as_str()))

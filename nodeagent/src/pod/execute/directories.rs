@@ -1,4 +1,4 @@
-//! Creates the directories of a pod, and removes its files.
+//! The node agent's steps that create a pod's directories and remove its files.
 //!
 //! The *run directory* has the pod's spec and its *record* (the history of its containers); a reboot deletes it. The
 //! *data directory* has the volumes and root file systems, and survives a reboot.
@@ -17,7 +17,7 @@ pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     remove_tree(&paths.roots())?;
     context.host.retained_logs.forget_logs(&context.uid.0);
 
-    // Somebody may have emptied /var/log. If the logs depend on this directory, the loop below reports a failure.
+    // /var/log may have been emptied. If the logs depend on this directory, the loop below reports a failure.
     let _ = std::fs::create_dir_all(context.host.kubelet_dirs.pod_logs());
     for dir in [&paths.run, &paths.data, &paths.etc(), &context.host.paths.logs_of(&context.pod, &context.uid)] {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
@@ -32,8 +32,8 @@ pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     failpoint("ensure-pod-dir:before-spec");
 
     // The spec is written last, because a restarted agent adopts a pod whose directory has a spec. If the agent dies
-    // before this, the next agent removes the directory, and the pod starts from the beginning. If the spec came before
-    // the record, the next agent could adopt the pod without its history.
+    // before this, the next agent removes the directory, and the pod starts from scratch. If the spec came before the
+    // record, the next agent could adopt the pod without its history.
     Ok(record::save_spec(&paths.run, &context.pod)?)
 }
 

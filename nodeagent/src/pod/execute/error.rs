@@ -1,7 +1,7 @@
-//! The errors of steps, and the waiting reasons that containers get from them.
+//! Step errors, and the container waiting reasons that they map to.
 //!
-//! A *step* is one action of the *worker*, the task that runs a pod. The *supervisor* is the parent process of the
-//! pod's containers, and the *sandbox* is the set of namespaces that they share.
+//! A *step* is one action of the *worker*, the task that runs a pod. The *supervisor* (shim) is the parent process of
+//! the pod's containers, and the *sandbox* is the set of namespaces that they share.
 
 use crate::api::tokens::TokenError;
 use crate::devices::nvidia;
@@ -50,7 +50,7 @@ pub enum StepError {
         /// The image's reference, as written in the manifest.
         image: String,
     },
-    /// The image is on this node only for pods with other credentials, and the pull policy is `Never`.
+    /// The image is on this node, but was pulled with credentials that this pod lacks, and the pull policy is `Never`.
     #[error(
         "image {image:?} is on this node for pods with credentials that this one does not have, and imagePullPolicy is Never: \
          name the Secret in imagePullSecrets"
@@ -77,7 +77,8 @@ pub enum StepError {
         #[source]
         source: PullError,
     },
-    /// The image was loaded into the cluster, but the pull policy requires the registry's copy, and that pull failed.
+    /// The image was loaded into the cluster with `minictl image load`, but the pull policy requires the registry's
+    /// copy, and that pull failed.
     #[error(
         "image {image:?} is loaded into the cluster, but imagePullPolicy is Always (IfNotPresent takes it unasked)"
     )]
@@ -97,10 +98,10 @@ pub enum StepError {
         #[source]
         source: ImageError,
     },
-    /// An error of the pod's network.
+    /// A pod network error.
     #[error("attach network")]
     Network(#[source] NetError),
-    /// An error of the node's network.
+    /// A node network error.
     #[error("{0}")]
     NodeNetwork(String),
     /// An error with the pod's volumes or directories.
@@ -128,7 +129,7 @@ pub enum StepError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The worker has cancelled the step, because nobody needs its result any more.
+    /// The worker cancelled the step because its result is no longer needed.
     #[error("given up")]
     Cancelled,
     /// The agent is shutting down and has stopped the thread of this step.

@@ -1,4 +1,4 @@
-//! Writes the files in a pod's /etc: hosts, hostname and resolv.conf.
+//! Writes a pod's /etc/hosts, /etc/hostname and /etc/resolv.conf.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use crate::net::files;
 use minipod_fs::file_error;
 
 /// The file with the DNS servers that systemd-resolved uses (systemd-resolved.service(8)). On such a node,
-/// /etc/resolv.conf names only systemd-resolved itself, at 127.0.0.53, and pods cannot reach it there.
+/// /etc/resolv.conf lists only systemd-resolved itself, at 127.0.0.53, and pods cannot reach it there.
 const UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// Writes hosts, hostname and resolv.conf.
@@ -34,8 +34,8 @@ pub(super) fn write(context: &StepContext) -> Result<(), StepError> {
     let etc = context.paths().etc();
     let files = [("hosts", hosts), ("hostname", format!("{}\n", names.uts)), ("resolv.conf", resolv_conf(context))];
     for (name, content) in files {
-        // Writes to the existing file and does not replace it. Running containers have the existing file mounted and
-        // would not see a new one.
+        // Write in place instead of replacing the file: running containers have the existing one mounted and would not
+        // see a new one.
         let path = etc.join(name);
         std::fs::write(&path, content).map_err(file_error("write", &path))?;
         set_mode(&path, 0o644)?;
@@ -44,7 +44,7 @@ pub(super) fn write(context: &StepContext) -> Result<(), StepError> {
     Ok(())
 }
 
-/// The content of the pod's resolv.conf. Reports problems with the DNS settings as events of the pod.
+/// The content of the pod's resolv.conf. Reports problems with the DNS settings as pod events.
 fn resolv_conf(context: &StepContext) -> String {
     let spec = context.pod.spec();
     let dns = spec.dns_config.clone().unwrap_or_default();

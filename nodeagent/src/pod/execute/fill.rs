@@ -18,7 +18,7 @@ use crate::volumes::fill::image::{copy_directory, open_directory, stored_id};
 use crate::volumes::fill::{has_run, volumes_to_fill, whole_mounts};
 use crate::volumes::{VolumeError, fs_group, is_in_memory};
 
-/// Call this when the pod's volumes exist.
+/// Populates the volumes that need initial content. Call this once the pod's volumes exist.
 pub(super) async fn fill_volumes(context: &StepContext) -> Result<(), StepError> {
     let uploaded = volumes_to_fill(&context.pod, FillSource::Upload);
     if !uploaded.is_empty() && !has_run(&context.pod) {
@@ -65,7 +65,7 @@ pub(super) async fn fill_volumes(context: &StepContext) -> Result<(), StepError>
     Ok(())
 }
 
-/// Whether the volume is empty, or somebody is still filling it.
+/// Whether the volume is empty or still being populated.
 async fn lacks_content(context: &StepContext, volume: &Volume) -> Result<bool, StepError> {
     let dir = context.paths().volume(&volume.name);
     let check = move |_: &AtomicBool| {

@@ -1,11 +1,11 @@
-//! Runs the postStart and preStop hooks of containers.
+//! Runs container lifecycle hooks (postStart and preStop) in the node agent.
 
 use super::{StepContext, StepError, StepOutput, container};
 use crate::pod::probe::perform::{Target, hook};
 use crate::pod::state::PodState;
 
 /// Runs a container's preStop hook if `pre_stop` is set, else its postStart hook. Returns when the hook finishes, or
-/// when the container's run with the number `attempt` exits.
+/// when the container instance numbered `attempt` exits.
 pub(super) async fn run_hook(
     mut context: StepContext,
     name: &str,
@@ -28,10 +28,10 @@ pub(super) async fn run_hook(
         |state: &PodState| !state.runs.get(name).is_some_and(|run| run.attempt == attempt && run.running);
 
     tokio::select! {
-        // If the run ends first, this drops the hook.
+        // If the container exits first, the hook's future is dropped.
         outcome = hook(&target, &handler) => Ok(StepOutput::Hooked(outcome)),
-        // Cancel safe: a run that has ended never runs again. An error means that the task that runs the pod is gone,
-        // and this ends the hook too.
+        // Cancel safe: an instance that has exited never runs again. An error means that the pod's worker task is gone,
+        // which cancels the hook too.
         _ = context.state.wait_for(has_run_ended) => Ok(StepOutput::Hooked(Ok(()))),
     }
 }

@@ -38,7 +38,7 @@ pub enum ImageOrigin {
 }
 
 impl ImageOrigin {
-    /// The message of the event `Pulled`.
+    /// The message of the `Pulled` event.
     #[must_use]
     pub fn message(self, image: &str, record: &ImageRecord) -> String {
         let bytes = record.size_bytes;
@@ -65,10 +65,10 @@ pub(super) async fn prepare_image(context: &StepContext, name: &str) -> Result<S
 }
 
 /// Provides an image according to `policy`, the imagePullPolicy. `Never` does not contact the registry, and
-/// `IfNotPresent` pulls only a missing image. With `Always` the agent asks the registry whether the image on the node
-/// is still up to date, and pulls only if it is not. The agent also asks the registry if the image was pulled with
-/// credentials that this pod does not have, because the registry decides whether the pod may use the image. `name` is
-/// the container that the events refer to, or empty for the image of a volume.
+/// `IfNotPresent` pulls only a missing image. With `Always` the agent checks with the registry whether the image on the
+/// node is still up to date, and pulls only if it is not. The agent also contacts the registry if the image was pulled
+/// with credentials that this pod does not have, because the registry decides whether the pod may use the image. `name`
+/// is the container that the events refer to, or empty for the image of a volume.
 ///
 /// A cluster image counts as being on the node, so `Never` and `IfNotPresent` fetch it.
 pub(super) async fn obtain_image(
@@ -110,7 +110,8 @@ pub(super) async fn obtain_image(
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
 }
 
-/// Collects the registry credentials for a container. Each unusable pull Secret causes a warning event.
+/// Collects the registry credentials for a container, including an injected sidecar's (`helper`) own pull Secrets. Each
+/// unusable pull Secret causes a warning event.
 fn pull_credentials(context: &StepContext, name: &str) -> Keyring {
     let objects = context.host.sources.of_pod(&context.pod);
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
@@ -206,8 +207,8 @@ pub async fn find_image(
     Ok(None)
 }
 
-/// Reports the progress of a long pull as events. The time between two events doubles, so that even a very long pull
-/// has few events. `wait` is the reason for which the size may still be unknown.
+/// Reports the progress of a long pull as events. The interval between events doubles, so that even a very long pull
+/// has few events. `wait` explains why the size may still be unknown.
 async fn report_progress(
     context: &StepContext,
     name: &str,

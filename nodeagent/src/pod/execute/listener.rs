@@ -1,6 +1,6 @@
-//! Waits until the new version of an injected sidecar is listening. During an overlapping update two versions share a
-//! port, and either may respond to a probe. So the agent looks for a listening socket among the open files of the new
-//! version's processes.
+//! Waits until the new version of an injected sidecar (a container that a Sidecar object adds to the pod) is listening.
+//! During an overlapping update two versions share a port, and either may respond to a probe. So the agent looks for a
+//! listening socket among the open files of the new version's processes.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -13,7 +13,7 @@ use minipod_proto::v1::Container;
 use super::{StepContext, StepError, StepOutput, container};
 use crate::pod::probe::perform::port_of;
 
-/// The delay before each poll within one step, in milliseconds. The planner repeats the step.
+/// The delay before each poll, in milliseconds. If no poll finds a listener, the agent repeats the whole step.
 const POLL_DELAYS_MS: [u64; 6] = [10, 20, 50, 120, 300, 500];
 /// A version with neither a port nor a probe must survive this long before its predecessor is stopped.
 const MIN_UPTIME: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub(super) async fn wait(context: &StepContext, name: &str, attempt: u32) -> Res
     Ok(StepOutput::Nothing)
 }
 
-/// The ports of which one must have a listener: that of the probe, or else the container's TCP ports.
+/// The candidate ports, one of which must have a listener: the probe's port, or else the container's TCP ports.
 fn ports_of(container: &Container) -> Vec<u16> {
     let mut probes = container.readiness_probe.iter().chain(&container.startup_probe);
     if let Some(port) = probes.find_map(|probe| port_of(container, probe)) {
@@ -61,11 +61,12 @@ pub(crate) fn declared_ports(container: &Container) -> Vec<u16> {
     declared.filter_map(|port| u16::try_from(port.container_port).ok()).collect()
 }
 
-/// Whether one of these processes, which share a network, listens on one of the ports. Without ports, any counts.
+/// Whether one of these processes, which share a network namespace, listens on one of the ports. If `ports` is empty,
+/// any port counts.
 pub(crate) fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
     let Some(first) = pids.first() else { return false };
     let tables = ["tcp", "tcp6"].into_iter().filter_map(|table| File::open(format!("/proc/{first}/net/{table}")).ok());
-    // The kernel lists the listeners first. The connections after them may be tens of thousands.
+    // The kernel lists the listeners first. Tens of thousands of connections may follow them.
     let listeners =
         tables.flat_map(|table| BufReader::new(table).lines().skip(1).map_while(|line| listener(&line.ok()?)));
     let sockets: Vec<PathBuf> =

@@ -1,6 +1,9 @@
-//! Performs the steps that the planner chooses for a pod, such as creating its sandbox or starting a container. This
-//! module decides nothing itself. Each step is idempotent, because the agent can be killed before, during or after a
-//! step, and then repeats it.
+//! Performs the steps that the node agent's planner chooses for a pod, such as creating its sandbox or starting a
+//! container. This module decides nothing itself. Each step is idempotent, because the agent can be killed before,
+//! during or after a step, and then repeats it.
+//!
+//! The *supervisor* (`Shim`) is the process that runs the pod's containers. A *run* is one execution of a container.
+//! Injected sidecars, which Sidecar objects add to pods, are called `helpers` in the API.
 
 mod containers;
 mod directories;
@@ -55,11 +58,11 @@ pub use sidecars::PreparedSidecar;
 /// The data that a step needs, as it was when the step began.
 #[derive(Debug, Clone)]
 pub struct StepContext {
-    /// The parts of the agent that steps use.
+    /// The agent components that steps use.
     pub host: Arc<PodHost>,
     /// The pod's uid.
     pub uid: Uid,
-    /// The pod's newest version that the agent knows.
+    /// The latest known version of the pod.
     pub pod: Arc<Pod>,
     /// The connection to the pod's supervisor, if there is one.
     pub shim: Option<Shim>,
@@ -69,11 +72,11 @@ pub struct StepContext {
     pub attempt: u32,
     /// The number of the newest sandbox.
     pub sandbox: u32,
-    /// The facts about the pod that are saved on disk, to survive a restart of the agent.
+    /// The pod state that is checkpointed to disk to survive an agent restart.
     pub record: Record,
     /// The pod's current state. A step that runs a hook watches it to see when the container's run is over.
     pub state: watch::Receiver<PodState>,
-    /// Notified to cancel a step that fetches images or tokens which nobody needs any more.
+    /// Notified to cancel a step whose images or tokens are no longer needed.
     pub cancelled: Arc<Notify>,
 }
 
@@ -88,7 +91,7 @@ pub enum StepOutput {
     Sandbox {
         /// The pod's network, if the step has attached it too.
         network: Option<PodNetwork>,
-        /// When the supervisor began and ended its part of the step, if it reports these times.
+        /// When the supervisor started and finished its part of the step, if it reports these times.
         timing: Option<Timing>,
     },
     /// The pod's network.
@@ -112,11 +115,11 @@ pub enum StepOutput {
     Started {
         /// The number of the run's sandbox.
         sandbox: u32,
-        /// The time of the start, in milliseconds since 1970.
+        /// The start time, in milliseconds since the Unix epoch.
         wall_ms: u64,
         /// The user and the stop signal of the process.
         process: Box<ProcessSettings>,
-        /// When the supervisor began and ended its part of the step, if it reports these times.
+        /// When the supervisor started and finished its part of the step, if it reports these times.
         timing: Option<Timing>,
     },
 }
@@ -127,7 +130,7 @@ impl StepContext {
         self.host.paths.pod(&self.uid)
     }
 
-    /// Records a normal event of a container, or of the pod if `container` is empty.
+    /// Records a Normal event for a container, or for the pod if `container` is empty.
     fn add_event(&self, container: &str, reason: &str, message: String) {
         let event = container_event(&self.pod, &self.uid, container, Severity::Normal, (reason, message));
         self.host.outbox.event(event);
@@ -146,7 +149,7 @@ impl StepContext {
 pub async fn perform(context: StepContext, step: &Step) -> Result<StepOutput, StepError> {
     let host = context.host.clone();
 
-    // This comes before the permit, so that a plugin that hangs delays no other pods.
+    // Do this before acquiring the permit, so that a hung plugin does not delay other pods.
     let devices = match step {
         Step::StartContainer { name, .. } => {
             Box::pin(external_volumes::mount_missing(&context, name)).await?;
@@ -168,7 +171,7 @@ pub async fn perform(context: StepContext, step: &Step) -> Result<StepOutput, St
     failpoint(before(step));
     let began = std::time::Instant::now();
 
-    // The future is large. In a box it takes its memory only now, and not while the step waits for its permit.
+    // The future is large. Boxing it defers the allocation until the step has its permit.
     let outcome = Box::pin(perform_now(context, step, devices)).await;
 
     let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::Cancelled));

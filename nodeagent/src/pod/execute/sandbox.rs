@@ -1,7 +1,8 @@
 //! Creates and stops the sandbox of a pod, and attaches its network.
 //!
 //! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
-//! (`pause`), keeps them alive. The pod's supervisor process (`shim`) creates the sandbox at the agent's request.
+//! (`pause`), keeps them alive. The pod's supervisor process (`shim`) creates the sandbox at the agent's request. If
+//! the pod has a lease (a time-limited permission to run), its sandbox gets a deadline.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -72,8 +73,8 @@ pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Resul
     Ok(StepOutput::Sandbox { network: uses_prepared_netns.then_some(network), timing })
 }
 
-/// If the kernel has refused memory and the pod has a memory limit that is too small for any process, names this limit
-/// in the error as the probable cause.
+/// If an allocation failed and the pod's memory limit is too small for any process, adds that limit to the error as the
+/// probable cause.
 pub(super) fn add_memory_limit_hint(context: &StepContext, error: ShimError) -> ShimError {
     match (error, tiny_memory_limit(context.pod.spec())) {
         (ShimError::Refused(refused), Some(detail)) if refused.errno == libc::ENOMEM => {
@@ -92,7 +93,7 @@ pub(super) async fn attach_network(context: &StepContext) -> Result<StepOutput, 
     attach_network_to(context, Arc::new(sandbox_netns(context).await?)).await.map(StepOutput::Network)
 }
 
-/// Opens the network namespace of the sandbox that runs now.
+/// Opens the current sandbox's network namespace.
 pub(super) async fn sandbox_netns(context: &StepContext) -> Result<Netns, StepError> {
     match shim(context)?.state().await?.pause_pid {
         0 => Err(StepError::NoSandbox),
@@ -134,7 +135,7 @@ async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<P
     threads::run(attach).await
 }
 
-/// The ports of the node that the pod requests (`hostPort`).
+/// The host ports that the pod requests.
 pub(super) fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
     pod.spec().host_ports().map(port_mapping).collect()
 }

@@ -1,6 +1,7 @@
 //! The node agent's steps that prepare and remove injected sidecars, the containers that Sidecar objects add to pods
 //! (`PodHelper` in the API). Each *version* of one runs under its own versioned container name (`run_name`). A
-//! version's volumes are prepared together with its image, so that the app does not wait for them.
+//! version's volumes are prepared together with its image, so that the app does not wait for them. Its *predecessor* is
+//! the version that it replaces.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub struct PreparedSidecar {
     pub pulled_as: String,
     /// The image id of each of its image volumes, by volume name.
     pub volume_images: BTreeMap<String, String>,
-    /// Whether it runs as another user than its predecessor.
+    /// Whether it runs as a different user than its predecessor.
     pub changes_user: bool,
 }
 
@@ -44,7 +45,7 @@ pub(super) async fn prepare(context: &StepContext, injected: &PodHelper) -> Resu
     let mut volume_images = BTreeMap::new();
     if !injected.volumes.is_empty() {
         volume_images = prepare_volumes(context.clone(), &name).await.map_err(|error| match error {
-            // The status of the container shows this kind of error.
+            // These errors are shown in the container's status.
             StepError::Volume(_) | StepError::Token(_) => {
                 let names = injected.volume_run_names.iter();
                 StepError::Config(names.fold(chain(&error), |text, (name, run_name)| text.replace(run_name, name)))
@@ -76,7 +77,7 @@ async fn obtain_pinned_image(
     let policy = container.image_pull_policy.as_str();
     let cluster = &context.host.images.cluster;
 
-    // A webhook may have given this pod another image than the others.
+    // A webhook may have given this pod a different image than the others.
     let known_pin = injected
         .pinned_image
         .clone()

@@ -1,4 +1,4 @@
-//! Runs the blocking parts of pod steps on a bounded number of threads.
+//! Runs the blocking parts of the node agent's pod operations (steps) on a bounded number of threads.
 //!
 //! Without a bound, pods that start together would each get a thread. These threads would mostly wait for the same
 //! kernel locks, but each gets its own memory from the allocator, which the pods' data then keeps in use.
@@ -15,8 +15,8 @@ const SLOTS: usize = 8;
 /// pods.
 const MAX_SLOT_TIME: Duration = Duration::from_millis(500);
 
-/// Runs blocking work on a thread of its own. All writing to the disk is blocking work. The agent has only two threads
-/// for its tasks: if both waited for a slow disk, no probe would run and no heartbeat would be sent.
+/// Runs blocking work on a separate thread. Every disk write counts as blocking. The agent has only two threads for its
+/// tasks: if both waited for a slow disk, no probe would run and no heartbeat would be sent.
 pub(super) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
 ) -> Result<T, StepError> {

@@ -1,9 +1,9 @@
 //! Records the starts and exits of containers, and computes the node agent's back-off delays. The first restart of a
 //! container is immediate, and the second one comes after 10 s. Then the delay doubles with each restart, up to 300 s.
-//! A long run resets the delay.
+//! A long run (one execution of the container) resets the delay.
 //!
-//! Attempts to get an image have the same delays, except that the first retry already waits 10 s. Other failed steps
-//! have much shorter delays.
+//! Image pulls have the same delays, except that the first retry already waits 10 s. Other failed pod operations
+//! (steps) have much shorter delays.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use super::model::{Ended, Image, ObservedContainer, REPLACED, Run, RunState};
 pub const BASE_MS: u64 = 10_000;
 /// The longest delay unless the node is configured otherwise (`--max-restart-backoff-ms`).
 pub const DEFAULT_MAX_MS: u64 = 300_000;
-/// First and longest delay after a failed step.
+/// The initial and maximum delay after a failed step.
 const FIRST_STEP_RETRY_MS: u64 = 250;
 const MAX_STEP_RETRY_MS: u64 = 30_000;
 
@@ -29,8 +29,8 @@ pub fn next_delay_ms(previous_ms: Option<u64>, ran_ms: u64, max_ms: u64) -> u64 
     }
 }
 
-/// A container's last restart delay. Unlike in Kubernetes, it survives a restart of the agent. Otherwise an upgrade of
-/// a node would start all its failing containers at once.
+/// A container's last restart delay. Unlike in Kubernetes, it survives an agent restart. Otherwise a node upgrade would
+/// start all its failing containers at once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Backoff {
@@ -107,7 +107,7 @@ pub fn record_exit(
     true
 }
 
-/// Resets the restart delay of a container that starts with another image or other resources.
+/// Resets the restart delay of a container that starts with a different image or different resources.
 pub fn forget(observed: &mut ObservedContainer) {
     observed.retry_ms = 0;
     observed.backoff_ms = 0;

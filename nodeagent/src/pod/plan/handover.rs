@@ -1,5 +1,6 @@
 //! The part of the pod planner that decides when the versions of an injected sidecar start and stop. An injected
-//! sidecar is a container that a Sidecar object adds to a pod, and it can be updated without restarting the pod.
+//! sidecar (a `helper` in the API) is a container that a Sidecar object adds to a pod, and it can be updated without
+//! restarting the pod.
 //!
 //! The API server specifies a *current* version, and during a rollout also a *predecessor*. With the `Restart`
 //! handover, the predecessor stops as soon as the current version has everything it needs to start. With `Overlap`, it
@@ -65,7 +66,8 @@ impl<'a> Version<'a> {
         self.injected.overlaps && !self.state().injected.as_ref().is_some_and(|injected| injected.changes_user)
     }
 
-    /// Whether the predecessor may be the one that answers this version's probes.
+    /// Whether this version must be seen listening first, because the predecessor may be the one responding to its
+    /// probes.
     #[must_use]
     pub fn awaits_listener(self) -> bool {
         // The target of a rollback may have been serving all along.
@@ -98,7 +100,7 @@ impl<'a> Version<'a> {
         self.is_ready() && self.siblings().filter(|version| version.is_live()).count() == 1
     }
 
-    /// Whether the version is a predecessor that works beside the current version.
+    /// Whether the version is a predecessor that is serving alongside the current version.
     #[must_use]
     pub fn serves_beside_successor(self) -> bool {
         self.injected.role == Role::Predecessor
@@ -112,7 +114,7 @@ impl<'a> Version<'a> {
         if self.injected.role == Role::Current { self.is_ready() } else { self.has_terminated() }
     }
 
-    /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
+    /// Whether the pod's cgroup has to grow for this version. Otherwise the version could use up the app's memory.
     pub(super) fn awaits_pod_resize(self) -> bool {
         let Some(applied) = self.observed.pod_applied else { return false };
         if self.state().run.is_some() {
@@ -168,7 +170,8 @@ impl<'a> Version<'a> {
         (self.is_serving() && self.is_superseded()).then_some(grace_ms)
     }
 
-    /// Whether the version starts when it does not run. A predecessor does so only if it crashes while it is needed.
+    /// Whether the version should be started if it is not running. A predecessor is only restarted if it crashes while
+    /// still needed.
     #[must_use]
     pub fn is_wanted(self) -> bool {
         let has_served = self.state().run.is_some() && !self.was_replaced();
@@ -225,7 +228,7 @@ impl<'a> Version<'a> {
 }
 
 impl Planner<'_> {
-    /// Whether the container may ever start again, as far as its role says.
+    /// Whether the container's role allows it to start again.
     pub(super) fn is_wanted(&self, container: &ContainerSpecView) -> bool {
         Version::of(container, self.spec, self.observed).is_none_or(Version::is_wanted)
     }

@@ -48,7 +48,7 @@ pub struct Plan {
     /// Set when the pod reaches a terminal phase with this plan. The worker must store it in [`ObservedPod::terminal`]
     /// before the next plan.
     pub terminal: Option<Terminal>,
-    /// Whether all containers of the pod have to restart, and none of them runs any more. If so, the worker must call
+    /// Whether all containers of the pod have to restart, and all of them have exited. If so, the worker must call
     /// [`sandbox_restart::begin`] before the next plan.
     pub begins_round: bool,
     /// The status to report.
@@ -57,12 +57,12 @@ pub struct Plan {
     pub finished: bool,
 }
 
-/// Start of the status message of a pod that the node refuses, as with the kubelet.
+/// The status message prefix for a pod that the node rejects, as with the kubelet.
 pub const REJECTED: &str = "Pod was rejected: ";
-/// Reason in the status and the event of a pod that has reached its activeDeadlineSeconds.
+/// The status and event reason for a pod that has exceeded its activeDeadlineSeconds.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
-/// Reason in the status of a container that was killed because the pod's lease had expired. A lease is the API server's
-/// time-limited permission to run. Only pods that move when their node is lost need one.
+/// The status reason for a container that was killed because the pod's lease had expired. A lease is the API server's
+/// time-limited permission to run. Only pods that fail over when their node is lost need one.
 pub const LEASE_EXPIRED: &str = "LeaseExpired";
 /// Shortest time between the stop signal and SIGKILL, as in Kubernetes. Only a restart of all containers
 /// ([`sandbox_restart`]) kills them at once.
@@ -140,7 +140,7 @@ impl ObservedPod {
     }
 
     /// Whether the container starts again after this run. It does so if its restart policy or rules say so, or if it is
-    /// an init container and the pod has a new sandbox. `false` while the run has not ended.
+    /// an init container and the pod has a new sandbox. `false` while the run is still alive.
     #[must_use]
     pub fn runs_again(&self, container: &ContainerSpecView, run: &model::Run) -> bool {
         let of_former_sandbox = container.kind == Kind::Init && run.sandbox != self.sandbox_attempt;
@@ -324,7 +324,7 @@ impl Planner<'_> {
             match &observed.image {
                 Image::Ready => {}
                 // As with the kubelet, the image is looked up when the container starts again, not when its last run
-                // ended. The image's name may refer to a different image by then.
+                // exited. The image's name may refer to a different image by then.
                 Image::Unknown if observed.run.is_some() && observed.retry_ms > self.now_ms => {
                     self.wake_at(observed.retry_ms)
                 }
@@ -377,7 +377,7 @@ impl Planner<'_> {
         })
     }
 
-    /// Plans the postStart hooks that are due, and the termination of each run that has a [`model::PendingKill`].
+    /// Plans the postStart hooks that are due, and the termination of each run that has a [`model::PendingKill`] set.
     fn run_hooks_and_kills(&mut self) {
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
@@ -443,7 +443,7 @@ impl Planner<'_> {
 
     /// Whether a later container of the init list, or an app, was started in this sandbox.
     fn has_later_container_run(&self, later: &[&ContainerSpecView]) -> bool {
-        // An injected sidecar may have had another position in the list when it ran.
+        // An injected sidecar may have had a different position in the list when it ran.
         later.iter().any(|container| container.injected.is_none() && self.has_run_in_sandbox(container))
             || self
                 .spec

@@ -1,8 +1,8 @@
-//! The planner's data: the desired pod, the observed state of the pod on this node, and the steps that the planner can
-//! emit.
+//! The data model of the node agent's planner, which decides what to do next for a pod: the desired pod, the observed
+//! state of the pod on this node, and the steps that the planner can emit.
 //!
 //! Times for decisions are milliseconds of the boot clock (`*_ms`), which no clock adjustment changes. Times that are
-//! only shown to users are milliseconds since 1970 (`*_wall_ms`).
+//! only shown to users are milliseconds since the Unix epoch (`*_wall_ms`).
 //!
 //! The "init list" is the pod's `initContainers`: init containers and sidecars. A "run" is one start of a container.
 //! The "sandbox" is the set of namespaces that the containers share. An "attempt" is the number of a run, or of a
@@ -22,7 +22,7 @@ pub use crate::node::admission::PodRejection;
 pub enum Kind {
     /// Has to exit with 0 before a later container starts.
     Init,
-    /// An entry of the init list with restartPolicy Always. It starts in its place in the list and is kept running.
+    /// An entry of the init list with restartPolicy Always. It starts in list order and is kept running.
     Sidecar,
     /// Starts when the whole init list is done.
     App,
@@ -39,7 +39,7 @@ impl Kind {
     }
 }
 
-/// The exit codes after which a container starts again.
+/// The exit codes after which a container restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartPolicy {
     /// After every exit code.
@@ -118,14 +118,14 @@ pub struct ObservedSidecar {
     pub returns: u32,
     /// A description of the last crash.
     pub crash: String,
-    /// Why a probe has last failed.
+    /// Why a probe last failed.
     pub probe_failure: String,
     /// Whether the version runs as a different user than its predecessor, in which case the kernel does not let them
     /// share a port.
     pub changes_user: bool,
     /// The version's volumes, remembered for cleanup after the version has left the spec.
     pub volumes: BTreeSet<String>,
-    /// The earlier versions whose logs stay as long as this one.
+    /// The earlier versions whose logs are kept for as long as this version exists.
     pub earlier_logs: BTreeSet<String>,
 }
 
@@ -143,7 +143,7 @@ impl ContainerSpecView {
         self.kind.is_init_container() && self.injected.as_ref().is_none_or(is_awaited)
     }
 
-    /// Whether the container starts again after a run that ended with `ended`, in the same sandbox.
+    /// Whether the container restarts in the same sandbox after the termination `ended`.
     #[must_use]
     pub fn restarts(&self, ended: &Ended) -> bool {
         match self.kind {
@@ -158,8 +158,8 @@ impl ContainerSpecView {
         }
     }
 
-    /// Whether all containers of the pod restart after a run of this container ended with `ended`. The first rule that
-    /// matches the exit code decides.
+    /// Whether all containers of the pod restart after this container terminates as described by `ended`. The first
+    /// rule that matches the exit code decides.
     #[must_use]
     pub fn restarts_all(&self, ended: &Ended) -> bool {
         self.kind != Kind::Debug
@@ -187,12 +187,12 @@ impl RestartRule {
     }
 }
 
-/// The resources whose change needs a restart of the container.
+/// Which resource changes require a container restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ResizePolicy {
-    /// Whether a change of CPU needs a restart.
+    /// Whether a CPU change requires a restart.
     pub cpu_restarts: bool,
-    /// Whether a change of memory needs a restart.
+    /// Whether a memory change requires a restart.
     pub memory_restarts: bool,
 }
 
@@ -262,7 +262,7 @@ pub struct PodSpecView {
     pub containers: Vec<ContainerSpecView>,
     /// The pod's restart policy.
     pub restart: RestartPolicy,
-    /// terminationGracePeriodSeconds in milliseconds. It applies when the pod terminates for another reason than its
+    /// terminationGracePeriodSeconds in milliseconds. It applies when the pod terminates for a reason other than
     /// deletion.
     pub grace_ms: u64,
     /// Set when the pod has to be removed.
@@ -273,7 +273,7 @@ pub struct PodSpecView {
     pub evicted: Option<Evicted>,
     /// Set when the machine shuts down: the end of the containers' grace period.
     pub shutdown_ms: Option<u64>,
-    /// Set when the node refuses the pod. The pod then never starts, but a pod that has already started keeps running.
+    /// Set when the node rejects the pod. The pod then never starts, but a pod that has already started keeps running.
     pub refusal: Option<PodRejection>,
     /// Whether the pod uses the node's network instead of its own.
     pub host_network: bool,
@@ -302,11 +302,11 @@ pub struct Ended {
     pub message: String,
     /// When the run started. 0 if it never did.
     pub started_wall_ms: u64,
-    /// When the run ended.
+    /// When the run terminated.
     pub finished_wall_ms: u64,
-    /// Whether the container starts again, whatever its policy says about the exit code. Set if the run ended because
-    /// its image or resources changed, a probe failed, the whole pod restarts, [`ObservedPod::lease_until_ms`] passed,
-    /// or the machine shut down.
+    /// Whether the container starts again, whatever its policy says about the exit code. Set if the run was terminated
+    /// because its image or resources changed, a probe failed, the whole pod restarts, [`ObservedPod::lease_until_ms`]
+    /// passed, or the machine shut down.
     #[serde(default)]
     pub restart: bool,
     /// Whether the agent stopped a container that had not failed, for example because the pod was deleted.
@@ -335,12 +335,12 @@ pub struct Run {
     pub sandbox: u32,
     /// When the run started.
     pub started_wall_ms: u64,
-    /// Whether it is running or has ended.
+    /// Whether it is running or has terminated.
     pub state: RunState,
 }
 
 impl Run {
-    /// How the run ended. `None` if it is still running.
+    /// How the run terminated. `None` if it is still running.
     #[must_use]
     pub fn ended(&self) -> Option<&Ended> {
         match &self.state {
@@ -359,16 +359,16 @@ impl Run {
 /// The state of a container's image on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Image {
-    /// The agent has not looked for the image yet, or not since the container's last run ended.
+    /// The agent has not looked for the image yet, or not since the container's last run exited.
     #[default]
     Unknown,
     /// The image is on the node, and everything else that a start needs is prepared.
     Ready,
     /// The container cannot start.
     Failed {
-        /// The reason of the waiting state in Kubernetes, such as `ErrImageNeverPull`.
+        /// The Kubernetes waiting reason, such as `ErrImageNeverPull`.
         reason: String,
-        /// The message for users, with a hint what to do.
+        /// The message for users, with a suggested fix.
         message: String,
         /// When to try again.
         retry_ms: u64,
@@ -382,11 +382,11 @@ pub struct ObservedContainer {
     pub image: Image,
     /// The newest run.
     pub run: Option<Run>,
-    /// How the run before the newest one ended.
+    /// How the previous run terminated.
     pub previous: Option<Ended>,
     /// The earliest time for the next start.
     pub retry_ms: u64,
-    /// The length of the present restart delay, for the CrashLoopBackOff message.
+    /// The length of the current restart delay, for the CrashLoopBackOff message.
     pub backoff_ms: u64,
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
@@ -435,15 +435,15 @@ pub enum Shim {
     Dead,
 }
 
-/// The state of the sandbox: the process `pause` and the namespaces that it holds.
+/// The state of the sandbox: the `pause` process and the namespaces that it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SandboxState {
     /// The supervisor has not created a sandbox yet.
     #[default]
     None,
-    /// The process `pause` is alive.
+    /// The `pause` process is alive.
     Up,
-    /// The process `pause` has exited, and with it all containers of the sandbox.
+    /// The `pause` process has exited, and with it all containers of the sandbox.
     Ended,
 }
 
@@ -452,9 +452,9 @@ pub enum SandboxState {
 pub struct Terminal {
     /// Whether the phase is Succeeded. Otherwise it is Failed.
     pub succeeded: bool,
-    /// The reason in the pod's status, such as `DeadlineExceeded`. Mostly empty.
+    /// The reason in the pod's status, such as `DeadlineExceeded`. Usually empty.
     pub reason: String,
-    /// The message in the pod's status. Mostly empty.
+    /// The message in the pod's status. Usually empty.
     pub message: String,
     /// When the pod reached the phase. The grace period for stopping the remaining containers starts here.
     pub since_ms: u64,
@@ -501,12 +501,12 @@ pub struct ObservedPod {
     /// CPU and memory of the pod's cgroup. `None` before the cgroup exists, or if an older version of the agent created
     /// it.
     pub pod_applied: Option<Resources>,
-    /// Why the newest change of resources has failed. Empty if it has not.
+    /// Why the latest resize failed. Empty if it did not.
     pub resize_error: String,
     /// Whether a resize has begun and is not complete yet. Not saved: the next agent sees the differences itself.
     pub is_resizing: bool,
-    /// The end of the pod's lease, the API server's permission to run. No container starts after this time. `None` if
-    /// the pod needs no lease: only pods that move when their node is lost do.
+    /// The expiry of the pod's lease, the API server's permission to run. No container starts after this time. `None`
+    /// if the pod needs no lease: only pods that fail over when their node is lost do.
     pub lease_until_ms: Option<u64>,
 }
 
@@ -592,7 +592,7 @@ pub enum Step {
     StopSandbox,
     /// Remove the pod's network and free its address.
     DetachNetwork,
-    /// Remove the pod's volumes and root file systems. Its logs and its record stay.
+    /// Remove the pod's volumes and root file systems. Its logs and its checkpointed state are kept.
     RemovePodData,
     /// Remove everything that is left of the pod.
     RemovePodDir,

@@ -1,11 +1,12 @@
-//! Tests the planner with random events on a simple model of a node. Init containers must keep their order, no
-//! container may run twice at the same time, and a deletion must leave nothing.
+//! Randomized tests of the node agent's planner, which decides the next steps for a pod, against a simple model of a
+//! node. Init containers must keep their order, no container may run twice at the same time, and a deletion must leave
+//! nothing behind. Injected sidecars (`helpers`) are not covered.
 
 use super::backoff::{record_exit, record_start};
 use super::model::*;
 use super::{Plan, plan};
 
-/// SplitMix64, a simple random number generator. A failed test prints its seed, so it can be repeated.
+/// SplitMix64, a simple random number generator. A failed test prints its seed, so it can be reproduced.
 struct Random(u64);
 
 impl Random {
@@ -44,7 +45,7 @@ struct World {
     processes: Vec<Process>,
     /// Whether the process that holds the sandbox's namespaces is alive.
     pause: bool,
-    /// Whether the pod's supervisor process is alive.
+    /// Whether the pod's supervisor (shim), the parent process of its containers, is alive.
     shim: bool,
     /// Init containers that exited with 0, with the number of their sandbox.
     init_done: Vec<(u32, String)>,
@@ -336,8 +337,8 @@ impl World {
                 self.kill_all();
             }
             5 if self.random.one_in(6) => {
-                // The agent dies. Running steps are cut off or have just ended, and the new agent knows nothing about
-                // images.
+                // The agent dies. Running steps are interrupted or have just finished, and the new agent knows nothing
+                // about images.
                 self.trace.push(format!("{} agent restarts", self.now_ms));
                 self.observed.in_flight.clear();
                 self.observed.blocked.clear();

@@ -17,7 +17,8 @@ pub enum Change {
     Restart,
 }
 
-/// How the newest run of a container gets its desired resources. Nothing changes if its present resources are unknown.
+/// How a container's latest run (instance) gets its desired resources. Nothing changes if its current resources are
+/// unknown.
 #[must_use]
 pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Change {
     let Some(current) = observed.applied else { return Change::None };
@@ -50,11 +51,11 @@ fn exceeds(limit: Option<u64>, other: Option<u64>) -> bool {
 }
 
 /// Whether the container's start has to wait until a limit of the pod has been raised. For example, a container grows
-/// to 2 GiB while the pod's cgroup still has 1 GiB: the kernel would kill the container at 1 GiB. With cgroup version
-/// 1, the kernel also refuses a CPU limit above that of the pod.
+/// to 2 GiB while the pod's cgroup still has 1 GiB: the kernel would kill the container at 1 GiB. With cgroup v1, the
+/// kernel also rejects a CPU limit above that of the pod.
 ///
-/// The change of the pod's limits may never succeed. So a container that fits into the present limits does not wait,
-/// and after a failure no container waits for CPU.
+/// Resizing the pod may never succeed. So a container that fits within the current limits does not wait, and after a
+/// failure no container waits for CPU.
 #[must_use]
 pub fn waits_for_pod_limit(container: &ContainerSpecView, spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let Some(current) = observed.pod_applied else { return false };
@@ -68,9 +69,9 @@ pub fn waits_for_pod_limit(container: &ContainerSpecView, spec: &PodSpecView, ob
     is_changed && (lacks_cpu || lacks(Resources::memory_ceiling_bytes))
 }
 
-/// Whether a lower limit of the pod has to wait for a container that has its old limits and cannot get others now,
-/// because it is about to restart or is just starting. Such a container still uses its memory, and with cgroup version
-/// 1 the kernel refuses a CPU limit below that of a container.
+/// Whether lowering a pod limit has to wait for a container that still has its old limits and cannot be resized now,
+/// because it is about to restart or is just starting. Such a container still uses its memory, and with cgroup v1 the
+/// kernel rejects a pod CPU limit below a container's.
 fn waits_for_old_run(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let Some(current) = observed.pod_applied else { return false };
     let shrinks = |limit: fn(&Resources) -> Option<u64>| exceeds(limit(&current), limit(&spec.resources));
@@ -95,8 +96,7 @@ fn is_caused_by_sidecars(observed: &ObservedPod) -> bool {
         && observed.containers.values().any(|container| container.injected.is_some())
 }
 
-/// Whether a change of the pod's resources is not complete yet. A container that restarts for the change has to run
-/// again first.
+/// Whether a resize is still in progress. A container that restarts for the resize has to be running again first.
 #[must_use]
 pub fn is_in_progress(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     (pod_differs(spec, observed) && !is_caused_by_sidecars(observed))

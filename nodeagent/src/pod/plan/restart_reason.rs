@@ -6,7 +6,7 @@ use super::resize::{Change, change};
 /// A change that cannot be applied to a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartReason {
-    /// The container's spec names a different image.
+    /// The container's image has changed.
     Image,
     /// The container's spec has different resources, and its resizePolicy requires a restart for them.
     Resources,
@@ -23,8 +23,8 @@ impl RestartReason {
     }
 }
 
-/// Why the newest run of a container has to restart, whatever the restart policy is. `None` if the run can continue, or
-/// if the agent does not know the image and the resources with which it was started.
+/// Why a container's latest run (instance) has to restart, whatever the restart policy is. `None` if the run can
+/// continue, or if the agent does not know the image and the resources with which it was started.
 ///
 /// As with the kubelet, a running init container does not restart for a new image. Only its next run uses that image.
 #[must_use]

@@ -3,8 +3,9 @@
 //! the number of its sandbox.
 //!
 //! The agent first kills all containers at once, without preStop hooks and without a grace period. Then a new "round"
-//! begins: the runs of the old round no longer count as runs in this sandbox. So the planner runs the whole init list
-//! again and then the apps, as after the loss of a sandbox. Debug containers are not affected.
+//! begins: the runs of the old round no longer count as runs in this sandbox. So the planner runs all of
+//! `initContainers` again and then the app containers, as after the loss of a sandbox. Debug containers are not
+//! affected.
 //!
 //! The agent needs no extra state for this. Runs of earlier rounds get the sandbox number 0, and runs are saved across
 //! restarts of the agent.
@@ -15,7 +16,7 @@ use super::{Planner, UNKNOWN_CONTAINER};
 /// The sandbox number of runs from earlier rounds. Real sandboxes count from 1.
 const NO_SANDBOX: u32 = 0;
 
-/// The pod's condition during the restart, and the reason of the event.
+/// The pod condition during the restart, which is also the event reason.
 pub const RESTARTING: &str = minipod_proto::conditions::ALL_RESTARTING;
 
 /// The container whose exit restarts the whole pod, and how it exited.
@@ -48,7 +49,7 @@ pub fn is_over(run: &Run) -> bool {
     run.sandbox == NO_SANDBOX
 }
 
-/// Begins the next round. Call this only when no container runs any more, except for debug containers.
+/// Begins the next round. Call this only when all containers have exited, except for debug containers.
 pub fn begin(spec: &PodSpecView, observed: &mut ObservedPod) {
     for container in spec.containers.iter().filter(|container| container.kind != Kind::Debug) {
         let Some(observed) = observed.containers.get_mut(&container.name) else { continue };

@@ -1,5 +1,6 @@
-//! Graceful node shutdown in the pod planner. The pod's containers are stopped as for a deletion, but it keeps its
-//! files and its IP address, and starts again after the reboot if its restart policy allows.
+//! Graceful node shutdown in the planner, which decides the node agent's next steps for a pod. The pod's containers are
+//! stopped as for a deletion, but it keeps its files and its IP address, and starts again after the reboot if its
+//! restart policy allows.
 
 use minipod_proto::node_loss::SHUTDOWN;
 
@@ -11,14 +12,14 @@ pub const TERMINATED_REASON: &str = "Terminated";
 pub const TERMINATED_MESSAGE: &str = "the node has shut down before the pod was done";
 
 /// Whether a container that the shutdown has stopped starts again. Its exit code does not matter, because its work was
-/// not done. A movable pod (one that moves when its node is lost) starts again with any policy, as it would on another
-/// node.
+/// not done. A movable pod (one that fails over when its node is lost) starts again with any policy, as it would on
+/// another node.
 #[must_use]
 pub fn restarts(container: &ContainerSpecView, is_movable: bool) -> bool {
     is_movable || container.restart != RestartPolicy::Never
 }
 
-/// Whether the shutdown has stopped the newest run of an init container or an app.
+/// Whether the shutdown stopped the latest instance of an init or app container.
 pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.containers
         .iter()

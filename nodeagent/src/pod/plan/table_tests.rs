@@ -1,8 +1,10 @@
-//! Tests the planner with the cases in `testdata/plan/*.txt`. A case consists of a title, the pod, its observed state,
-//! a line `----`, and the expected plan.
+//! Tests the node agent's planner, which decides the next steps for a pod, with the cases in `testdata/plan/*.txt`. A
+//! case consists of a title, the pod, its observed state, a line `----`, and the expected plan. In the cases, a `run`
+//! is one execution of a container, the `shim` is the process that runs the pod's containers, and a `lease` is a
+//! time-limited permission to run.
 //!
-//! `UPDATE_TESTDATA=1 cargo test -p minipod-nodeagent` replaces the expected plans with the present ones. Check the
-//! difference before you commit it.
+//! `UPDATE_TESTDATA=1 cargo test -p minipod-nodeagent` replaces the expected plans with the actual ones. Review the
+//! diff before you commit it.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -109,8 +111,8 @@ fn rules(options: &str) -> Vec<RestartRule> {
     options.split(',').filter_map(rule).collect()
 }
 
-/// Parses resources: `app:x+cpu500,memory64` is a request of 500 thousandths of a CPU and a limit of 64 MiB. `quota500`
-/// is a limit of CPU, and `pod-quota500` and `pod-memory64` are limits that a container inherits.
+/// Parses resources: `app:x+cpu500,memory64` is a request of 500 millicores and a limit of 64 MiB. `quota500` is a CPU
+/// limit, and `pod-quota500` and `pod-memory64` are limits that a container inherits.
 fn resources(options: &str) -> Resources {
     let number = |name: &str| options.split(',').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok());
     Resources {
@@ -128,7 +130,7 @@ fn millis(text: &str) -> u64 {
 }
 
 /// Parses a `seen` line, which describes the observed state. `seen ready` stands for a pod with sandbox 1 and
-/// everything that a start needs. Further words change that state.
+/// everything that a start needs. Additional keywords modify that state.
 fn parse_seen(observed: &mut ObservedPod, spec: &PodSpecView, words: &[&str]) {
     for word in words {
         match word.split_once('=').unwrap_or((word, "")) {
@@ -194,7 +196,7 @@ fn parse_seen(observed: &mut ObservedPod, spec: &PodSpecView, words: &[&str]) {
                 let attempt = attempt.parse().expect("sandbox attempt");
                 observed.in_flight.insert(Step::CreateSandbox { attempt });
             }
-            // `NAME@IMAGE` stands for another image than the wanted one.
+            // `NAME@IMAGE` specifies an image other than the desired one.
             ("pulling", name) => {
                 let (name, image) = name.split_once('@').unwrap_or((name, ""));
                 observed.in_flight.insert(Step::PrepareImage { name: name.into(), image: image.into() });

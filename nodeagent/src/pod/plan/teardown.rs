@@ -1,13 +1,14 @@
 //! Plans the teardown of a pod on its node: first its containers, then the sandbox, the network and the data.
 //!
-//! The sandbox is the set of namespaces that the containers share. `Shim` is the pod's supervisor process.
+//! The sandbox is the set of namespaces that the containers share. `Shim` is the pod's supervisor, the process that
+//! runs its containers.
 
 use super::model::{ContainerSpecView, Kind, SandboxState, Shim, Step};
 use super::{MINIMUM_GRACE_MS, Planner};
 
 impl Planner<'_> {
     /// Plans the next steps to terminate the pod. `deadline_ms` is the end of its grace period. With `remove`, the
-    /// pod's logs and its record are removed too, so that nothing of the pod is left.
+    /// pod's logs and its checkpointed state are removed too, so that nothing of the pod is left.
     pub(super) fn terminate_pod(&mut self, deadline_ms: u64, remove: bool) {
         if !self.stop_processes(deadline_ms) {
             return;
@@ -68,8 +69,8 @@ impl Planner<'_> {
 
         let mut apps_live = false;
         for container in others {
-            // Sidecars wait only for apps. A debug container, such as an open shell of a user, needs no sidecars and
-            // would use up their grace period.
+            // Sidecars wait only for apps. A debug container, such as a user's open shell, needs no sidecars and would
+            // use up their grace period.
             apps_live |= container.kind == Kind::App && self.observed.is_live(&container.name);
             self.kill(container, deadline_ms, "the pod ends");
         }

@@ -67,16 +67,16 @@ pub struct ContainerView {
     pub name: String,
     /// The container's kind.
     pub kind: Kind,
-    /// The container's present state.
+    /// The container's current state.
     pub state: StateView,
-    /// How the run before the newest one ended. While the container waits for a restart: how the newest run ended.
+    /// How the previous run terminated or, while the container is waiting to restart, how the latest one did.
     pub last: Option<Ended>,
     /// Whether its readiness probe succeeds. Without a readiness probe: whether it has started. An init container is
     /// ready when it has succeeded.
     pub ready: bool,
     /// Whether its process is alive, and its postStart hook and startup probe have succeeded.
     pub started: bool,
-    /// How often the container has restarted.
+    /// The container's restart count.
     pub restarts: u32,
     /// CPU and memory of the running process, if known.
     pub applied: Option<Resources>,
@@ -92,9 +92,9 @@ pub struct ConditionView {
     pub kind: &'static str,
     /// Whether the condition is True. Otherwise it is False.
     pub status: bool,
-    /// The reason, such as `ContainersNotReady`. Mostly empty when the condition is True.
+    /// The reason, such as `ContainersNotReady`. Usually empty when the condition is True.
     pub reason: &'static str,
-    /// Details for users. Mostly empty when the condition is True.
+    /// Details for users. Usually empty when the condition is True.
     pub message: String,
 }
 
@@ -125,8 +125,8 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     let mut containers: Vec<ContainerView> =
         spec.containers.iter().map(|container| container_view(spec, container, observed, ending, now_ms)).collect();
 
-    // If the pod's supervisor process has died, containers may run on until the agent has cleaned up. So they count as
-    // live.
+    // If the pod's supervisor (shim) has died, containers may keep running until the agent has cleaned up. So they
+    // count as live.
     let live = observed.shim == Shim::Dead || spec.containers.iter().any(|container| observed.is_live(&container.name));
     let phase = match terminal {
         // The phase becomes terminal only when no process of the pod is left. Until then, the pod still uses resources
@@ -160,8 +160,8 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
 
     let mut conditions = conditions(spec, observed, phase, &containers);
     if terminal.is_some_and(|terminal| terminal.message.starts_with(super::REJECTED)) {
-        // The node has refused this pod. So the pod gets no condition DisruptionTarget, and no container state which
-        // says that a container is being created. As with the kubelet, users see the reason instead.
+        // The node has rejected this pod, so it gets no DisruptionTarget condition and no container states that suggest
+        // containers are being created. As with the kubelet, users see the rejection reason instead.
         containers.retain(|container| !matches!(container.state, StateView::Waiting { .. }));
     } else if let Some(evicted) = terminal.filter(|terminal| terminal.reason == super::EVICTED) {
         let message = evicted.message.clone();
@@ -224,7 +224,7 @@ fn sidecar_status(
 
 /// Adjusts the conditions while the machine shuts down. `Ready` becomes False. Once the pod is stopped,
 /// `PodReadyToStartContainers` gets the shutdown as its reason. The API server then reschedules pods that opted in to
-/// moving on node loss, so a pod counts as stopped only after it has given up its lease (the permission to run here).
+/// failover, so a pod counts as stopped only after it has given up its lease (the permission to run here).
 fn apply_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed: &ObservedPod) {
     let is_stopped = super::shutdown::is_stopped(spec, observed) && observed.lease_until_ms.unwrap_or(0) == 0;
     for condition in conditions {
@@ -327,7 +327,7 @@ fn state_before_first_run(
 }
 
 /// The waiting state of a container between two runs. `None` if the container is about to start again. Its status then
-/// still shows how the last run ended.
+/// still shows how the last run terminated.
 fn state_between_runs(
     spec: &PodSpecView,
     container: &ContainerSpecView,
@@ -482,7 +482,7 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
     }
 }
 
-/// Whether an app has run in the present sandbox. In a new sandbox the whole init list runs again before any app.
+/// Whether an app has run in the current sandbox. In a new sandbox the whole init list runs again before any app.
 pub(crate) fn apps_ran(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.containers.iter().filter(|container| container.kind == Kind::App).any(|container| {
         observed.container(&container.name).run.as_ref().is_some_and(|run| !is_of_earlier_sandbox(run, observed))

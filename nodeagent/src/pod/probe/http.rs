@@ -45,7 +45,7 @@ pub struct ProbeResponse {
 /// returned and not followed.
 ///
 /// # Errors
-/// When there is no response. The text says why.
+/// When there is no response. The message gives the reason.
 pub async fn get(url: &str, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     let mut url = Url::parse(url).map_err(|error| format!("{url}: {error}"))?;
     for _ in 0..=MAX_REDIRECTS {
@@ -86,7 +86,7 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
 }
 
 /// This does not use reqwest, which fails if the response arrives before the request was sent. Simple servers, such as
-/// a single line of shell, respond in this way.
+/// a shell one-liner, do that.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     url: &Url,
@@ -130,7 +130,7 @@ async fn beginning_of(mut body: Incoming) -> String {
     String::from_utf8_lossy(&bytes).trim_end().to_owned()
 }
 
-/// As in Kubernetes, a probe tests whether the server answers, not whether its certificate is valid.
+/// As in Kubernetes, a probe tests whether the server responds, not whether its certificate is valid.
 fn tls() -> Result<&'static Connectors, String> {
     static CONNECTORS: OnceLock<Result<Connectors, String>> = OnceLock::new();
     CONNECTORS.get_or_init(|| Connectors::new().map_err(|error| error.to_string())).as_ref().map_err(Clone::clone)
@@ -176,7 +176,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteFirst<T> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // If the request cannot be sent, the missing response shows this.
+        // If the request cannot be sent, that surfaces as a missing response.
         Pin::new(&mut self.stream).poll_flush(cx).map(|_| Ok(()))
     }
 

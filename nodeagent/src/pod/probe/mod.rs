@@ -1,5 +1,5 @@
-//! Decides when the probes of a container run, and which effect their results have on the container. This module is
-//! pure. [`perform`] runs a probe. A container's "run" lasts from one start to its end, and each run has its own probe
+//! Schedules a container's probes and decides what effect their results have. This module does no I/O; [`perform`]
+//! executes the probes. A "run" is one execution of a container, from start to exit, and each run has its own probe
 //! state.
 
 mod http;
@@ -43,9 +43,9 @@ impl Kind {
 /// The result of a single probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The probe succeeded. The text is a warning, or empty.
+    /// The probe succeeded. The string is a warning, or empty.
     Success(String),
-    /// The probe failed. The text is the reason.
+    /// The probe failed. The string is the reason.
     Failure(String),
     /// The probe could not run. This has no effect on the container.
     Unknown(String),
@@ -56,7 +56,7 @@ pub enum Outcome {
 pub enum ProbeEffect {
     /// The startup probe passed.
     Started,
-    /// The container is ready, or not ready. Each additional equal result repeats this effect, even if nothing has
+    /// The container is ready, or not ready. Each additional identical result repeats this effect, even if nothing has
     /// changed.
     Ready(bool),
     /// The container has to be killed.
@@ -88,7 +88,7 @@ struct ProbeState {
     is_extra: bool,
     /// When the probe last started, or when the container did if the probe has not run yet.
     last_ms: u64,
-    /// Whether the probe's initial delay is not over.
+    /// Whether the probe is still in its initial delay.
     is_early: bool,
 }
 
@@ -119,7 +119,7 @@ const KINDS: [Kind; 3] = [Kind::Startup, Kind::Liveness, Kind::Readiness];
 /// The longest probe interval while a sidecar rollout is waiting for the results.
 pub const OBSERVED_PERIOD_MS: u64 = 10_000;
 
-/// How often in a row a probe must fail to have an effect.
+/// How many consecutive failures it takes for a probe to have an effect.
 #[must_use]
 pub fn failure_threshold(probe: &Probe) -> u32 {
     positive_or(probe.failure_threshold, 3)
@@ -129,8 +129,8 @@ fn positive_or(value: i32, default: u32) -> u32 {
     u32::try_from(value).ok().filter(|value| *value > 0).unwrap_or(default)
 }
 
-/// The polling interval for a pod that is waking from sleep while clients wait. It adds at most an eighth to their
-/// wait, and a slow start is polled rarely.
+/// The polling interval for a pod that is waking from idle sleep while clients wait for it. It adds at most an eighth
+/// to their wait, and a slow start is polled rarely.
 #[must_use]
 pub fn expedited_interval_ms(waited_ms: u64) -> u64 {
     (waited_ms / 8).clamp(2, 1_000)
@@ -157,8 +157,9 @@ impl Probes {
         })
     }
 
-    /// Sets whether clients wait for the pod. Then the probes that make it ready also run between their regular times.
-    /// Only the success of such an *extra* probe counts, so a slow container is not killed sooner.
+    /// Sets whether clients are waiting for the pod. If so, the probes that make it ready also run ahead of their
+    /// regular schedule. Such an *extra* probe only counts if it succeeds, so a slow container is not killed any
+    /// sooner.
     pub fn set_expedited(&mut self, is_expedited: bool) {
         self.is_expedited = is_expedited;
     }
@@ -181,7 +182,7 @@ impl Probes {
         self.probes.iter().any(|probe| probe.kind == kind && matches!(probe.streak, Some((true, _))))
     }
 
-    /// Whether the initial delay of this probe is not over.
+    /// Whether this probe is still in its initial delay.
     #[must_use]
     pub fn is_early(&self, kind: Kind) -> bool {
         self.probes.iter().any(|probe| probe.kind == kind && probe.is_early)

@@ -24,13 +24,13 @@ const MAX_OUTPUT_BYTES: usize = 10 << 10;
 /// The container that a probe or hook is for.
 #[derive(Debug, Clone)]
 pub struct Target {
-    /// The pod's supervisor.
+    /// The pod's supervisor (shim), which runs exec commands in its containers.
     pub shim: Option<Shim>,
     /// The container.
     pub container: Container,
-    /// The number of its run.
+    /// The number of the container instance.
     pub attempt: u32,
-    /// The pod's address. For a pod in the node's network, the node's address.
+    /// The pod's IP address, or the node's for a `hostNetwork` pod.
     pub address: String,
 }
 
@@ -59,10 +59,10 @@ async fn act(target: &Target, probe: &Probe) -> Outcome {
     }
 }
 
-/// Runs a hook. It has no timeout of its own, and is dropped when the container's run ends.
+/// Runs a hook. It has no timeout of its own, and is dropped when the container exits.
 ///
 /// # Errors
-/// When the hook failed. The text says why.
+/// When the hook failed. The message gives the reason.
 pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), String> {
     if let Some(action) = &handler.exec {
         return match exec(target, action, false).await {

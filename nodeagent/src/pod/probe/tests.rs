@@ -1,5 +1,6 @@
-//! Tests the timelines in `testdata/probe/timelines.txt`. The outcomes of each probe are listed in order: `+` for
-//! success, `-` for failure, `?` if the probe could not run. The last one repeats.
+//! Tests probe scheduling against the timelines in `testdata/probe/timelines.txt`. The outcomes of each probe are
+//! listed in order: `+` for success, `-` for failure, `?` if the probe could not run. The last one repeats. An *extra*
+//! probe is one that runs outside the regular schedule.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

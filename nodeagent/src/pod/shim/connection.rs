@@ -1,4 +1,4 @@
-//! The task that owns the connection to a supervisor, the process that runs one pod's containers. The task sends
+//! The task that owns the connection to a supervisor (shim), the process that runs one pod's containers. The task sends
 //! requests, and receives responses and events. It also acknowledges events by their sequence number, so that the
 //! supervisor can delete them.
 
@@ -18,8 +18,8 @@ use super::{Call, ShimError, ShimEvent};
 /// How long the agent delays an acknowledgement.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
-/// Starts the task. It ends when the supervisor closes the connection, when the last [`super::Shim`] handle is dropped,
-/// or when the receiver of `events` is dropped. Then `events` closes.
+/// Starts the task. It exits when the supervisor closes the connection, when the last [`super::Shim`] handle is
+/// dropped, or when the receiver of `events` is dropped. Then `events` closes.
 pub(super) fn serve(
     stream: UnixStream,
     calls: mpsc::Receiver<Box<Call>>,
@@ -51,7 +51,7 @@ impl Task {
         events: mpsc::Sender<Box<ShimEvent>>,
     ) -> Result<(), ShimError> {
         // The time of the next acknowledgement. It is delayed so that it covers several events. This saves the
-        // supervisor disk writes, one per acknowledgement, at a time when it is often busy with the start of a pod.
+        // supervisor disk writes, one per acknowledgement, at a time when it is often busy with pod startup.
         let mut ack_due = None;
         loop {
             tokio::select! {
@@ -113,10 +113,10 @@ impl Task {
     /// Passes a reply to the caller that waits for it. If the response is an event instead, returns the event.
     fn dispatch(&mut self, response: Response) -> Option<ShimEvent> {
         match response.kind? {
-            // The event of a newer supervisor may have a kind that this agent does not know.
+            // A newer supervisor may send a kind of event that this agent does not know.
             ResponseKind::Event(event) => event.kind.is_some().then_some(event),
             reply => {
-                // An error means that the caller no longer waits.
+                // An error means that the caller has stopped waiting.
                 let _ = self.waiting.remove(&response.id)?.send(reply);
                 None
             }

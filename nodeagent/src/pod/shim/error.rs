@@ -1,4 +1,4 @@
-//! The errors of requests to a supervisor (podshim), the process that runs one pod's containers.
+//! Errors from requests to a supervisor (podshim), the process that runs one pod's containers.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub enum ShimError {
     /// The supervisor could not carry out the request.
     #[error("{}", refusal(.0))]
     Refused(Refused),
-    /// Not everything that a dead supervisor left could be removed.
+    /// Cleanup after a dead supervisor was incomplete.
     #[error("clean up after the pod's supervisor")]
     Cleanup(#[from] CleanupError),
 }

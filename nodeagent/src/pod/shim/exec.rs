@@ -1,5 +1,5 @@
-//! Runs a command in a container (exec), or attaches to the container's first process. Each exec or attach has its own
-//! connection to the supervisor, the process that runs the pod's containers.
+//! Runs a command in a container (exec), or attaches to the container's main process. Each exec or attach has its own
+//! connection to the supervisor (shim), the process that runs the pod's containers.
 
 use std::path::Path;
 
@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::ShimError;
 use super::connection::Frames;
 
-/// Maximum number of input chunks that wait for the connection. Each has at most 64 KiB, the size of one message from
-/// the user. If a process does not read its input, the queue becomes full, and the user has to wait.
+/// Maximum number of queued input chunks. Each has at most 64 KiB, the size of one message from the user. If a process
+/// does not read its input, the queue becomes full, and the user has to wait.
 const INPUT_QUEUE: usize = 4;
 
 /// The standard streams of an exec or attach.
@@ -34,7 +34,7 @@ pub enum ExecOutput {
     Stdout(Vec<u8>),
     /// Bytes of its stderr.
     Stderr(Vec<u8>),
-    /// An attached container has got all input of this connection, and its stdin stays open.
+    /// An attached container has received all input from this connection, and its stdin stays open.
     InputWritten,
     /// The process has exited, and all of its output came before this. If a signal killed the process, the code is 128
     /// plus the signal's number.
@@ -75,7 +75,8 @@ impl ExecProcess {
         }
     }
 
-    /// The queue for the input. It is full while the process does not read, and closes when the process takes no more.
+    /// The input queue. It fills up while the process is not reading, and closes when the process stops accepting
+    /// input.
     #[must_use]
     pub fn inputs(&self) -> mpsc::Sender<Input> {
         self.inputs.clone()
@@ -101,7 +102,7 @@ impl ExecProcess {
     }
 }
 
-/// Writes input to the connection until there is no more. The connection stays open afterwards, and ends when the
+/// Writes input to the connection until there is no more. The connection stays open afterwards, and closes when the
 /// reading half is dropped.
 async fn write_inputs(
     mut writer: OwnedWriteHalf,

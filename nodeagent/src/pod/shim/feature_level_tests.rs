@@ -1,8 +1,9 @@
 //! Tests that the agent sends an older supervisor only requests that this supervisor supports. The supervisor would
-//! ignore unknown parts of a request, and so carry it out wrongly.
+//! ignore unknown parts of a request, and so execute it incorrectly.
 //!
-//! A supervisor is the process that runs one pod's containers. It survives an upgrade of the agent. Its "feature level"
-//! is a number that grows with each new feature of the protocol.
+//! A supervisor (shim) is the process that runs one pod's containers. It survives an upgrade of the agent. Its "feature
+//! level" is a number that grows with each new feature of the protocol. A pod's "deadline" is the time at which the
+//! supervisor kills it unless the API server extends it.
 
 use std::sync::Mutex;
 
@@ -16,7 +17,7 @@ use tokio::net::UnixListener;
 use super::*;
 use crate::pod::plan::model::SandboxState;
 
-/// A fake supervisor. When the agent connects, it reports its feature level. It stores and refuses all further
+/// A fake supervisor. When the agent connects, it reports its feature level. It records and rejects all subsequent
 /// requests.
 struct FakeSupervisor {
     dir: tempfile::TempDir,
@@ -131,7 +132,7 @@ async fn a_supervisor_only_gets_requests_that_its_feature_level_supports() {
             if feature_level >= since {
                 assert!(matches!(error, ShimError::Refused(_)) && reached == 1, "{case}");
             } else {
-                // The error names the field as in the manifest, and says what to do. The supervisor does not get the
+                // The error uses the manifest's field name, and says what to do. The supervisor does not get the
                 // request.
                 let text = error.to_string();
                 assert!(matches!(error, ShimError::TooOld { .. }) && reached == 0, "{case}");

@@ -6,8 +6,8 @@ use std::{fs, io};
 /// The process id and the pod's uid of each supervisor. `pods` is the resolved path of the directory with the pods' run
 /// directories.
 ///
-/// A supervisor is in no cgroup of its pod, so this function recognises it by its standard error. That is a file in the
-/// pod's run directory, and the kernel shows that path even after the file was removed.
+/// A supervisor is outside its pod's cgroups, so this function recognises it by its standard error. That is a file in
+/// the pod's run directory, and the kernel shows that path even after the file was removed.
 ///
 /// # Errors
 /// When /proc cannot be listed.

@@ -1,7 +1,8 @@
-//! Converts the reports of a supervisor to the planner's types.
+//! Converts a supervisor's reports to the types of the planner, which decides a pod's next steps.
 //!
-//! A supervisor is the process that runs one pod's containers. A "run" is one start of a container. The "sandbox" is
-//! the set of namespaces that the containers share, which an idle process, the "infra container", keeps alive.
+//! A supervisor (shim) is the process that runs one pod's containers. A "run" is one start of a container. The
+//! "sandbox" is the set of namespaces that the containers share, which an idle process, the "infra container", keeps
+//! alive.
 
 use minipod_podshim::protocol::{self, SandboxPhase};
 
@@ -17,7 +18,8 @@ pub fn sandbox_state(state: &protocol::State) -> SandboxState {
     }
 }
 
-/// Converts a container exit, with the reason that the pod's status shows.
+/// Converts a container exit, with the reason that the pod's status shows. `by_deadline` means that the container was
+/// killed because the pod's lease, its time-limited permission to run, expired.
 #[must_use]
 pub fn ended_of(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {

@@ -44,9 +44,9 @@ pub use messages::{ended_of, sandbox_state};
 pub use minipod_podshim::protocol::Event as ShimEvent;
 pub use supervisors::Supervisors;
 
-/// Maximum number of requests that wait for the connection. Only a few steps of a pod run at the same time.
+/// The maximum number of queued requests. Only a few operations on a pod run concurrently.
 const CALL_QUEUE: usize = 16;
-/// Maximum number of events that wait for the pod's worker. When the queue is full, the agent stops reading from the
+/// Maximum number of events queued for the pod's worker task. When the queue is full, the agent stops reading from the
 /// connection, and later events wait in the supervisor.
 const EVENT_QUEUE: usize = 64;
 /// How long the supervisor may take for a request that does not stop processes.
@@ -54,7 +54,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the supervisor may take to stop a pod. Processes can hang in the kernel, and disks can be slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection to a running supervisor. Clones share the connection. The connection ends when the last clone is
+/// A connection to a running supervisor. Clones share the connection. The connection closes when the last clone is
 /// dropped.
 #[derive(Debug, Clone)]
 pub struct Shim(Arc<Inner>);
@@ -106,7 +106,7 @@ const APPARMOR_SINCE: u32 = 7;
 const DEADLINE_SINCE: u32 = 8;
 /// The first level that supports `RequestKind::Forget`.
 const FORGET_SINCE: u32 = 9;
-/// The feature level from which a supervisor gives devices to containers and runs hooks.
+/// The first level at which a supervisor passes devices to containers and runs hooks.
 const DEVICES_SINCE: u32 = 10;
 
 /// The result of the search for a pod's supervisor.
@@ -191,8 +191,8 @@ impl Shim {
         Ok((shim, state, events))
     }
 
-    /// Takes the network namespace that is ready for the first sandbox. Only a supervisor that was the spare has one.
-    /// The sandbox does not use it if the pod uses the node's network or has its own user namespace.
+    /// Takes the network namespace that is ready for the first sandbox. Only a supervisor that was pre-started as the
+    /// spare has one. The sandbox does not use it if the pod uses the node's network or has its own user namespace.
     #[must_use]
     pub fn take_network(&self) -> Option<Netns> {
         lock(&self.0.network).take()
@@ -255,8 +255,8 @@ impl Shim {
         }
     }
 
-    /// Starts a run of a container, and waits until its process runs. If this run was already started, this returns the
-    /// same response as the first time.
+    /// Starts a run (one execution) of a container, and waits until its process runs. If this run was already started,
+    /// this returns the same response as the first time.
     ///
     /// # Errors
     /// See [`ShimError::is_containers_fault`].
@@ -296,7 +296,8 @@ impl Shim {
     /// Drops an exited container from the supervisor's state.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container runs. [`ShimError::TooOld`] when the supervisor does not support this.
+    /// [`ShimError::Refused`] when the container is running. [`ShimError::TooOld`] when the supervisor does not support
+    /// this.
     pub async fn forget(&self, name: &str) -> Result<(), ShimError> {
         self.require_level(FORGET_SINCE, "forgetting containers")?;
         self.request_without_result("forget the container", RequestKind::Forget(name.to_owned()), RESPONSE_TIMEOUT)
@@ -339,8 +340,8 @@ impl Shim {
     /// Runs a command in a container.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container does not run or the command cannot be run. [`ShimError::TooOld`] when
-    /// the command needs a terminal and the supervisor does not support this.
+    /// [`ShimError::Refused`] when the container is not running or the command cannot be run. [`ShimError::TooOld`]
+    /// when the command needs a terminal and the supervisor does not support this.
     pub async fn exec(
         &self,
         name: &str,
@@ -373,14 +374,14 @@ impl Shim {
         began.map_err(|_| ShimError::Timeout { operation, time_limit: RESPONSE_TIMEOUT })?
     }
 
-    /// Connects to the output of a container's first process, and to its input if that is open. Dropping the result
-    /// does not kill the process.
+    /// Connects to the output of a container's main process, and to its input if that is open. Dropping the result does
+    /// not kill the process.
     ///
     /// The output begins now. With `from_start` it includes the earlier output, if the supervisor still keeps that for
     /// the first client that attaches.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container does not run. [`ShimError::TooOld`] when the supervisor does not
+    /// [`ShimError::Refused`] when the container is not running. [`ShimError::TooOld`] when the supervisor does not
     /// support this.
     pub async fn attach(
         &self,
@@ -395,8 +396,8 @@ impl Shim {
         self.begin_process("attach to the container", RequestKind::Attach(attach)).await
     }
 
-    /// Tells the supervisor that the agent has saved all events up to and including `sequence`. The supervisor can then
-    /// delete them.
+    /// Notifies the supervisor that the agent has saved all events up to and including `sequence`. The supervisor can
+    /// then delete them.
     pub fn acknowledge(&self, sequence: u64) {
         self.0.acknowledged.send_if_modified(|known| {
             let newer = sequence > *known;

@@ -1,5 +1,5 @@
-//! Keeps a spare supervisor ready for the next pod. A supervisor is the process that runs one pod's containers. Its
-//! start takes a large part of the time that a pod needs to start, so the agent starts one in advance.
+//! Keeps a spare supervisor ready for the next pod. A supervisor (shim) is the process that runs one pod's containers.
+//! Launching it accounts for much of a pod's startup time, so the agent starts one in advance.
 //!
 //! There is at most one spare, and the agent starts a new one only when it is creating nothing else. When many pods
 //! start at the same time, one of them gets the spare, and for each of the others the agent starts a new supervisor. A
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use crate::net::Netns;
 
-/// How long a new spare may take until it is ready.
+/// The timeout for a new spare to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Length of the longest uid that fits into a spare's command line. The uid occurs twice in the command line: in the
 /// path of the pod's directory, and as an argument.
@@ -92,8 +92,8 @@ impl Spare {
 /// Starts a spare, and waits until it is ready.
 async fn start(podshim: &Program, pods: &Path) -> std::io::Result<ReadySpare> {
     let (agent_end, spare_end) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
-    // When a pod takes the spare, the spare overwrites its own command line with the pod's arguments. An argument of
-    // spaces reserves the space for the longest such command line.
+    // When the spare is assigned to a pod, it overwrites its own command line with the pod's arguments. An argument of
+    // spaces reserves enough bytes for the longest such command line.
     let padding_bytes = pods.as_os_str().len() + 2 * UID_BYTES + 256;
     let child = tokio::process::Command::new(podshim.executable())
         .arg0(podshim.name())

@@ -1,5 +1,5 @@
-//! Starts a pod's supervisor, the process that runs its containers, in such a way that the agent can always find it: a
-//! locked lock file means that the supervisor is alive.
+//! Starts a pod's supervisor (shim), the process that runs its containers, in such a way that the agent can always find
+//! it: a locked lock file means that the supervisor is alive.
 //!
 //! The agent itself locks the pod's lock file and binds the pod's socket, and then passes both to the supervisor. A new
 //! supervisor gets them as its stdout and stdin. A "spare", which was started in advance, gets them in a message. So
@@ -25,8 +25,7 @@ use crate::net::Netns;
 use crate::paths::path_text;
 use minipod_fs::{FileError, file_error};
 
-/// Maximum number of connections that wait until the supervisor accepts them. The agent has one connection, and each
-/// exec needs an additional one.
+/// The listen backlog of the supervisor's socket. The agent has one connection, and each exec needs an additional one.
 const BACKLOG: i32 = 64;
 /// The file with the supervisor's error messages, as plain text.
 const ERROR_LOG: &str = "shim.log";

@@ -1,4 +1,4 @@
-//! Starts the supervisors of all pods. A supervisor is the process that runs one pod's containers. One "spare"
+//! Starts the supervisors of all pods. A supervisor (shim) is the process that runs one pod's containers. One "spare"
 //! supervisor is started in advance, for the next pod.
 
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use super::spare::Spare;
 use crate::manifest::Uid;
 use crate::pod::step_permits::StepPermits;
 
-/// Delay after a pod has taken the spare supervisor, and between two checks whether the agent may start the next one.
+/// The delay after a pod takes the spare supervisor, and the interval at which the agent then checks whether it may
+/// start the next one.
 const SPARE_DELAY: Duration = Duration::from_millis(100);
 
 /// The data that the supervisors of all pods have in common, and the spare supervisor.
@@ -52,8 +53,9 @@ impl Supervisors {
     /// Keeps a spare supervisor ready, so that the next pod starts faster. `pods` is the directory with the run
     /// directories of all pods. Never returns.
     ///
-    /// The agent starts a new spare only while it creates nothing for any pod. Otherwise the spare would take processor
-    /// time from a pod that is starting. Terminating pods do not delay the spare, because termination can take minutes.
+    /// The agent starts a new spare only while it is not creating anything for any pod. Otherwise the spare would take
+    /// CPU time from a pod that is starting. Terminating pods do not delay the spare, because termination can take
+    /// minutes.
     pub async fn maintain_spare(&self, pods: &Path, steps: &StepPermits) {
         loop {
             if !steps.is_creating() {

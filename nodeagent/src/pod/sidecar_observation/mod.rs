@@ -1,10 +1,11 @@
-//! Observes whether a pod stays healthy with a new version of an injected sidecar. The API server uses the report
-//! (`PodHelperWatch`) to continue or roll back the Sidecar's rollout; its field `harm` describes a regression. This
-//! module does no I/O.
+//! Observes whether a pod stays healthy with a new version of an injected sidecar, a container that a Sidecar object
+//! adds to the pod (`PodHelper` in the API). The API server uses the report (`PodHelperWatch`) to continue or roll back
+//! the Sidecar's rollout; its field `harm` describes a regression. This module does no I/O.
 //!
 //! An *observation* records which containers are healthy when the update begins, and counts their crashes from then on.
 //! Their probes only count once the new version runs alone, because until then the old version may serve them, or
-//! neither. All times are on the boot clock and saved in the pod's record, so they survive a restart of the agent.
+//! neither. All times are on the boot clock and checkpointed with the pod's state, so they survive a restart of the
+//! agent.
 
 mod subject;
 #[cfg(test)]
@@ -23,12 +24,12 @@ use crate::pod::probe::{OBSERVED_PERIOD_MS, Probes};
 pub use subject::ProbeSample;
 use subject::{LONGEST_SERIES_MS, PriorFailures, Subject, recent_crash, start_allowance_ms};
 
-/// The deadline of a version that specifies none.
+/// The readiness deadline for a version that specifies none.
 const DEFAULT_DEADLINE_MS: u64 = 120_000;
 /// The usual exit codes of a container that has failed its liveness probe: a clean exit, SIGKILL and SIGTERM.
 const EXIT_CODES_OF_KILL: [i32; 3] = [0, 137, 143];
 /// The API server tolerates this many restarts of a newly started app. The observation continues meanwhile, so that the
-/// pod is not put to sleep before there is a result.
+/// pod is not put to sleep for being idle before there is a result.
 const TOLERATED_STARTUP_RESTARTS: u8 = 2;
 
 /// A pod at one moment.
@@ -36,7 +37,7 @@ const TOLERATED_STARTUP_RESTARTS: u8 = 2;
 pub struct PodSnapshot<'a> {
     /// The pod, with versioned container names for its injected sidecars.
     pub pod: &'a Pod,
-    /// The planner's view of it.
+    /// The pod's desired state.
     pub spec: &'a PodSpecView,
     /// Its state on the node.
     pub observed: &'a ObservedPod,
@@ -189,7 +190,7 @@ impl Observations {
                 PriorFailures::Everything if !subject.fails_since_change() => {
                     observation.exclude_as_unhealthy(container)
                 }
-                // If it hangs for unrelated reasons, the restart will fix that.
+                // If the container hangs for unrelated reasons, the restart will fix that.
                 PriorFailures::Everything if subject.hangs() => {}
                 _ => observation.end_with(regression),
             }
@@ -206,7 +207,7 @@ impl Observations {
             let Some(subject) = observation.subjects.get_mut(container) else { continue };
             subject.start_again();
 
-            // The version's own crash has a field of its own in the status.
+            // A crash of the sidecar version itself is reported in a separate status field.
             let Some(crash) = crash.filter(|_| version != container) else { continue };
             if subject.prior_failures != PriorFailures::Nothing {
                 if !subject.fails_since_change() {
@@ -298,7 +299,7 @@ impl Observation {
 
         (self.report.passed, self.report.failing) = (has_passed, failing.clone().unwrap_or_default());
         if now_ms >= self.end_ms {
-            // A probe that could not run in all that time says nothing against the version.
+            // A probe that could not run in all that time does not count against the version.
             self.end_with(failing.or(unready).unwrap_or_default());
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::pod::plan::model::{Ended, ObservedContainer};
 use crate::pod::probe::{Kind, Probes, failure_threshold};
 
-/// A series of equal outcomes that lasts this long is complete, however high the probe's threshold is.
+/// A series of identical outcomes that lasts this long is conclusive, however high the probe's threshold is.
 pub(super) const LONGEST_SERIES_MS: u64 = 60_000;
 /// Shorter failures are not regressions: a sidecar without a probe is ready before it listens, and the app has to
 /// reconnect.
@@ -41,9 +41,9 @@ pub(super) enum PriorFailures {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Subject {
-    /// The name that users know.
+    /// The user-facing container name.
     pub name: String,
-    /// Whether the present run has been ready. The probes of a container that starts may fail.
+    /// Whether the current container instance has been ready. Probes are allowed to fail during startup.
     pub was_ready: bool,
     #[serde(rename = "excuse")]
     pub prior_failures: PriorFailures,
@@ -51,7 +51,7 @@ pub(super) struct Subject {
     liveness: Option<Series>,
 }
 
-/// The latest equal outcomes of a probe.
+/// A probe's current streak of identical outcomes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Series {
@@ -120,7 +120,7 @@ impl Subject {
         (is_complete && lasted_ms >= MIN_REGRESSION_MS).then_some(text)
     }
 
-    /// Forgets the probes of a run that has ended.
+    /// Resets the probe results after the container has exited.
     pub fn start_again(&mut self) {
         self.was_ready = false;
         for series in self.readiness.iter_mut().chain(&mut self.liveness) {
@@ -137,7 +137,7 @@ impl Subject {
     }
 }
 
-/// A container's last crash, if it has not yet run twice as long as it did then.
+/// A container's last crash, unless it has since run twice as long as it did before that crash.
 pub(super) fn recent_crash(state: &ObservedContainer, now_wall_ms: u64) -> Option<&Ended> {
     let run = state.run.as_ref()?;
     let previous = state.previous.as_ref()?;

@@ -1,4 +1,5 @@
-//! Tests the observation period after an update of an injected sidecar, on simulated timelines with the real probe
+//! Tests the observation period, in which the node agent checks that a pod stays healthy after an injected sidecar
+//! (`PodHelper`) is updated. The result is a `PodHelperWatch`. The tests use simulated timelines with the real probe
 //! schedule.
 
 use minipod_proto::v1::{Container, PodHelperStatus, Probe};
@@ -12,8 +13,8 @@ use crate::pod::spec_view::pod_spec_view;
 
 /// Each row has the period and threshold of the app's readiness probe, the events, and the expected reports, with times
 /// in seconds. The pod gets version 2 at 100, which starts at 103, and version 1 exits at 105. `harm` is a regression,
-/// and `sick` means already unhealthy. `over` is the end of the observation, after which the pod may sleep. `live` adds
-/// an identical liveness probe, which passes while the app is only `unready`.
+/// and `sick` means already unhealthy. `over` is the end of the observation, after which an idle pod may be put to
+/// sleep. `live` adds an identical liveness probe, which passes while the app is only `unready`.
 const CASES: &str = "
     -      |                              | 105 passed, 135 passed over
     10 3   |                              | 130 passed, 160 passed over
@@ -119,7 +120,7 @@ impl Timeline {
                 return probes.skip(kind);
             }
 
-            // Each failure has another text, which must not lead to another report.
+            // Each failure has a different message, which must not trigger a new report.
             let text = self.now_ms.to_string();
             let fails = behaviour == "fails"
                 || (behaviour == "unready" && kind == probe::Kind::Readiness)

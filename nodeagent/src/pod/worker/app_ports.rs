@@ -1,6 +1,6 @@
-//! Waits until the app in a new pod of a sleep-enabled workload is listening behind its sidecar proxy. The proxy owns
-//! the Service's port, and would return an error to a client that is waiting for the wake-up. Such an app often listens
-//! only on 127.0.0.1, so the agent inspects its sockets.
+//! For workloads that sleep (are frozen or scaled to zero) when idle: waits until the app in a new pod is listening
+//! behind its sidecar proxy. The proxy owns the Service's port, and would return an error to a client that is waiting
+//! for the wake-up. Such an app often listens only on 127.0.0.1, so the agent inspects its sockets.
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,9 @@ use super::Worker;
 use crate::pod::execute::listener::{declared_ports, has_listener};
 use crate::pod::probe::expedited_interval_ms;
 
-/// The app may never open a port that it declares. This is half of the default time for which a client waits.
+/// The timeout for a declared port, which the app may never open. It is half the default time that a client waits.
 const DECLARED_WAIT: Duration = Duration::from_secs(30);
-/// An app that declares no port may have none.
+/// The timeout for an app that declares no port, and so may never listen at all.
 const UNDECLARED_WAIT: Duration = Duration::from_secs(10);
 
 /// One of these containers has to listen on one of these ports. Without ports, any will do.

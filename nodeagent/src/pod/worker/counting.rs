@@ -4,7 +4,7 @@ use super::Worker;
 use crate::pod::plan::model::{Kind, Run, Step};
 
 impl Worker {
-    /// Counts the exit of the container's newest run.
+    /// Counts the container's latest exit.
     pub(super) fn count_end(&self, name: &str) {
         let Some(ended) = self.observed.container(name).run.as_ref().and_then(Run::ended) else { return };
         let container_type = match self.spec.container(name).map(|container| container.kind) {
@@ -26,7 +26,7 @@ impl Worker {
         }
     }
 
-    /// Counts the failure of a step, if the step belongs to the pod's start.
+    /// Counts a failed operation (step), if it is part of pod startup.
     pub(super) fn count_failure(&mut self, step: &Step) {
         let is_of_start = match step {
             Step::CreateSandbox { .. } | Step::AttachNetwork { .. } => true,

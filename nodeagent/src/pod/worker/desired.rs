@@ -1,5 +1,5 @@
-//! Adapts the state of the worker, the task that runs one pod, when the desired pod changes: after a new version from
-//! the API server, a deletion, an eviction or the start of the machine's shutdown.
+//! Updates the state of the worker, the task that runs one pod, when the desired pod changes: after a new version from
+//! the API server, a deletion, an eviction or the start of a node shutdown.
 
 use minipod_proto::DEFAULT_GRACE_SECONDS;
 use minipod_proto::node_loss::SHUTDOWN;
@@ -32,7 +32,7 @@ pub(super) fn drain_ms(passed_ms: u64, grace_ms: u64) -> u64 {
 }
 
 impl Worker {
-    /// Reads the newest desired pod, and updates the planner's input `self.spec` from it.
+    /// Reads the latest desired pod and updates `self.spec`, from which the next steps are planned.
     pub(super) fn apply_desired(&mut self) {
         let mut desired = self.desired.borrow_and_update().clone();
         desired.pod = granted(desired.pod, Some(&self.pod));
@@ -115,8 +115,8 @@ impl Worker {
         (passed_ms < deletion.drain_ms).then_some(now_ms + DRAIN_CHECK_MS)
     }
 
-    /// Records the event about the machine's shutdown. Returns the end of the containers' grace period: the pod's own
-    /// grace period applies, unless the node's `deadline_ms` comes first.
+    /// Records the node shutdown event. Returns the end of the containers' grace period: the pod's own grace period
+    /// applies, unless the node's `deadline_ms` comes first.
     fn begin_shutdown(&self, deadline_ms: u64, now_ms: u64) -> u64 {
         if self.is_ending() {
             return deadline_ms;
@@ -133,7 +133,7 @@ impl Worker {
         now_ms + grace_ms
     }
 
-    /// Why this node refuses the pod. `None` if it accepts the pod.
+    /// Why this node rejects the pod. `None` if it accepts the pod.
     fn refusal(&self) -> Option<PodRejection> {
         if let Some(refusal) = &self.refused_on_arrival {
             return Some(refusal.clone());
@@ -152,7 +152,7 @@ impl Worker {
         sysctls::rejection(&self.pod, &security.allowed_sysctls)
     }
 
-    /// Terminates the pod if somebody else has set a terminal phase in the API server. Such a phase is final, and for
+    /// Terminates the pod if another client has set a terminal phase in the API server. Such a phase is final, and for
     /// the scheduler the pod's resources are already free.
     fn adopt_terminal_phase(&mut self, now: (u64, u64)) {
         if self.observed.terminal.is_some() || !self.pod.is_terminal() {
@@ -165,8 +165,8 @@ impl Worker {
         self.save();
     }
 
-    /// After a change of a container's image, forgets the failures and the back-off of the old image. So the agent
-    /// tries the new image at once.
+    /// When a container's image changes, clears the old image's failures and back-off, so that the new image is tried
+    /// at once.
     fn forget_old_images(&mut self, old: &PodSpecView) {
         for container in &self.spec.containers {
             let before = old.container(&container.name).map(|before| before.image.as_str());
@@ -204,7 +204,7 @@ impl Worker {
 fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
     let meta = pod.metadata.as_ref();
     if is_deleted {
-        // Nobody waits for the pod's status any more, so the containers get only the minimum grace period.
+        // Nothing is waiting for the pod's status any more, so the containers get only the minimum grace period.
         return Some(Deletion { since_ms: now_ms, grace_ms: 0, drain_ms: 0 });
     }
 

@@ -1,6 +1,6 @@
-//! Tracks the *lease* of a pod that moves when its node is lost: the API server's permission to run until a deadline.
-//! The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that kills the
-//! containers at that time. The worker also sets `observed.lease_until_ms`, so that the planner starts no container
+//! Tracks the *lease* of a pod that fails over when its node is lost: the API server's permission to run until a
+//! deadline. The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that
+//! kills the containers at that time. The worker also sets `observed.lease_until_ms`, so that no container is started
 //! after the deadline.
 
 use std::path::Path;
@@ -58,7 +58,7 @@ impl Worker {
     }
 
     /// Erases the saved deadline, because the API server will move the pod before that time. Otherwise the agent could,
-    /// after its own restart, start the pod here without asking the API server.
+    /// after its own restart, start the pod here without the API server's permission.
     fn give_up_lease(&mut self, dir: &Path) {
         self.lease.0 = None;
         if self.observed.lease_until_ms == Some(0) {

@@ -6,6 +6,8 @@
 //! steps to take, and [`crate::pod::execute`] performs them.
 //!
 //! The pod's containers are children of a separate process, the supervisor (`Shim`), which sends events to the worker.
+//! A *run* is one execution of a container. A pod that fails over on node loss needs a *lease*, a time-limited
+//! permission to run. `SleepTracker` covers pods that are frozen or scaled to zero when idle.
 
 mod app_ports;
 mod counting;
@@ -60,8 +62,8 @@ use supervisor::Supervisor;
 
 pub use spawner::WorkerSpawner;
 
-/// The longest sleep. The runtime's timers stop while the machine is suspended, but the boot clock keeps running. So
-/// the worker checks at least this often whether something is due.
+/// The longest time that the worker waits for an event. The runtime's timers stop while the machine is suspended, but
+/// the boot clock keeps running. So the worker checks at least this often whether something is due.
 const LONGEST_SLEEP_MS: u64 = 60_000;
 
 /// The task of one pod.
@@ -75,7 +77,7 @@ struct Worker {
     spec: PodSpecView,
     /// The parts of the pod that exist on this node, and their states.
     observed: ObservedPod,
-    /// The facts that are saved on disk, to survive a restart of the agent.
+    /// The state that is checkpointed to disk to survive an agent restart.
     record: Record,
     /// The bytes that were last written for `record`, to skip a write without changes. A copy of the [`Record`] would
     /// serve too, but takes ten times the memory.
@@ -84,7 +86,7 @@ struct Worker {
     has_unsaved_changes: bool,
     /// The images that were prepared, by container.
     images: BTreeMap<String, Arc<ImageRecord>>,
-    /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
+    /// Set if the pod arrived while the node was under pressure, and the node therefore rejects the pod.
     refused_on_arrival: Option<PodRejection>,
     supervisor: Supervisor,
     lease: Lease,
@@ -110,7 +112,7 @@ enum Event {
     Step(Step, Result<StepOutput, StepError>),
     Shim(Option<Box<ShimEvent>>),
     Probe(ProbeResult),
-    /// Time has passed, or an input has changed that the worker reads in each round.
+    /// Time has passed, or an input has changed that the worker reads in each loop iteration.
     PlanAgain,
     AgentExiting,
 }
@@ -127,7 +129,7 @@ enum WorkerExit {
 }
 
 impl Worker {
-    /// Creates the worker and makes the pod visible to other tasks. Until [`Worker::run`] has found out the pod's
+    /// Creates the worker and makes the pod visible to other tasks. Until [`Worker::run`] has determined the pod's
     /// state, these tasks have to wait.
     fn new(host: Arc<PodHost>, uid: Uid, mut desired: watch::Receiver<Desired>) -> Self {
         let pod = desired.borrow_and_update().pod.clone();
@@ -207,7 +209,7 @@ impl Worker {
             status.containers.iter().any(|view| view.name == name && matches!(view.state, StateView::Waiting { .. }));
 
         let previous = if is_waiting {
-            // If the container waits for its next start, its status shows the run that has just ended as its last
+            // If the container waits for its next start, its status shows the run that has just exited as its last
             // state.
             Some(run.attempt)
         } else if observed.previous.as_ref().is_some_and(|ended| ended.reason == REPLACED) {
@@ -236,7 +238,7 @@ impl Worker {
         started.chain(prepared).chain(volumes).filter(|id| !id.is_empty()).collect()
     }
 
-    /// Finds out which parts of the pod exist on this node, and what has run.
+    /// Determines which parts of the pod exist on this node, and what has run.
     async fn load_state(&mut self) {
         let paths = self.host.paths.pod(&self.uid);
         self.pod = granted(self.pod.clone(), record::load_spec(&paths.run).as_ref());
@@ -259,7 +261,7 @@ impl Worker {
             self.restore_restarts();
             self.reports.was_terminal_on_arrival = self.observed.terminal.is_some();
 
-            // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
+            // Copies the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
             self.record.update_from(&self.observed);
             self.record.keep_ids_of(&self.pod);
@@ -314,7 +316,7 @@ impl Worker {
             let mut plan = self.plan(now_ms);
             self.sync_sleep(&mut plan, now_ms);
 
-            // This comes first, because a client may ask for an exec as soon as the report is out.
+            // This comes first, because a client may request an exec as soon as the report is sent.
             self.publish_state(&plan.view);
             self.report(&plan);
             self.update_stages(&plan);
@@ -410,7 +412,7 @@ impl Worker {
             Event::Shim(Some(event)) => self.handle_shim_event(*event),
             Event::Shim(None) => self.handle_lost_connection().await,
             Event::Probe(result) => self.handle_probe_result(&result),
-            // The next round of `Self::work` checks what has changed.
+            // The next iteration of `Self::work` checks what has changed.
             Event::PlanAgain => {}
         }
 

@@ -1,7 +1,8 @@
 //! Applies the outcomes of steps, and the starts and exits of containers, to the pod's state.
 //!
 //! A step is one action for the pod, such as creating its sandbox (the namespaces that its containers share). The
-//! supervisor is the process that runs the pod's containers. A run is one start of a container.
+//! supervisor (shim) is the process that runs the pod's containers. A run is one execution of a container. A `Helper`
+//! is an injected sidecar.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ impl Worker {
         if let Step::PrepareImage { name, image } = &step
             && *image != self.image_of(name)
         {
-            // The container's spec names a different image by now, so this result is useless.
+            // The container's image has changed in the meantime, so this result is stale.
             return;
         }
 
@@ -282,7 +283,8 @@ impl Worker {
         }
     }
 
-    /// An upload to this node ends the wait at once. The timer is for a volume that another node fills.
+    /// Waits for a volume's initial content. An upload to this node wakes the pod at once; the timer covers volumes
+    /// that another node populates.
     fn await_upload(&mut self, message: String) {
         if self.observed.volume_image.1 != message {
             self.pod_event(Severity::Normal, AWAITS_UPLOAD, message.clone());
@@ -340,8 +342,8 @@ impl Worker {
         }
 
         let (failures, delay_ms) = match (&step, error.waiting_reason()) {
-            // An image of a volume is missing. It has the same back-off as a container's image, so that the registry
-            // does not get more requests.
+            // A volume's image is missing. It has the same back-off as a container's image, so that the registry does
+            // not get more requests.
             (Step::PrepareVolumes, Some(reason)) => {
                 self.failures.volume_images += 1;
                 let failures = self.failures.volume_images;
@@ -373,8 +375,8 @@ impl Worker {
         self.observed.blocked.insert(step.without_grace(), now_ms + delay_ms);
     }
 
-    /// Forgets that images of the pod's volumes could not be pulled. Call this when the images are on the node, or when
-    /// the newest failure has a different reason.
+    /// Clears the pull failures of the pod's volume images. Call this when the images are on the node, or when the
+    /// newest failure has a different reason.
     fn forget_volume_image(&mut self) {
         self.observed.volume_image = Default::default();
         self.failures.volume_images = 0;

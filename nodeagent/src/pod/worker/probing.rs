@@ -1,6 +1,6 @@
 //! Runs the probes of the pod's containers, and handles the results of probes and hooks. If a run has to stop because
-//! of such a result, or because its image or resources have changed, the run gets a [`PendingKill`]. The planner then
-//! stops the run. A run is one start of a container.
+//! of such a result, or because its image or resources have changed, the run gets a [`PendingKill`]. The pod worker
+//! stops it in its next reconcile pass. A run is one start of a container.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const FROZEN_CHECK_MS: u64 = 100;
 pub(super) struct RunningProbes {
     /// The probes of the newest run of each container.
     pub containers: BTreeMap<String, Probes>,
-    /// The probes that run now: at most one of each kind per container.
+    /// The probes in flight: at most one of each kind per container.
     pub tasks: JoinSet<ProbeResult>,
 }
 
@@ -47,7 +47,7 @@ impl Worker {
             return None;
         }
 
-        // With cgroup version 1, the process of an exec probe would not be frozen.
+        // With cgroup v1, the process of an exec probe would not be frozen.
         if self.host.freezer.has_disturbed(&self.uid.0) {
             return Some(boot_ms() + FROZEN_CHECK_MS);
         }
@@ -118,8 +118,8 @@ impl Worker {
         self.count_probe(result);
         let kind = kind.as_str();
 
-        // A probe that always fails must not create events indefinitely. So in a series of equal results, only the 1st,
-        // 2nd, 3rd, 4th, 8th, 16th and so on get an event.
+        // A probe that always fails must not create events indefinitely. So in a series of identical results, only the
+        // 1st, 2nd, 3rd, 4th, 8th, 16th and so on get an event.
         let has_event = count <= 3 || count.is_power_of_two();
         match outcome {
             Outcome::Failure(why) if has_event => {
@@ -190,8 +190,8 @@ impl Worker {
         &mut self.observed.containers.entry(name.to_owned()).or_default().health
     }
 
-    /// Marks the container's newest run with a `PendingKill`, so that the planner stops the run. If `grace_ms` is
-    /// `None`, the run has the pod's grace period.
+    /// Marks the container's newest run with a `PendingKill`, so that it gets stopped. If `grace_ms` is `None`, the run
+    /// has the pod's grace period.
     fn request_kill(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
         // If the pod is already terminating, the container stops with it.
         if self.is_stopping() {

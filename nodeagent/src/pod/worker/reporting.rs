@@ -1,8 +1,8 @@
 //! Reports the pod's status and events to the API server, and decides when a report is due.
 //!
 //! The worker, the task that runs the pod, reports important changes at once, such as a new phase. It delays "minor"
-//! changes, which nobody waits for. It sends a "correction" if somebody else has overwritten the status in the API
-//! server.
+//! changes, which nobody waits for. It sends a "correction" if another client has overwritten the status in the API
+//! server. Reports are queued in the outbox. `status.helpers` describes the injected sidecars.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -22,8 +22,8 @@ use crate::pod::status::{PodStatusInputs, pod_status};
 
 /// How long the worker delays a report of changes that nobody waits for, so that one report covers several changes.
 const MINOR_REPORT_DELAY_MS: u64 = 50;
-/// For this long after a change of an image, the worker does not report that the pod is no longer ready. The kubelet
-/// reports nothing between the end of the old container and the start of the new one, and clients rely on that.
+/// For this long after an image change, the worker does not report that the pod is no longer ready. The kubelet reports
+/// nothing between the old container's exit and the new one's start, and clients rely on that.
 const IMAGE_CHANGE_MS: u64 = 2_000;
 /// The shortest time between a report and a correction. Within this time, a different status from the API server may
 /// just be older than the report. This delay also limits the rate of corrections.
@@ -38,7 +38,7 @@ pub(super) struct Reports {
     pub last_at_ms: u64,
     /// The time at which to report changes that nobody waits for.
     pub minor_at_ms: Option<u64>,
-    /// The time at which to report the status again, because somebody has overwritten it in the API server.
+    /// The time at which to report the status again, because it was overwritten in the API server.
     pub correction_at_ms: Option<u64>,
     /// The time until which a loss of readiness is not reported, see [`IMAGE_CHANGE_MS`].
     pub stays_ready_until_ms: u64,
@@ -154,7 +154,7 @@ impl Worker {
         self.reports.has_reported_end = plan.finished;
     }
 
-    /// The pod's present status.
+    /// The pod's current status.
     fn status(&self, plan: &Plan) -> PodStatus {
         if self.reports.was_terminal_on_arrival {
             return self.pod.status.clone().unwrap_or_default();
@@ -179,16 +179,16 @@ impl Worker {
     }
 
     /// Compares the pod's status in the API server with the last report, and plans a correction if they differ. They
-    /// differ when the API server considered the node lost, or when somebody has written a field that only the node may
-    /// set.
+    /// differ when the API server considered the node lost, or when another client has written a field that only the
+    /// node may set.
     pub(super) fn compare_reported(&mut self) {
         let overwritten = self.reports.last.as_ref().is_some_and(|reported| is_overwritten(&self.pod, reported));
         self.reports.correction_at_ms = overwritten.then(|| self.reports.last_at_ms + CORRECTION_DELAY_MS);
     }
 
     /// Whether the report can wait for [`MINOR_REPORT_DELAY_MS`], because nobody waits for the change or because a more
-    /// useful report follows soon. Such a report follows for a new pod, and for a pod of which some containers are
-    /// still starting.
+    /// useful report follows soon. Such a report follows for a new pod, and for a pod that still has containers
+    /// starting.
     fn is_minor(&self, reported: Option<&PodStatus>, status: &PodStatus) -> bool {
         let was_pending = reported.is_none_or(|reported| reported.phase == "Pending");
         let starting = || self.observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
@@ -245,7 +245,7 @@ fn loses_readiness(old: &PodStatus, new: &PodStatus) -> bool {
     old.phase == new.phase && is_ready(old) && !is_ready(new)
 }
 
-/// Whether somebody may be waiting for this change: a change of the phase, of the `Ready` condition, or of the
+/// Whether a client may be waiting for this change: a change of the phase, of the `Ready` condition, or of the
 /// condition which says that all containers restart.
 fn is_urgent_change(old: &PodStatus, new: &PodStatus) -> bool {
     // All containers restart so quickly that a delayed report would miss the condition.

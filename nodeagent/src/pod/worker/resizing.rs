@@ -1,5 +1,5 @@
-//! Tracks an in-place pod resize in the pod's worker, and records events when it starts and completes.
-//! [`crate::pod::plan::resize`] decides the steps.
+//! Tracks an in-place pod resize in the worker (the node agent's task for the pod), and records events when it starts
+//! and completes. [`crate::pod::plan::resize`] decides the steps.
 
 use minipod_proto::resize::{INFEASIBLE, pending};
 use minipod_proto::v1::Pod;
@@ -41,7 +41,7 @@ impl Worker {
         self.observed.blocked.retain(|step, _| !matches!(step, Step::Resize { .. }));
         self.failures.steps.retain(|step, _| !matches!(step, Step::Resize { .. }));
 
-        // The planner would otherwise attribute this change to the pod's injected sidecars.
+        // This change would otherwise be attributed to the pod's injected sidecars.
         if is_pod_resized && pod_differs(&self.spec, &self.observed) {
             self.set_resizing(true);
         }

@@ -1,8 +1,8 @@
 //! The inputs of an attempt to start a container or to create the pod's volumes: the images on the node, and the pod's
 //! ConfigMaps and Secrets.
 //!
-//! After a failure the worker waits for the back-off. If the inputs have changed since the attempt began, the worker
-//! tries again at once.
+//! After a failure the worker (the pod's task) waits for the back-off. If the inputs have changed since the attempt
+//! began, the worker tries again at once.
 
 use std::sync::atomic::Ordering;
 
@@ -22,11 +22,11 @@ use crate::volumes::fill::{volumes_to_fill, whole_mounts};
 pub(super) struct RetryInputs {
     /// The id of each image that the attempt needs. `None` for an image that the node does not have.
     images: Vec<Option<Digest>>,
-    /// For cluster images (loaded with `minictl image load`), their versions and replica holders.
+    /// For cluster images (loaded with `minictl image load`), their versions and the nodes that hold their replicas.
     versions: Vec<NamedVersion>,
     /// The objects that the pod refers to, such as ConfigMaps and Secrets.
     sources: KnownObjects,
-    /// The Secrets among `sources` that contain credentials for registries.
+    /// The Secrets among `sources` that contain registry credentials.
     credentials: KnownObjects,
     /// The generation of the node's devices, if the container needs some.
     devices: Option<u64>,
@@ -36,7 +36,7 @@ pub(super) struct RetryInputs {
 
 impl RetryInputs {
     /// Whether an attempt that failed for `reason` may succeed with the inputs `now`. A failed pull depends only on
-    /// images and credentials for registries, not on values that containers read.
+    /// images and registry credentials, not on values that containers read.
     fn differ(&self, now: &Self, reason: &str) -> bool {
         match reason {
             "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" => {
@@ -170,9 +170,8 @@ mod tests {
         let new_credentials = RetryInputs { sources: known("2"), credentials: known("2"), ..before.clone() };
         let loaded = RetryInputs { images: image("b"), ..before.clone() };
         let cases = [
-            // For each reason, whether to try again: after a new session has sent the same objects again, after a
-            // change of a value that containers read, after a change of credentials for registries, and after the image
-            // was loaded.
+            // For each reason, whether to retry: after a reconnect has resent the same objects, after a value that
+            // containers read has changed, after registry credentials have changed, and after the image was loaded.
             ("ErrImagePull", [false, false, true, true]),
             ("ImagePullBackOff", [false, false, true, true]),
             ("ErrImageNeverPull", [false, false, true, true]),

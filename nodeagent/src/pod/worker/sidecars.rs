@@ -93,7 +93,7 @@ impl Worker {
         }
     }
 
-    /// Stops old versions and observes new ones. Returns when to call this again.
+    /// Stops old versions and monitors the pod's health with new ones. Returns when to call this again.
     pub(super) fn sync_sidecars(&mut self, now_ms: u64) -> Option<u64> {
         if self.is_stopping() {
             return None;
@@ -175,7 +175,7 @@ impl Worker {
         }
     }
 
-    /// Drops all that the worker knows of a version whose files are removed.
+    /// Drops the worker's state for a version whose files have been removed.
     pub(super) fn forget_sidecar(&mut self, name: &str) {
         self.observed.containers.remove(name);
         self.observed.blocked.retain(|step, _| step.container() != Some(name));

@@ -22,7 +22,8 @@ use crate::security::nobody;
 
 /// No client waits longer than this, so a pod that has not listened by then is ready like any other.
 const LONGEST_WAIT: Duration = Duration::from_secs(MAX_WAKE_TIMEOUT_S as u64);
-/// A Service may have a port that the app never opens. So the other ports only get this long once the first is open.
+/// A Service may have a port that the app never opens. The other ports therefore only get this long once the first is
+/// open.
 const OTHER_PORTS_WAIT: Duration = Duration::from_secs(3);
 /// The time in which a port must accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,13 +37,13 @@ struct State {
     settings: PodSleep,
     /// Set while the node may put the pod to sleep.
     allowed: Option<(SleepConfig, watch::Receiver<IdleStatus>)>,
-    /// The last state that the node has published.
+    /// The last idle status that the node published.
     rest: IdleStatus,
-    /// Set from the arrival of the pod until it is ready and listens. A frozen app could not finish its start.
+    /// Set from the pod's arrival until it is ready and listening, because a frozen app could not finish starting.
     start: Option<Start>,
-    /// The versioned container names and roles of the injected sidecars.
+    /// The versioned container names and roles of the injected sidecars (`helpers` in the API).
     versions: Vec<(String, Role)>,
-    /// When `versions` has last changed.
+    /// When `versions` last changed.
     changed_ms: u64,
 }
 
@@ -102,7 +103,7 @@ impl SleepTracker {
 }
 
 impl Worker {
-    /// Reads the annotation after a change of the pod. `is_new`: the pod has just arrived on this node.
+    /// Rereads the sleep annotation after the pod changes. `is_new` means that the pod has just arrived on this node.
     pub(super) fn update_sleep_settings(&mut self, is_new: bool) {
         let settings = if self.spec.host_network { None } else { PodSleep::of(&self.pod) };
         let Some(settings) = settings else {
@@ -166,9 +167,9 @@ impl Worker {
         }
     }
 
-    /// The time until which the pod stays awake because an injected sidecar is being updated or observed. A version
-    /// that never becomes ready keeps the pod awake only until its rollout fails: it gets one deadline before the old
-    /// version stops, and one after.
+    /// The time until which the pod stays awake because an injected sidecar is being updated, or monitored after an
+    /// update. A version that never becomes ready keeps the pod awake only until its rollout fails: it gets one
+    /// deadline before the old version stops, and one after.
     pub(super) fn awake_for_sidecars_until_ms(&mut self, now_ms: u64) -> Option<u64> {
         let state = self.sleep.0.as_mut()?;
         let sidecars = &self.pod.spec().helpers;

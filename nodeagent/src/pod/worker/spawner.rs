@@ -1,4 +1,4 @@
-//! Starts the workers of pods. A worker is the task that starts, monitors and terminates one pod.
+//! Starts pod workers. A worker is the task that starts, monitors and terminates one pod.
 
 use std::sync::{Arc, Weak};
 
@@ -9,9 +9,9 @@ use crate::manifest::Uid;
 use crate::pod::host::PodHost;
 use crate::pod::pods::{Desired, Pods, Spawn};
 
-/// Starts the workers of pods.
+/// Starts pod workers.
 pub struct WorkerSpawner {
-    /// The parts of the agent that workers use.
+    /// The agent components that workers use.
     pub host: Arc<PodHost>,
     /// The node's pods. The reference is weak because [`Pods`] owns this spawner, and a cycle would never be freed.
     pub pods: Weak<Pods>,

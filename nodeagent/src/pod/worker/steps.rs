@@ -1,5 +1,5 @@
-//! Starts the steps of a plan as tasks. A step is one action for the pod, such as pulling an image or starting a
-//! container.
+//! Spawns a task for each step that the node agent has planned for a pod. A step is one action for the pod, such as
+//! pulling an image or starting a container.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Worker {
         }
     }
 
-    /// Starts the steps of a plan that was made at `now_ms`. The grace periods in the plan count from that time.
+    /// Starts the steps of a plan that was computed at `now_ms`. The grace periods in the plan count from that time.
     pub(super) fn begin_steps(&mut self, plan: &Plan, now_ms: u64) {
         for planned in &plan.steps {
             let step = planned.step.clone();
@@ -41,8 +41,7 @@ impl Worker {
             self.record.stages.step_began(&step, &self.spec, wall_us());
 
             match &step {
-                // These flags are set before the step ends, because a step that fails can leave some of the
-                // directories.
+                // Set these flags before the step finishes, because a failed step can leave some directories behind.
                 Step::EnsurePodDir => {
                     self.observed.data = true;
                     self.observed.logs = true;
@@ -61,7 +60,7 @@ impl Worker {
                     observed.applied = spec.map(|container| container.resources);
                     observed.started_from = spec.map(|container| container.image.clone()).unwrap_or_default();
                     // Saved before the container starts. If the agent dies during the start, the next agent cannot get
-                    // these values from the pod's supervisor process.
+                    // these values from the pod's supervisor (shim).
                     self.save();
                 }
                 _ => {}

@@ -22,12 +22,12 @@ use crate::pod::termination;
 pub(super) struct Supervisor {
     /// The handle for requests. `None` while the agent is not connected.
     pub shim: Option<Shim>,
-    /// The supervisor's events. `None` before the first connection, and after the end of a connection.
+    /// The supervisor's events. `None` before the first connection, and after a connection closes.
     pub events: Option<mpsc::Receiver<Box<ShimEvent>>>,
 }
 
 impl Supervisor {
-    /// Waits for the next event. `None` when the connection has ended. Cancel safe.
+    /// Waits for the next event. `None` when the connection has closed. Cancel safe.
     pub(super) async fn next_event(&mut self) -> Option<Box<ShimEvent>> {
         match &mut self.events {
             Some(events) => events.recv().await,
@@ -56,7 +56,7 @@ impl Worker {
 
         self.save();
 
-        // The event is in the saved record, so the supervisor can drop it.
+        // The event has been checkpointed to disk, so the supervisor can drop it.
         if let Some(shim) = &self.supervisor.shim {
             shim.acknowledge(event.sequence);
         }
@@ -113,8 +113,8 @@ impl Worker {
         self.observed.blocked.retain(|step, _| !sets_up_sandbox_up_to(step, sandbox));
     }
 
-    /// Puts the container's termination message into `ended`. If there is no message, and the container ran out of
-    /// memory with a limit that is far too small, puts a hint about that limit there instead.
+    /// Stores the container's termination message in `ended`. If there is no message, and the container ran out of
+    /// memory with a limit that is far too small, stores a hint about that limit there instead.
     fn add_termination_message(&self, name: &str, attempt: u32, ended: &mut Ended) {
         let Some(container) = any_container(&self.pod, name) else { return };
         let paths = self.host.paths.pod(&self.uid).container(name, attempt);
@@ -186,7 +186,7 @@ impl Worker {
         self.mark_runs_killed(message);
     }
 
-    /// Marks all running containers as killed, because nobody saw how they exited.
+    /// Marks all running containers as killed, because their exit status is unknown.
     fn mark_runs_killed(&mut self, message: &str) {
         let running: Vec<(String, u32, u32, u64)> = self
             .observed

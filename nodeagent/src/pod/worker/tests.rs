@@ -1,4 +1,6 @@
-//! Tests how a worker, the task that runs one pod, reacts to events. No step is really performed.
+//! Tests how a worker, the node agent's task for one pod, reacts to events. It plans steps, such as starting a
+//! container, but none is actually performed. The supervisor (shim) is the process that would run the containers, a run
+//! is one execution of a container, and a `helper` is an injected sidecar.
 
 use minipod_podshim::protocol::{EventKind, SandboxEnded};
 use minipod_proto::v1::agent_message::Message;
@@ -67,7 +69,7 @@ impl Fixture {
         self.worker.apply_desired();
     }
 
-    /// The steps that the planner wants at `now_ms`.
+    /// The steps that are planned at `now_ms`.
     fn steps(&self, now_ms: u64) -> Vec<Step> {
         plan(&self.worker.spec, &self.worker.observed, now_ms).steps.into_iter().map(|planned| planned.step).collect()
     }
@@ -314,7 +316,7 @@ fn set_pod_limit(pod: &mut Pod, memory: &str) {
     pod.spec_mut().resources = Some(Box::new(ResourceRequirements { limits, ..ResourceRequirements::default() }));
 }
 
-/// A pod with a memory limit of 64 MiB, whose container has no limit and runs.
+/// A pod with a memory limit of 64 MiB, whose running container has no limit of its own.
 fn running_with_pod_limit() -> Fixture {
     let mut fixture = Fixture::new(|pod| set_pod_limit(pod, "64Mi"));
     let Worker { spec, observed, .. } = &mut fixture.worker;

@@ -16,7 +16,7 @@ use crate::pod::plan::model::Step;
 use crate::pod::stages::{Progress, Stage, system_time};
 
 impl Worker {
-    /// Adds the outcome of a step to the step's stage.
+    /// Records the outcome of a step, such as an image pull, in the stage that it belongs to.
     pub(super) fn record_outcome_in_stage(&mut self, step: &Step, outcome: &Result<StepOutput, StepError>) {
         let stages = &mut self.record.stages;
         let spec = &self.spec;
@@ -40,7 +40,7 @@ impl Worker {
         }
     }
 
-    /// Ends the stages whose goal the pod has reached.
+    /// Finishes the stages whose goal the pod has reached.
     pub(super) fn update_stages(&mut self, plan: &Plan) {
         if !self.record.stages.is_open() {
             return;
