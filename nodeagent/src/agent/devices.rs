@@ -1,4 +1,5 @@
-//! Connects the device plugins with the node's status and with the pods that wait for devices.
+//! Wires device plugins into the node agent: their devices update the node's status and wake the pods that are waiting
+//! for them.
 
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
 //! Assembles the node agent, minipod's equivalent of the kubelet, from its components.
 //!
 //! The *session* is the agent's long-lived gRPC stream to an API server. Each pod has a *worker*, a task that runs
-//! *steps* such as starting a container, and a *supervisor* (shim), the parent process of its containers.
+//! *steps* such as starting a container, and a *supervisor* (shim), the parent process of its containers. A *lease* is
+//! a pod's time-limited permission to run, and the *outbox* queues reports for the API server. Among the feature names,
+//! `HELPERS` stands for injected sidecars, `CLAIM_*` for PersistentVolumeClaims and `STANDBY_*` for volume replicas on
+//! a second node.
 
 mod devices;
 mod session;
@@ -105,7 +108,7 @@ pub enum AgentError {
 
 /// All components of the agent. They do not depend on this type: each is handed only the components that it needs.
 pub struct Agent {
-    /// The process that serves Ingresses.
+    /// The built-in reverse proxy that serves Ingresses.
     pub gateway: Arc<NodeGateway>,
     /// Manages the virtual IPs that this node may own.
     addresses: Arc<NodeVirtualIps>,
@@ -113,13 +116,13 @@ pub struct Agent {
     pub warnings: Arc<WarningMonitor>,
     /// The node's pods.
     pods: Arc<Pods>,
-    /// The parts that the pods' workers use.
+    /// The components that pod workers use.
     pub host: Arc<PodHost>,
-    /// Serves the requests of users, such as `logs`, `exec` and `port-forward`.
+    /// Serves user requests, such as `logs`, `exec` and `port-forward`.
     streams: Arc<Streams>,
-    /// Keeps a session with an API server.
+    /// Maintains a session with an API server.
     sessions: Sessions,
-    /// The random ids of this start of the agent and of its previous starts.
+    /// The random ids of the current and previous agent starts.
     starts: StartIds,
     housekeeping: HousekeepingSettings,
     /// Whether there is a session with an API server.
@@ -127,15 +130,15 @@ pub struct Agent {
 }
 
 /// Maximum length of the run directory's path. The path of a unix socket has at most 107 bytes (sun_path without the
-/// final zero), and the supervisors' sockets are `<run-dir>/pods/<uid>/shim.sock`. A uid has 36 bytes.
+/// trailing NUL), and the supervisors' sockets are `<run-dir>/pods/<uid>/shim.sock`. A uid has 36 bytes.
 const MAX_RUN_DIR_BYTES: usize = 107 - "/pods/".len() - 36 - "/shim.sock".len();
 
 /// How often to recheck a machine that does not meet the requirements for running containers.
 const CHECK_MACHINE_EVERY: Duration = Duration::from_secs(10);
 
 impl Agent {
-    /// Creates the agent's directories, locks the run directory, reads the properties of the machine, and builds all
-    /// parts. Starts no task.
+    /// Creates the agent's directories, locks the run directory, reads the machine's properties, and builds all
+    /// components. Starts no task.
     ///
     /// # Errors
     /// See [`AgentError`].
@@ -248,8 +251,8 @@ impl Agent {
         Housekeeper::new(self.housekeeping.clone(), self.pods.clone(), self.host.clone())
     }
 
-    /// Checks that the machine has what containers need, and limits the resources of all pods. A node that lacks
-    /// something is not ready.
+    /// Checks that the machine meets the requirements for running containers, and caps the pods' total resources. A
+    /// node that misses a requirement is not ready.
     pub fn prepare_machine(&self, config: &Config) {
         let problems = &self.host.network.problems;
         problems.record(Subsystem::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
@@ -260,7 +263,7 @@ impl Agent {
         problems.record(Subsystem::Cgroups, cgroups);
     }
 
-    /// Repeats [`Self::prepare_machine`] while the machine lacks something. Never returns.
+    /// Repeats [`Self::prepare_machine`] while a requirement is unmet. Never returns.
     pub async fn retry_machine_preparation(&self, config: &Config) {
         while [Subsystem::Kernel, Subsystem::Cgroups].into_iter().any(|part| self.host.network.problems.fails(part)) {
             tokio::time::sleep(CHECK_MACHINE_EVERY).await;
@@ -269,9 +272,8 @@ impl Agent {
         std::future::pending::<()>().await;
     }
 
-    /// Limits the resources of all pods together to the node's allocatable resources, or removes that limit, as the
-    /// flags say. If this fails, the agent only logs a warning, because a node without the limit is better than no
-    /// node.
+    /// Caps the pods' total resources at the node's allocatable resources, or removes that limit, depending on the
+    /// flags. If this fails, the agent only logs a warning, because a node without the limit is better than no node.
     fn enforce_allocatable(&self, config: &Config) {
         let is_enforced = config.enforce_node_allocatable == "pods";
         let limits = is_enforced.then_some(&self.host.node.machine.allocatable);
@@ -441,8 +443,8 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
         std::fs::create_dir_all(&path).map_err(file_error("create", &path))?;
     }
 
-    // The directory of a volume claim is writable for everybody, because its containers can have any user id. So only
-    // root may enter the parent directory. Otherwise all users of the node could change the claims' data.
+    // A PVC's directory is world-writable, because its containers can run as any user. So only root may enter the
+    // parent directory; otherwise any user on the node could modify PVC data.
     let claims = paths.claims();
     let only_root = std::fs::Permissions::from_mode(0o700);
     std::fs::set_permissions(&claims, only_root).map_err(file_error("create", &claims))?;

@@ -1,5 +1,9 @@
-//! Registers the node, and handles the messages of the *session*, the agent's permanent stream to an API server. Early
+//! Registers the node, and handles the messages of the *session*, the agent's long-lived stream to an API server. Early
 //! in each session the server sends a *snapshot*, the list of all pods of this node. Changes follow one by one.
+//!
+//! Other messages carry *sources* (the ConfigMaps, Secrets and PVCs that pods refer to), *lease* grants (a pod's
+//! permission to run until a deadline), and the configuration of the ingress gateway and of virtual IPs (moving
+//! addresses in the API).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +49,8 @@ impl SessionHandler for Agent {
     }
 
     async fn use_registration(&self, server: &str, response: &RegisterResponse) -> Result<(), String> {
-        // Apply the encryption stage first, because pods can send packets as soon as the network is up.
+        // Apply the encryption stage (the cluster's progress in enabling WireGuard) first, because pods can send
+        // packets as soon as the network is up.
         if let Some(stage) = Stage::from_api(response.encryption()) {
             self.host.network.use_stage(stage).await;
         }
@@ -163,8 +168,8 @@ impl SessionHandler for Agent {
 
     fn heartbeat(&self) {
         self.streams.pages.close_unused_files();
-        // Work on pods leaves freed memory in the allocator. After such work the agent returns that memory to the
-        // kernel, at most once for each refresh of the node's status.
+        // Pod operations leave freed memory in the allocator. After such work the agent returns that memory to the
+        // kernel, at most once per node status refresh.
         if self.host.node.refresh_status() && self.host.steps.take_has_worked() {
             crate::free_memory::request_release();
         }

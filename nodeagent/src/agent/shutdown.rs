@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Agent {
     /// Marks the node as not ready, stops the ordinary pods and then the critical pods, and reports the result to an
-    /// API server. This agent starts no pod afterwards. [`Agent::keep_session`] must keep running during this call.
+    /// API server. This agent starts no pod afterwards. [`Agent::run_sessions`] must keep the API server connection
+    /// open during this call.
     pub async fn shut_down(&self, periods: ShutdownPeriods) {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
         self.host.node.announce_shutdown();

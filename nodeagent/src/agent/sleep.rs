@@ -11,7 +11,7 @@ use crate::manifest::Uid;
 use crate::node::policies::GATEWAY_UID;
 
 impl Agent {
-    /// Never returns.
+    /// Runs the sleep manager. Never returns.
     pub async fn run_sleep_manager(&self) {
         let sleep = &self.host.sleep;
         tokio::join!(

@@ -30,7 +30,7 @@ impl Registration {
         Self { cluster: registered.cluster_id.clone(), node_uid: meta.map(|meta| meta.uid.clone()).unwrap_or_default() }
     }
 
-    /// Reads the file's text: one value per line.
+    /// Parses the file, which has one value per line.
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines().map(|line| line.trim().to_owned());
         let cluster = lines.next().filter(|line| !line.is_empty())?;
@@ -99,7 +99,7 @@ impl Membership {
         false
     }
 
-    /// Whether the node's pods belong to a different cluster than the API server of the current session.
+    /// Whether the node's pods belong to a different cluster than the currently connected API server.
     #[must_use]
     pub fn is_connected_to_other_cluster(&self) -> bool {
         lock(&self.state).other.is_some()
@@ -182,7 +182,7 @@ mod tests {
         assert!(!membership.registered(&response("b", "u2", false)) && !membership.is_connected_to_other_cluster());
     }
 
-    /// The seed is fixed, so that a failure can be repeated.
+    /// The seed is fixed, so that a failure can be reproduced.
     #[test]
     fn any_file_is_read_without_a_panic_and_a_good_one_is_read_back() {
         let mut random = fastrand::Rng::with_seed(7);

@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 /// Time limit for opening a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The agent sends an HTTP/2 ping after this long without traffic, to detect a half-open connection or a stopped
-/// server. This time is longer than the 5 s between two heartbeats, so a working session needs no pings.
+/// server. This exceeds the 5 s heartbeat interval, so a healthy connection needs no pings.
 const PING_AFTER: Duration = Duration::from_millis(5_500);
 /// Timeout for the reply to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ pub enum DialError {
     /// An address in `--server` is not valid.
     #[error("API server address {0:?}")]
     Address(String, #[source] tonic::transport::Error),
-    /// The API server does not answer.
+    /// The API server is unreachable.
     #[error("connect to the API server")]
     Connect(#[source] tonic::transport::Error),
     /// The node's credentials cannot be used.

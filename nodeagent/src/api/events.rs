@@ -43,7 +43,7 @@ pub fn container_event(
     severity: Severity,
     (reason, message): (&str, String),
 ) -> EventReport {
-    // Users know an injected sidecar by its plain name, not by its versioned container name (`run_name`).
+    // Users know an injected sidecar (`helper`) by its plain name, not by its versioned container name (`run_name`).
     let message = match pod.spec().helper_run_as(container).filter(|injected| injected.name() != container) {
         Some(injected) => format!("{} (revision {})", message.replace(container, injected.name()), injected.revision),
         None => message,
@@ -67,7 +67,8 @@ fn field_path(pod: &Pod, name: &str) -> String {
     format!("spec.{list}{{{}}}", public_name(spec, name))
 }
 
-/// The event message for a failed step. It starts with the kubelet's wording, which alerting rules match.
+/// The event message for a failed pod operation (step). It starts with the kubelet's wording, which alerting rules
+/// match.
 #[must_use]
 pub fn step_failure(reason: &str, why: String) -> String {
     match reason {
@@ -94,7 +95,7 @@ pub const PULL_WAITS: &str = "the registry has not said yet what there is to fet
 /// The same for an image that is fetched from other nodes.
 pub const FETCH_WAITS: &str = "the node is fetching its layers for another pod or for a load";
 
-/// The progress of a slow image pull, as an event's text. `wait` explains a pull that does not know its size yet.
+/// The event message for the progress of a slow image pull. `wait` explains why the size is still unknown, if it is.
 #[must_use]
 pub fn pull_progress(image: &str, fetched: Fetched, seconds: u64, wait: &str) -> String {
     let Fetched { bytes, of_bytes } = fetched;

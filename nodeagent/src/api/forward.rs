@@ -9,7 +9,8 @@ use minipod_proto::v1::ApiServers;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-/// Time limit for resolving a host name. It is short, because the agent handles no message of the API server meanwhile.
+/// Time limit for resolving a host name. It is short, because the agent handles no messages from the API server
+/// meanwhile.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The network path from pods to an API server.

@@ -1,5 +1,5 @@
-//! The idle timeout of the node agent's stream to an API server: detects a server that has stopped responding to
-//! heartbeats.
+//! The idle timeout of the node agent's session, its stream to an API server: detects a server that has stopped
+//! responding to heartbeats.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ impl IdleTimeout {
         Self { time_limit: (period * 3).max(Duration::from_secs(3)), since: now, unanswered: 0 }
     }
 
-    /// Records a message of the API server.
+    /// Records a message from the API server.
     pub(super) fn reset(&mut self, now: Instant) {
         (self.since, self.unanswered) = (now, 0);
     }

@@ -17,7 +17,8 @@ use super::dialer::Dialer;
 use crate::image::Digest;
 use crate::image::cluster::BlobSource;
 
-/// How long a call waits for a session with an API server. After a boot, pods start before the first session.
+/// How long a call waits for a session, the agent's control stream to an API server. After a boot, pods start before
+/// the first session.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Generous, because the API server may query the node's blobs before it responds to a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,18 +32,18 @@ pub struct BlobClient {
 }
 
 impl BlobClient {
-    /// Makes no call before [`Self::use_server`].
+    /// Creates a client, which sends no requests until [`Self::use_server`] is called.
     #[must_use]
     pub fn new(node: String, dialer: Dialer) -> Self {
         Self { node, dialer, server: watch::Sender::new(None) }
     }
 
-    /// Sets the API server that sent the cluster image table. `None` means that the session has closed.
+    /// Sets the API server that sent the list of cluster images. `None` means that the session has closed.
     pub fn use_server(&self, server: Option<&str>) {
         self.server.send_replace(server.map(str::to_owned));
     }
 
-    /// Each call has its own connection, so that a blob never delays the heartbeats of the session.
+    /// Each call has its own connection, so that a blob transfer never delays the session's heartbeats.
     async fn client(&self) -> Result<ImageBlobsClient<Channel>, Status> {
         let mut servers = self.server.subscribe();
         let waited = timeout(SESSION_TIMEOUT, servers.wait_for(Option::is_some)).await;

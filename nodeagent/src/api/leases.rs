@@ -20,7 +20,7 @@ const GRANT_TIMEOUT_MS: u64 = 8_000;
 /// The leases of the node's pods.
 #[derive(Debug, Default)]
 pub struct Leases {
-    /// Uids of the movable pods that an older agent or supervisor has started without a deadline.
+    /// Uids of the movable pods that an older agent or pod supervisor (shim) has started without a deadline.
     exempt: BTreeSet<String>,
     /// Whether the session should send a request.
     is_due: watch::Sender<bool>,
@@ -67,7 +67,7 @@ impl Leases {
         receiver
     }
 
-    /// Restarts the wait for a grant, because a new session does not answer the requests of the previous session.
+    /// Restarts the wait for a grant, because requests from the previous session get no response on the new one.
     pub fn begin_session(&self) {
         lock(&self.state).waiting_since_ms = None;
     }
@@ -84,7 +84,7 @@ impl Leases {
 
     /// Waits until a request is due. Cancel safe.
     pub async fn due(&self) {
-        // This cannot fail: `self` has the sender.
+        // This cannot fail: `self` holds the sender.
         let _ = self.is_due.subscribe().wait_for(|is_due| *is_due).await;
     }
 

@@ -20,7 +20,7 @@ pub mod tokens;
 
 use minipod_proto::v1::Time;
 
-/// Converts milliseconds since 1970 to the API's time. JSON shows whole seconds.
+/// Converts milliseconds since the Unix epoch to an API timestamp. JSON shows whole seconds.
 #[must_use]
 pub fn time(wall_ms: u64) -> Time {
     Time::from_unix_ms(i64::try_from(wall_ms).unwrap_or(i64::MAX))

@@ -20,16 +20,16 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::manifest::Uid;
 
-/// Maximum number of waiting events. That is enough for a few restarts of each of a full node's 110 pods.
+/// Maximum number of queued events. That is enough for a few restarts of each of a full node's 110 pods.
 pub const MAX_EVENTS: usize = 512;
-/// How long the first waiting event is held back, so that later events can be sent together with it.
+/// How long the first queued event is held back, so that later events can join its batch.
 const EVENTS_DELAY: Duration = Duration::from_millis(100);
-/// When this many events wait, the agent sends them at once.
+/// When this many events are queued, the agent sends them immediately.
 const MANY_EVENTS: usize = 64;
 /// Maximum number of queued wake-up requests. The node retries a dropped one after a second.
 const MAX_WAKES: usize = 1_024;
 
-/// The waiting messages. All pod workers add to them; the session sends them.
+/// The queued messages. All pod workers add to the queue, and the session drains it.
 #[derive(Debug, Default)]
 pub struct Outbox {
     inner: Mutex<Inner>,
@@ -40,10 +40,11 @@ pub struct Outbox {
 #[derive(Debug, Default)]
 struct Inner {
     statuses: BTreeMap<Uid, PendingStatus>,
-    /// Number of the newest status. All pods share this counter, so the numbers also increase for each single pod.
+    /// The sequence number of the latest status. All pods share this counter, so the numbers also increase for each
+    /// individual pod.
     sequence: u64,
     events: VecDeque<EventReport>,
-    /// The time from which the events may be sent. `None` if no events wait.
+    /// The time from which the events may be sent. `None` if no events are queued.
     events_due: Option<Instant>,
     dropped_events: u64,
     node: Option<NodeStatus>,
@@ -75,12 +76,12 @@ pub struct AcknowledgedStatus {
     pub uid: Uid,
     /// Whether the status reported that the pod is completely removed from the node.
     pub finished: bool,
-    /// Why the API server has refused the status. Empty if the server has stored the status.
+    /// Why the API server rejected the status. Empty if it was stored.
     pub error: String,
 }
 
 impl Outbox {
-    /// Replaces the pod's waiting status.
+    /// Replaces the pod's queued status.
     pub fn report(&self, uid: &Uid, mut report: PodStatusReport) {
         let mut inner = lock(&self.inner);
         inner.sequence += 1;
@@ -123,7 +124,7 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// Replaces the node's waiting status.
+    /// Replaces the node's queued status.
     pub fn node_status(&self, status: NodeStatus) {
         lock(&self.inner).node = Some(status);
         self.changed.notify_one();
@@ -198,9 +199,9 @@ impl Outbox {
         event.map(agent_message::Message::Event)
     }
 
-    /// Takes the node's status from the outbox, if one waits to be sent. The session calls this instead of
-    /// [`Outbox::next`] while the API server belongs to another cluster than the node's pods. The statuses and events
-    /// of the pods stay in the outbox.
+    /// Takes the node's status from the outbox, if one is queued. The session calls this instead of [`Outbox::next`]
+    /// while the API server belongs to a different cluster than the node's pods. The statuses and events of the pods
+    /// stay in the outbox.
     pub fn next_node_status(&self) -> Option<agent_message::Message> {
         lock(&self.inner).node.take().map(agent_message::Message::NodeStatus)
     }
@@ -211,7 +212,7 @@ impl Outbox {
     }
 
     /// Removes the status that the API server has acknowledged. Returns `None` and removes nothing if the pod has no
-    /// waiting status, or if a newer status has replaced the acknowledged one.
+    /// queued status, or if a newer status has replaced the acknowledged one.
     pub fn acknowledge(&self, ack: &PodStatusAck) -> Option<AcknowledgedStatus> {
         let uid = Uid::parse(&ack.uid)?;
         let mut inner = lock(&self.inner);
@@ -222,25 +223,25 @@ impl Outbox {
         Some(AcknowledgedStatus { uid, finished, error: ack.error.clone() })
     }
 
-    /// Removes the pod's waiting status.
+    /// Removes the pod's queued status.
     pub fn forget(&self, uid: &Uid) {
         lock(&self.inner).statuses.remove(uid);
     }
 
-    /// Whether a status of the pod waits for an acknowledgement.
+    /// Whether the pod has an unacknowledged status.
     #[must_use]
     pub fn has_report(&self, uid: &Uid) -> bool {
         lock(&self.inner).statuses.contains_key(uid)
     }
 
-    /// Whether all messages are sent, and all statuses of pods are acknowledged.
+    /// Whether all messages are sent and all pod statuses acknowledged.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let inner = lock(&self.inner);
         inner.statuses.is_empty() && inner.events.is_empty() && inner.node.is_none()
     }
 
-    /// Number of pod statuses that wait for an acknowledgement.
+    /// The number of unacknowledged pod statuses.
     #[must_use]
     pub fn waiting(&self) -> usize {
         lock(&self.inner).statuses.len()

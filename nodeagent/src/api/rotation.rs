@@ -10,7 +10,7 @@ use minipod_component_base::backoff::Backoff;
 
 use super::dialer::CONNECT_TIMEOUT;
 
-/// First and longest wait before the agent tries the API servers again.
+/// The initial and maximum back-off before the agent retries the API servers.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(5);
 
@@ -33,8 +33,8 @@ pub(super) struct Rotation {
 }
 
 impl Rotation {
-    /// Each node has its own order of servers, which depends on the node's name. So the nodes are spread over the
-    /// servers, and the nodes of a server that fails are spread over all others.
+    /// Each node orders the servers differently, based on its name. This spreads the nodes across the servers, and a
+    /// failed server's nodes across all the others.
     pub(super) fn new(servers: &Servers, node: &str) -> Rotation {
         let mut servers = servers.as_slice().to_vec();
         servers.sort_by_cached_key(|server| {
@@ -125,7 +125,7 @@ mod tests {
             assert!(wait >= longest / 2 && wait <= longest, "step {step}: {wait:?} of {longest:?}");
         }
 
-        // A long session resets the waits.
+        // A long-lived session resets the back-off.
         for was_long_lived in [true, false, false] {
             assert!(rotation.leave(was_long_lived) <= first);
         }

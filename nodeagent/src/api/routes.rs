@@ -1,6 +1,6 @@
-//! The routes to the other nodes, as the API servers have sent them. An API server sends all routes, or only the
-//! changes since the version that the agent has. The routes outlast a session, so that the next session need not send
-//! them again.
+//! The node agent's pod network routes to the other nodes. An API server sends either all routes or a delta from the
+//! agent's version. The routes are kept across sessions (connections to an API server), so that they need not be resent
+//! after a reconnect.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -30,9 +30,9 @@ impl KnownRoutes {
         lock(&self.0).version.clone()
     }
 
-    /// Applies a message, and returns all routes. Returns `None` if the message has changes since a version that is not
-    /// the agent's version. Such changes come only from an API server of another cluster, whose first message the agent
-    /// has ignored.
+    /// Applies a message, and returns all routes. Returns `None` if the message is a delta from a version other than
+    /// the agent's. Such deltas come only from an API server of another cluster, whose first message the agent has
+    /// ignored.
     pub fn apply(&self, message: Routes) -> Option<Vec<Route>> {
         let mut table = lock(&self.0);
         if message.since.is_empty() {
@@ -50,26 +50,27 @@ impl KnownRoutes {
         Some(table.by_node.values().cloned().collect())
     }
 
-    /// The pod network gateway address of the node that runs on the machine of the API server at `server`.
+    /// The pod network gateway address of the node that shares a machine with the API server at `server`.
     #[must_use]
     pub fn gateway_at(&self, server: IpAddr) -> Option<Ipv4Addr> {
         let table = lock(&self.0);
         let named = table.by_node.values().filter_map(other_node).find(|node| node.address == Some(server));
-        // Other nodes behind the same NAT router also have an endpoint at this address, but they do not relay traffic.
+        // Other nodes behind the same NAT router also have an endpoint at this address, but they are not relays (nodes
+        // that forward traffic for others).
         let mut relays = table.by_node.values().filter_map(peer).filter(|peer| peer.is_relay);
         let is_there = |peer: &Peer| peer.endpoints.iter().map(SocketAddr::ip).any(|address| address == server);
         Some(named.map(|node| node.pod_cidr).or_else(|| Some(relays.find(is_there)?.pod_cidr))?.gateway())
     }
 }
 
-/// The node of a route; `None` if its range is invalid.
+/// The node that a route leads to; `None` if its CIDR is invalid.
 #[must_use]
 pub fn other_node(route: &Route) -> Option<OtherNode> {
     let pod_cidr = route.pod_cidr.parse().ok()?;
     Some(OtherNode { name: route.node.clone(), pod_cidr, address: route.via.parse().ok() })
 }
 
-/// The node of a route as a peer for WireGuard; `None` if it has no valid key.
+/// The WireGuard peer that a route leads to; `None` if it has no valid key.
 #[must_use]
 pub fn peer(route: &Route) -> Option<Peer> {
     let peer = route.peer.as_ref()?;
@@ -113,7 +114,7 @@ mod tests {
             ("1", "2", "b3 c4", "a", Some("b3 c4"), "2"),
             ("2", "2", "", "", Some("b3 c4"), "2"),
             ("1", "3", "d5", "b", None, "2"),
-            // An API server of version 0.1.0.
+            // A version 0.1.0 API server.
             ("", "", "e6", "", Some("e6"), ""),
         ] {
             let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };

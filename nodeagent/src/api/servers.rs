@@ -1,7 +1,7 @@
 //! Remembers the cluster's API servers. The server to which the agent is connected sends their addresses. The agent
 //! also chooses one server for the pods: they call the API at a fixed service address, which the node forwards to that
-//! server. The list and the choice are saved in a file, because after a restart of the agent the servers on its command
-//! line may be gone.
+//! server. The list and the choice are saved in a file, because after an agent restart the servers on its command line
+//! may be gone.
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
@@ -97,7 +97,7 @@ impl KnownServers {
         self.keep(ServerRecord { forward: Some((service, server)), ..old })
     }
 
-    /// Returns whether the record is new.
+    /// Stores the record, and returns whether it has changed.
     fn keep(&self, new: ServerRecord) -> bool {
         if new == *lock(&self.record) {
             return false;

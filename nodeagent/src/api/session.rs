@@ -32,26 +32,26 @@ use super::servers::KnownServers;
 use super::sources::Sources;
 use super::tokens::Tokens;
 
-/// Maximum number of messages that wait between the session and the connection. The number is small, so that the
-/// reports stay in the outbox while the connection stalls. In the outbox, a newer report replaces an older one.
+/// Maximum number of messages buffered between the session and the connection. The number is small, so that the reports
+/// stay in the outbox while the connection stalls. In the outbox, a newer report replaces an older one.
 const SEND_QUEUE: usize = 16;
 /// A session that has lasted this long shows that the API server works.
 const LONG_SESSION: Duration = Duration::from_secs(10);
 /// Size of the largest message that the agent accepts from the API server: there is no limit. The snapshot contains all
-/// pods of the node, and finished pods stay until somebody deletes them. A node that runs jobs can have tens of
-/// thousands of them.
+/// pods of the node, and finished pods stay until they are deleted. A node that runs jobs can have tens of thousands of
+/// them.
 const MAX_MESSAGE_BYTES: usize = usize::MAX;
 /// How long the agent stays with an API server of another cluster before it tries the next server. "Another cluster"
 /// means that the server's datastore is not the one from which this node got its pods.
 const OTHER_CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a session ended.
+/// Why a session closed.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
     /// The agent cannot connect.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// The API server refused, or the connection broke.
+    /// The API server rejected a call, or the connection broke.
     #[error("{operation}: {}", status.message())]
     Call {
         /// The operation, such as `register node`.
@@ -62,7 +62,8 @@ pub enum SessionError {
     /// The API server has sent nothing for too long.
     #[error("the API server was silent for {0} ms")]
     Timeout(u128),
-    /// The API server does not renew the leases, without which movable pods (see `leases.rs`) may not run.
+    /// The API server is not renewing leases, the time-limited permissions to run that pods with failover need (see
+    /// `leases.rs`).
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
     /// The API server's datastore does not have this node's pods. Another API server may have the right datastore.
@@ -101,14 +102,13 @@ pub trait SessionHandler {
     /// When the node cannot use the address ranges in the response.
     fn use_registration(&self, server: &str, response: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
 
-    /// Whether the node's encryption stage for the pod network is anything other than `Off`.
+    /// Whether the node's encryption stage (its progress in enabling WireGuard) is anything other than `Off`.
     fn uses_encryption(&self) -> bool;
 
-    /// Called when a session begins (`true`), and when it has ended or could not begin (`false`).
+    /// Called when a session opens (`true`), and when it closes or fails to open (`false`).
     fn connected(&self, is_connected: bool);
 
-    /// Handles a message of the API server with the address `server`. The session handles no other message until this
-    /// is done.
+    /// Handles a message from the API server at `server`. The session handles no other message until this is done.
     fn receive(&self, server: &str, message: ServerMessage) -> impl Future<Output = ()>;
 
     /// Waits until the state of the pod network has changed, and reports the node's new status. Must be cancel safe.
@@ -117,12 +117,12 @@ pub trait SessionHandler {
     /// Called before each heartbeat.
     fn heartbeat(&self);
 
-    /// Terminates all pods, because somebody has deleted the Node object. The API server has removed the pods too, and
-    /// does not accept the node's certificate any more.
+    /// Terminates all pods, because the Node object was deleted. The API server has removed the pods too, and does not
+    /// accept the node's certificate any more.
     fn node_removed(&self) -> impl Future<Output = ()>;
 }
 
-/// The parts of the agent that sessions use.
+/// The agent components that sessions use.
 #[derive(Debug)]
 pub struct Sessions {
     /// The addresses of the API servers.
@@ -141,7 +141,7 @@ pub struct Sessions {
     pub outbox: Arc<Outbox>,
     /// The pods' leases, which the session renews with each heartbeat.
     pub leases: Arc<Leases>,
-    /// The objects that the API server sends before its snapshot of the pods.
+    /// The ConfigMaps, Secrets and PVCs that pods refer to, which the API server sends before its pod snapshot.
     pub sources: Arc<Sources>,
     /// The routes to the other nodes, which API servers have sent.
     pub routes: KnownRoutes,
@@ -195,8 +195,8 @@ impl Sessions {
         NodesClient::new(channel).register(handler.registration(None)).await.is_ok()
     }
 
-    /// Runs one session with the current server of `rotation`, from connecting to its end. If all other servers have
-    /// failed, the agent stays with this one even if it belongs to another cluster, or is too old to encrypt.
+    /// Runs one session with the current server of `rotation`, from connect to close. If all other servers have failed,
+    /// the agent stays with this one even if it belongs to another cluster, or is too old to encrypt.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
         let server = rotation.current();
         let limit = rotation.response_timeout();
@@ -274,8 +274,8 @@ impl Sessions {
             return Err(SessionError::WithoutEncryption);
         }
 
-        // An API server of another cluster assigns another pod CIDR. The node keeps its pods, and so it also keeps its
-        // pod CIDR.
+        // An API server of another cluster assigns a different pod CIDR. The node keeps its pods, and so it also keeps
+        // its pod CIDR.
         if !self.cluster.registered(&registered) {
             handler.use_registration(server, &registered).await.map_err(SessionError::Registration)?;
         }
@@ -283,7 +283,7 @@ impl Sessions {
         Ok(registered)
     }
 
-    /// Receives and sends messages until the session ends.
+    /// Receives and sends messages until the session closes.
     async fn serve(
         &self,
         handler: &impl SessionHandler,
@@ -324,7 +324,7 @@ impl Sessions {
                 {
                     permit.send(wrap(Message::LeaseRequest(self.leases.request(crate::clock::boot_ms()))));
                 }
-                // Cancel safe: a tick that was not taken comes again.
+                // Cancel safe: a cancelled wait consumes no tick.
                 _ = heartbeats.tick() => {
                     if let Some(too_long) = idle_timeout.count_heartbeat(Instant::now()) {
                         return Err(SessionError::Timeout(too_long.as_millis()));

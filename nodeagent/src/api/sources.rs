@@ -1,5 +1,6 @@
-//! The ConfigMaps, Secrets and PersistentVolumeClaims (PVCs) that the node's pods refer to. The agent keeps them in
-//! memory and in files below the run directory, so that it can start pods without the API server after a restart.
+//! Caches *sources*: the ConfigMaps, Secrets and PersistentVolumeClaims (PVCs) that the node's pods refer to. The agent
+//! keeps them in memory and in files below `--run-dir`, so that it can start pods without the API server after a
+//! restart.
 //!
 //! The objects arrive on the session, the agent's stream to an API server. A new session first sends all objects, and
 //! then the "snapshot": the list of the node's pods. So the snapshot also marks the end of the initial objects.
@@ -190,7 +191,7 @@ fn secret_content(secret: &Secret) -> Content {
 }
 
 /// PVC content key: the id of its data directory. This is the PVC's uid, plus the epoch (the directory's generation
-/// number) after a move.
+/// number) once it has moved to another node.
 pub const CLAIM_UID: &str = "uid";
 /// PVC content key: present if the agent must not create a data directory for the PVC.
 pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";

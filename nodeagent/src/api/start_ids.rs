@@ -7,18 +7,18 @@ use std::path::Path;
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 
-/// The maximum number of former starts whose ids are saved. An API server that was unreachable, or whose datastore was
-/// restored, may know only an old id.
+/// The maximum number of previous starts whose ids are saved. An API server that was unreachable, or whose datastore
+/// was restored, may know only an old id.
 const MAX_FORMER_STARTS: usize = 16;
-/// Each read returns another random UUID (random(4)).
+/// Each read returns a new random UUID (random(4)).
 const UUID_FILE: &str = "/proc/sys/kernel/random/uuid";
 
-/// The ids of this start and of the former ones.
+/// The ids of the current and previous starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StartIds {
     /// The id of this start. Empty if the kernel's random UUID cannot be read.
     pub current: String,
-    /// The ids of former starts, the newest first.
+    /// The ids of previous starts, newest first.
     pub former: Vec<String>,
 }
 
@@ -41,8 +41,8 @@ impl StartIds {
             Err(error) => {
                 tracing::warn!(file = %file.display(), %error, "the id of this start is not kept: the former one is used again");
                 let mut former = starts.former;
-                // Reuses the last saved id. The next start could not list an unsaved id among its former ids, so the
-                // API server would mistake that agent for an agent on a copied machine.
+                // Reuses the last saved id. The next start could not list an unsaved id among its previous ids, so the
+                // API server would mistake that agent for an agent on a cloned machine.
                 let current = if former.is_empty() { starts.current } else { former.remove(0) };
                 Self { current, former }
             }

@@ -1,5 +1,5 @@
 //! Fetches the service account tokens with which pods authenticate, and keeps them in memory. The requests use the
-//! connection of the *session*, the agent's permanent stream to an API server. A token is *due* when it is missing or
+//! connection of the *session*, the agent's long-lived stream to an API server. A token is *due* when it is missing or
 //! old enough to be renewed. A restarted agent fetches all tokens again; meanwhile the old ones stay in the pods'
 //! volumes.
 
@@ -35,12 +35,12 @@ const CLOCK_LAG_S: i64 = 300;
 pub struct Token {
     /// The JSON Web Token.
     pub text: String,
-    /// The certificate of the cluster's CA, PEM.
+    /// The cluster's CA certificate, in PEM format.
     pub authority: String,
-    /// The time of the renewal, in milliseconds since the node's boot. It is counted from the token's arrival, so the
+    /// When to renew the token, in milliseconds since the node's boot. It is counted from the token's arrival, so the
     /// clocks of node and API server need not agree.
     renew_at_ms: u64,
-    /// The time of its arrival, in milliseconds since the node's boot.
+    /// When the token arrived, in milliseconds since the node's boot.
     arrived_ms: u64,
     /// The token's validity period on the wall clock, in Unix seconds.
     dates_s: Option<Range<i64>>,
@@ -64,7 +64,7 @@ impl std::fmt::Debug for Token {
 /// The tokens of one pod.
 pub type PodTokens = BTreeMap<TokenSpec, Arc<Token>>;
 
-/// The agent did not get a token.
+/// A token request failed.
 #[derive(Debug, thiserror::Error)]
 #[error("get a token of service account {account:?}: {}", status.message())]
 pub struct TokenError {
@@ -98,12 +98,12 @@ impl Tokens {
         Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default() }
     }
 
-    /// Sets the connection of the session. `None` means that the session has ended.
+    /// Sets the session's connection. `None` means that the session has closed.
     pub fn use_session(&self, channel: Option<Channel>) {
         self.session.send_replace(channel);
     }
 
-    /// The connection of the present session, and of each later one.
+    /// Subscribes to the connections of the current and all later sessions.
     #[must_use]
     pub fn sessions(&self) -> watch::Receiver<Option<Channel>> {
         self.session.subscribe()

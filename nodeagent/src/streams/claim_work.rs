@@ -36,12 +36,14 @@ pub(super) async fn serve(
     let (done, outcome) = oneshot::channel();
     let data = data.clone();
 
-    // A copy may take hours. The runtime would wait for a thread of its pool when the agent exits.
+    // Use a dedicated thread: a copy may take hours, and the runtime would wait for its blocking pool when the agent
+    // exits.
     let thread = std::thread::Builder::new().name("claim-work".to_owned());
     let started = thread.spawn(move || drop(done.send(data.perform(work, link))));
     started.map_err(|error| Status::unavailable(format!("start a thread: {error}")))?;
 
-    // Whichever arm ends, the others are not needed any more. Without the feed, the thread's next read fails.
+    // Whichever branch completes first makes the others unnecessary. Dropping the feed makes the thread's next read
+    // fail.
     tokio::select! {
         outcome = outcome => outcome.unwrap_or_else(|_| Err(Status::internal("the work's thread has ended early"))),
         ended = forward_frames(&mut tunnel.incoming, feed) => ended,
@@ -49,7 +51,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Returns only with an error. Frames for a thread that has exited are dropped, because its own result says more.
+/// Forwards incoming messages (frames) to the thread, and returns only on an error. Frames for a thread that has exited
+/// are dropped, because its own result is more informative.
 async fn forward_frames(incoming: &mut Streaming<TunnelFrame>, feed: OperationFeed) -> Result<(), Status> {
     while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
         match frame {

@@ -1,11 +1,11 @@
-//! Copies files out of a running container and into it.
+//! Copies files to and from a running container.
 //!
 //! Each copy runs on a separate thread with the user and the capabilities of the container. It works below the root
-//! directory of the container's first process. So it sees the container's mounts, and no symlink leads out of the
+//! directory of the container's main process. So it sees the container's mounts, and no symlink leads out of the
 //! container.
 //!
 //! The files travel on a tunnel, the connection to the API server for this request, as a series of `Part`s. In this
-//! file, `users` is the range of the node's ids that the pod's user namespace maps to, if the pod has one.
+//! file, `users` is the range of host ids that the pod's user namespace maps to, if the pod has one.
 
 use std::os::fd::OwnedFd;
 
@@ -50,7 +50,7 @@ pub(super) async fn copy(
     }
 }
 
-/// The container's root directory, its user and its working directory. `None` if the container does not run.
+/// The container's root directory, its user and its working directory. `None` if the container is not running.
 async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Identity, String)>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let RunningContainer { shim, name, attempt } = container;
@@ -80,7 +80,7 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     Ok(Some((root, Identity { uid, gid, groups, root: uid == 0, capabilities: run.capabilities }, run.cwd)))
 }
 
-/// The container's user and groups as ids of the node. The copying thread stays in the node's user namespace, because a
+/// The container's user and groups as host ids. The copying thread stays in the node's user namespace, because a
 /// process with several threads cannot enter another user namespace.
 fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identity, Status> {
     let Some(users) = users else { return Ok(identity) };
@@ -91,12 +91,12 @@ fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identi
     Ok(Identity { uid: id(identity.uid)?, gid: id(identity.gid)?, groups, ..identity })
 }
 
-/// Converts an entry's owner from the node's id to the id that the container sees.
+/// Converts an entry's owner from the host id to the id that the container sees.
 fn owner_to_container(users: Option<IdRange>, part: Part) -> Part {
     convert_owner(users, part, |users, id| users.inside(id).unwrap_or(NOBODY))
 }
 
-/// Converts an entry's owner from the id that the container sees to the node's id. An id outside of the pod's range
+/// Converts an entry's owner from the id that the container sees to the host id. An id outside of the pod's range
 /// becomes `NOBODY`.
 pub(super) fn owner_to_node(users: Option<IdRange>, part: Part) -> Part {
     convert_owner(users, part, |users, id| stored_id(Some(users), id))
@@ -118,7 +118,7 @@ fn spawn_as_user<T: Send + 'static>(
     let thread = std::thread::Builder::new().name("copy".to_owned()).spawn(move || {
         let become_user = |error: std::io::Error| Status::internal(format!("become the container's user: {error}"));
         let outcome = identity.assume().map_err(become_user).and_then(|()| work().map_err(|error| status(&error)));
-        // An error means that nobody waits for the outcome any more.
+        // An error means that the caller has stopped waiting.
         let _ = sender.send(outcome);
     });
     thread.map_err(|error| Status::resource_exhausted(format!("no thread to copy with: {error}")))?;
@@ -176,7 +176,7 @@ async fn download(
                 }
                 None => return outcome.await.map_err(thread_lost_error)?,
             },
-            // Cancel safe: a closed channel stays closed. Dropping the queue ends the thread.
+            // Cancel safe: a closed channel stays closed. Dropping the queue stops the thread.
             () = tunnel.sender.closed() => return Err(Status::cancelled("the user is gone")),
         }
     }
@@ -210,7 +210,7 @@ pub(super) async fn receive(
 ) -> Result<(), Status> {
     loop {
         tokio::select! {
-            // Cancel safe: a oneshot channel keeps its value. If the copying thread ends before the user has sent
+            // Cancel safe: a oneshot channel keeps its value. If the copying thread exits before the user has sent
             // everything, it has failed or needs no files.
             ended = &mut outcome => return tunnel.send(part(Part::Done(ended.map_err(thread_lost_error)??))).await,
             // Cancel safe: `message` keeps a partly read frame.
@@ -222,7 +222,7 @@ pub(super) async fn receive(
                 let bytes = copy.encoded_len();
                 let Some(part) = copy.frame else { continue };
                 let complete = matches!(part, Part::Complete(_));
-                // An error means that the thread has ended. Its outcome says why.
+                // An error means that the thread has exited. Its result gives the reason.
                 let sent = sender.send(part).await;
                 if complete || sent.is_err() {
                     break;

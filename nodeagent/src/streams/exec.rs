@@ -1,5 +1,5 @@
 //! Serves `exec` and `attach`. Input and output travel as frames (messages) on a tunnel, the connection to the API
-//! server for this request.
+//! server for this request. The pod's shim, the parent process of its containers, runs the command.
 
 use minipod_podshim::protocol::{Empty, Input, Window};
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -33,7 +33,7 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
     forward_streams(tunnel, start_result).await
 }
 
-/// Connects a user to the first process of a container.
+/// Attaches a user to a container's main process.
 pub(super) async fn attach(
     tunnel: &mut Tunnel,
     container: &RunningContainer,
@@ -83,11 +83,11 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
                     permit.send(input);
                     tunnel.taken(bytes).await?;
                 }
-                // Returning drops `outputs`. If exec has started the process, this kills it.
+                // Returning drops `process`. If exec has started the process, this kills it.
                 None => return Err(Status::cancelled("the user is gone")),
             },
             // Cancel safe: a closed channel stays closed. While the process reads no input, only this branch notices
-            // that the user is gone.
+            // that the user has disconnected.
             () = tunnel.sender.closed() => return Err(Status::cancelled("the user is gone")),
         }
     }
@@ -102,8 +102,8 @@ fn window(size: TerminalSize) -> Window {
     Window { rows: size.rows, columns: size.columns }
 }
 
-/// Waits for a free slot in the process's input queue, and then for the user's next input. `None` when the user is
-/// gone.
+/// Waits for a free slot in the process's input queue, and then for the user's next input. `None` when the user has
+/// disconnected.
 async fn next_input<'a>(
     inputs: &'a mpsc::Sender<Input>,
     incoming: &mut Streaming<TunnelFrame>,
@@ -111,7 +111,7 @@ async fn next_input<'a>(
     let permit = match inputs.reserve().await {
         Ok(permit) => permit,
         // The process accepts no more input, but it may still have output. So the request continues, and the user's
-        // frames are ignored until the user is gone.
+        // frames are ignored until the user disconnects.
         Err(_) => loop {
             incoming.message().await.ok().flatten()?;
         },

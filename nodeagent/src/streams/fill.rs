@@ -1,5 +1,6 @@
-//! Receives the upload of a volume's initial content, for a pod that waits for it. The response `Done(false)` means
-//! that the volume is already populated, and may arrive before the user has sent everything.
+//! Receives the upload of a volume's initial content, for a pod that is waiting for the volume to be filled. The files
+//! arrive on a tunnel, the gRPC stream to the API server for this request. The response `Done(false)` means that the
+//! volume is already populated, and may arrive before the user has sent everything.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use crate::volumes::fill::image::stored_id;
 use crate::volumes::fill::{has_run, volumes_to_fill};
 use crate::volumes::{fs_group, is_in_memory};
 
-/// The agent writes these files as root. A set-uid bit would give the user more than a copy into a container does.
+/// The agent writes these files as root. A set-uid bit would give the user more privileges than a copy into a container
+/// does.
 const POLICY: UnpackPolicy = UnpackPolicy { owners: true, bits: 0o1777, outside_links: true };
 
 pub(super) async fn upload(
@@ -69,12 +71,12 @@ pub(super) async fn upload(
             Err(Status::unavailable(format!("the pod has no volumes yet: wait until it shows {AWAITS_UPLOAD}")))
         };
 
-        // An error means that nobody waits for the outcome any more.
+        // An error means that the caller has stopped waiting.
         let _ = report.send(filled);
     });
 
     let received = tokio::select! {
-        // The files are given up if the other arm wins: the thread discards them when its queue closes.
+        // If the other branch wins, the upload is abandoned: the thread discards the files when its queue closes.
         received = receive(tunnel, sender, outcome) => received,
         // The volume may go to another pod or node now, so it must not stay locked, open and written to.
         () = ending => Err(Status::failed_precondition("the pod is ending: send the files to its successor")),

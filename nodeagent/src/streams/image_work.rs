@@ -1,5 +1,6 @@
 //! Handles the API server's requests about cluster images: images that were loaded into the cluster instead of pulled
-//! from a registry, and whose blobs are replicated on nodes. `ImageWork` lists the requests.
+//! from a registry, and whose blobs are replicated on nodes. `ImageWork` lists the requests. Each has its own gRPC
+//! stream (tunnel), whose messages are called frames.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::image::cluster::NamedVersion;
 use crate::image::{ImageError, LoadOptions};
 use crate::pod::images::Images;
 
-/// The frames that wait for the disk: 2 MiB.
+/// The number of frames queued for writing to disk: 2 MiB in total.
 const QUEUED_FRAMES: usize = 8;
 
 pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]) -> Result<(), Status> {

@@ -25,11 +25,11 @@ use crate::pod::images::{Images, RemovalCause};
 use crate::pod::referenced_images::{ids_with, needed_references, without};
 use crate::report::chain;
 
-/// Maximum number of bytes of an archive in one frame.
+/// The maximum archive chunk size per frame.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Shortest time between two progress messages of a pull.
+/// The minimum interval between pull progress messages.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// Longest time between two progress messages, so that the user sees that the pull is still running.
+/// The maximum interval between progress messages, so that the user sees that the pull is still running.
 const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Loads images from an archive that the user sends in chunks.
@@ -93,7 +93,7 @@ pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
     tunnel.send(Frame::Images(ImageListResponse { images: list })).await
 }
 
-/// Removes images that nobody uses: only those without a name, or every unused image if `all` is set.
+/// Removes unused images: only untagged ones, or all of them if `all` is set.
 pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
     images.puller.drop_retained_blobs();
     let task_images = images.clone();
@@ -123,7 +123,7 @@ pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, names: Vec<String>) -
     tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
 }
 
-/// The error for an image that cannot be removed. It also names the requested images that were removed before the
+/// The error for an image that cannot be removed. It also lists the requested images that were removed before the
 /// error.
 fn removal_status(error: &ImageError, removed_images: &[(ImageRecord, u64)]) -> Status {
     let status = load_status(error);
@@ -156,7 +156,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     let mut ticks = tokio::time::interval(MIN_PROGRESS_INTERVAL);
     loop {
         tokio::select! {
-            // Cancel safe: the result of an ended task stays in the set.
+            // Cancel safe: the result of a finished task stays in the set.
             Some(pulled) = pulling.join_next() => {
                 let pulled = pulled.map_err(|error| Status::internal(error.to_string()))?;
                 let image = pulled.map_err(|error| pull_status(&error))?;
@@ -165,7 +165,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
                 let image = images.store.get(image.id.as_str()).unwrap_or(image);
                 return tunnel.send(Frame::Images(ImageListResponse { images: vec![info(&image)] })).await;
             }
-            // Cancel safe: a missed tick comes again.
+            // Cancel safe: a cancelled wait consumes no tick.
             _ = ticks.tick() => {
                 let now = progress.now();
                 if now != reported || reported_at.elapsed() >= MAX_PROGRESS_INTERVAL {
@@ -174,8 +174,8 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
                     tunnel.send(Frame::Pulling(ImagePullProgress { bytes, of_bytes })).await?;
                 }
             }
-            // Cancel safe: the user sends nothing more, so this branch only notices when the user is gone. Then nobody
-            // needs the image.
+            // Cancel safe: the user sends nothing more, so this branch only detects a disconnect, after which the image
+            // is not needed.
             message = tunnel.incoming.message() => if !matches!(message, Ok(Some(_))) {
                 return Err(Status::cancelled("the user is gone"));
             },
@@ -188,7 +188,7 @@ pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage)
     let mut keys = Keyring::default();
     for secret in &wanted.secrets {
         let data = secret.iter().map(|(key, value)| (key.clone(), value.0.clone().into_bytes())).collect();
-        // A pod starts with a malformed Secret too.
+        // Ignore a malformed Secret, as pod startup does.
         keys.append(secrets::read(&data).unwrap_or_default());
     }
 
@@ -248,7 +248,7 @@ pub(super) async fn send_written(
                 Some(chunk) => tunnel.send(chunk).await?,
                 None => break,
             },
-            // Cancel safe: the user sends nothing more, so this branch only notices when the user is gone.
+            // Cancel safe: the user sends nothing more, so this branch only detects a disconnect.
             message = tunnel.incoming.message() => if !matches!(message, Ok(Some(_))) {
                 return Err(Status::cancelled("the reader is gone"));
             },

@@ -1,6 +1,6 @@
-//! Lists for `minictl check` the directories, mounts, processes, cgroups and network resources of the pods on this
-//! node. This module does not ask the agent's workers, so it also finds a pod that the agent has forgotten. It changes
-//! nothing.
+//! Takes a read-only inventory for `minictl check` of the pods' directories, mounts, processes (including their
+//! supervisors, or shims), cgroups and network resources. It inspects the machine rather than the agent's state, so it
+//! also finds pods that the agent has lost track of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ enum InspectError {
 #[derive(Default)]
 struct PodInventory(BTreeMap<String, PodRemains>);
 
-/// Inspects the node and sends the result.
+/// Inspects the node, and sends the result on the request's stream to the API server.
 pub(super) async fn send(tunnel: &Tunnel, host: Arc<PodHost>, network: Option<Arc<Network>>) -> Result<(), Status> {
     let network = network.ok_or_else(|| Status::failed_precondition("the pod network is not set up"))?;
     let inspection = blocking(move || inspect(&host, &network)).await?;
@@ -69,7 +69,7 @@ fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectE
     found.add_cgroups(&Cgroups::detect()?.root(cgroup_root))?;
     found.add_network(network)?;
 
-    // The gateway has a cgroup and an address, but is no pod.
+    // The ingress gateway has a cgroup and an address, but is not a pod.
     found.0.remove(GATEWAY_UID);
     let status = fs::read_to_string("/proc/self/status").map_err(file_error("read", Path::new("/proc/self/status")))?;
     let [resident_kib] = numbers(&status, ["VmRSS:"]);
@@ -158,7 +158,7 @@ impl PodInventory {
         for pod in self.0.values_mut() {
             let pause = pod.cgroups.iter().find(|cgroup| cgroup.name == PAUSE);
             let Some(pause) = pause.and_then(|cgroup| cgroup.processes.first()) else { continue };
-            // The process may have ended meanwhile, and another process may have got its pid.
+            // The process may have exited meanwhile, and its pid may have been reused.
             let netns = Netns::of_pid(pause.pid).ok().filter(|_| start_ticks(pause.pid) == Some(pause.start_ticks));
             let addresses = netns.and_then(|netns| network.addresses_in(&netns).ok()).unwrap_or_default();
             pod.addresses = addresses.iter().map(ToString::to_string).collect();

@@ -15,12 +15,12 @@ use minipod_proto::v1::open_stream::Request;
 use tonic::Status;
 
 /// Port-forward connections per tenant. A load test opens hundreds. Each connection costs two file descriptors and some
-/// buffers. A connection needs up to a megabyte only if its user requests much data and does not read it.
+/// buffers. A connection needs up to a megabyte only if its user requests a lot of data and does not read it.
 const MAX_CONNECTIONS: usize = 512;
 /// Followed logs per tenant. These streams are nearly always idle, and each costs one file descriptor and a timer.
 const MAX_FOLLOWED_LOGS: usize = 256;
-/// Exec and attach streams per tenant. Each exec is a process in the container, and the pod's supervisor handles its
-/// input and output. A supervisor accepts 128 connections, so the node's limit leaves room for probes.
+/// Exec and attach streams per tenant. Each exec is a process in the container, and the pod's supervisor (shim) handles
+/// its input and output. A supervisor accepts 128 connections, so the node's limit leaves some for probes.
 const MAX_EXEC_STREAMS: usize = 64;
 /// Short requests per tenant: logs that are not followed, files, images. Each can keep a thread and the disk busy, so
 /// more requests at the same time would only slow each other down.
@@ -28,11 +28,12 @@ const MAX_SHORT_REQUESTS: usize = 64;
 /// Measurements, inspections and volume operations. The API server reads their responses itself, so no user can keep
 /// them open.
 const MAX_REPORTS: usize = 256;
-/// Operations on cluster images, mostly blob transfers to other nodes. Each holds a thread and up to two megabytes.
+/// Operations on cluster images (loaded with `minictl image load`), mostly blob transfers to other nodes. Each holds a
+/// thread and up to two megabytes.
 const MAX_IMAGE_OPERATIONS: usize = 128;
-/// Metrics responses per tenant. Each holds some megabytes until its user has read it.
+/// Metrics responses (`Kind::Page`) per tenant. Each holds a few megabytes until its user has read it.
 const MAX_PAGES: usize = 32;
-/// A tenant's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
+/// A tenant's finished requests whose last messages are still queued for a slow user. Each holds up to a megabyte.
 const MAX_CLOSING: usize = 128;
 
 /// The kinds of streams.

@@ -20,8 +20,8 @@ use crate::paths::Paths;
 use crate::pod::host::PodHost;
 use crate::pod::state::PodStates;
 
-/// Sends the log of a container's run, and follows it if the user asks for that. The log of an injected sidecar
-/// continues with that of its next version.
+/// Sends the log of a container's run, and follows it if the user requests that. The log of an injected sidecar (a
+/// `helper` in the API) continues with that of its next version.
 pub(super) async fn send(
     tunnel: &mut Tunnel,
     (paths, pods): (&Paths, &PodStates),
@@ -122,7 +122,7 @@ async fn forward(tunnel: &mut Tunnel, mut chunks: ReceiverStream<Result<Chunk, L
                 Some(Err(error)) => return Err(Status::internal(crate::report::chain(&error))),
                 None => return Ok(()),
             },
-            // Cancel safe: the user sends nothing more, so this branch only notices when the user is gone.
+            // Cancel safe: the user sends nothing more, so this branch only detects a disconnect.
             message = tunnel.incoming.message() => if !matches!(message, Ok(Some(_))) {
                 return Err(Status::cancelled("the reader is gone"));
             },

@@ -1,6 +1,6 @@
-//! Serves the requests of users for logs, exec, attach, file copies, ports, images and more. The API server passes on a
-//! request on the *session*, the agent's permanent stream. The agent then opens a *tunnel*, which is a separate
-//! connection to that API server, and serves the request there. The messages on a tunnel are called frames.
+//! Serves user requests for logs, exec, attach, file copies, ports, images and more. The API server forwards a request
+//! on the *session*, the agent's long-lived stream. The agent then opens a *tunnel*, which is a separate connection to
+//! that API server, and serves the request there. The messages on a tunnel are called frames.
 
 mod claim_work;
 mod copy;
@@ -38,21 +38,21 @@ use tunnel::{Tunnel, blocking};
 
 pub use limits::StreamLimits;
 
-/// How long the agent tries to open a tunnel. The API server waits for the tunnel for the same time. With a shorter
-/// time here, a request could fail although its user still waits.
+/// The timeout for opening a tunnel. It matches the API server's, because with a shorter one a request could fail while
+/// its user is still waiting.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a user who reads slowly may take for the last frames of a tunnel.
+/// How long a slow client may take to read a tunnel's last frames.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The same for a user for whom too many tunnels wait already.
+/// The same timeout for a user who already has too many tunnels waiting to close.
 const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The parts of the agent that users' requests need.
+/// The agent components that user requests need.
 #[derive(Debug)]
 pub struct Streams {
     /// Limits the number of requests that are served at the same time.
     pub limits: StreamLimits,
-    /// The parts that the pods' workers use too.
+    /// The components shared with the tasks that run the pods.
     pub host: Arc<PodHost>,
     /// Connects to API servers.
     pub dialer: Dialer,
@@ -71,7 +71,7 @@ struct FoundContainer {
     name: String,
 }
 
-/// A run of a container whose process is alive.
+/// A running container instance. `shim` connects to its parent process, the pod supervisor.
 struct RunningContainer {
     shim: Shim,
     name: String,
@@ -125,8 +125,8 @@ impl Streams {
         let closed = tokio::time::timeout(close_timeout, tunnel.close(TunnelEnd { code: code as i32, message })).await;
         closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;
 
-        // `Cancelled` means that the user is gone, and the caller logs it. Any other error was already sent to the user
-        // in the last frame.
+        // `Cancelled` means that the user has disconnected, and the caller logs it. Any other error was already sent to
+        // the user in the last frame.
         outcome.or_else(|status| if status.code() == Code::Cancelled { Err(status) } else { Ok(()) })
     }
 
@@ -228,8 +228,8 @@ impl Streams {
         Ok((uid, pod))
     }
 
-    /// Finds a container of a pod. If `name` is empty, the pod must have exactly one app container, and the function
-    /// returns that container.
+    /// Finds a pod's container or injected sidecar (`helper`). If `name` is empty, the pod must have exactly one app
+    /// container, and the function returns that container.
     async fn find(&self, uid: &str, name: &str) -> Result<FoundContainer, Status> {
         let (uid, pod) = self.find_pod(uid).await?;
         if !name.is_empty() {

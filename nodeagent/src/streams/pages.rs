@@ -1,5 +1,5 @@
-//! Streams a response body to the API server: that of a kubelet endpoint (a "page") for `nodes/NAME/proxy`, or the
-//! gateway's response to a query.
+//! Streams a response body to the API server, in chunks (frames) on the request's gRPC stream (tunnel). The body comes
+//! from a kubelet endpoint (a "page") for `nodes/NAME/proxy`, or from a query to the node's ingress gateway.
 
 use std::sync::Arc;
 

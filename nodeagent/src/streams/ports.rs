@@ -19,13 +19,13 @@ use crate::pod::shim::{Shim, ShimError};
 use crate::pod::state::PodState;
 use crate::security::nobody;
 
-/// How long a program in the pod may take to accept a connection. The connection uses the loopback interface, so it
-/// takes time only if the program's queue of new connections is full.
+/// How long the server in the pod may take to accept a connection. The connection uses the loopback interface, so it is
+/// only slow if the server's listen backlog is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes that are read from a connection at a time. They become one frame of the tunnel.
 const READ_BYTES: usize = 64 << 10;
 
-/// Connects to the port in the pod, and passes data on in both directions until both have ended.
+/// Connects to the port in the pod, and forwards data in both directions until both are closed.
 pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortStart) -> Result<(), Status> {
     let wrong = || Status::invalid_argument(format!("port: {} is not between 1 and 65535", start.port));
     let port = u16::try_from(start.port).ok().filter(|port| *port != 0).ok_or_else(wrong)?;
@@ -42,13 +42,13 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
     let (reader, writer) = connect(netns, pod_ip, port).await.map_err(refused)?.into_split();
     let Tunnel { sender, incoming } = tunnel;
 
-    // Both directions run in one task and do not wait for each other, because a program may answer before it has read
+    // Both directions run in one task and do not wait for each other, because a server may respond before it has read
     // everything.
     tokio::try_join!(forward_to_client(reader, sender), forward_to_pod(incoming, writer, sender)).map(|_| ())
 }
 
-/// The network namespace of the pod's `pause` process, which holds the pod's namespaces. `None` if that process does
-/// not run.
+/// The network namespace of the pod's `pause` process, which holds the pod's namespaces. `None` if that process is not
+/// running.
 async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let before = shim.state().await.map_err(failed)?;
@@ -59,8 +59,8 @@ async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     }
 
     let netns = Netns::of_pid(before.pause_pid);
-    // `pause` may have ended just now, and another process may have got its pid. The pod's supervisor (`shim`) is the
-    // parent that reaps `pause`. If the supervisor still reports the same process, the pid was not reused.
+    // `pause` may have just exited, and its pid may have been reused. The pod's supervisor (`shim`) is the parent that
+    // reaps `pause`. If the supervisor still reports the same process, the pid was not reused.
     let after = shim.state().await.map_err(failed)?;
     if (after.pause_pid, after.sandbox) != (before.pause_pid, before.sandbox) {
         return Ok(None);
@@ -81,7 +81,7 @@ async fn connect(netns: Netns, pod_ip: Option<Ipv4Addr>, port: u16) -> io::Resul
         response => return response,
     };
 
-    // The program may listen only on IPv6, or only on the pod's address.
+    // The server may listen only on IPv6, or only on the pod's address.
     if let Ok(stream) = connect_socket(second, SocketAddr::new(v6, port)).await {
         return Ok(stream);
     }
@@ -131,23 +131,23 @@ async fn forward_to_pod(
         match message.frame {
             Some(Frame::Port(PortFrame { frame: Some(port_frame::Frame::Data(data)) })) => {
                 tokio::select! {
-                    // Writing comes first, so that the program gets its data even if the user is already gone.
+                    // Write first, so that the server gets its data even if the user has already disconnected.
                     biased;
                     // Not cancel safe. That does not matter here, because the function returns if the other branch
                     // completes first.
                     written = writer.write_all(&data) => if written.is_err() {
-                        // The program has closed the connection. The other direction still passes on the program's last
-                        // output, and then the end of its stream.
+                        // The server has closed the connection. The other direction still forwards its remaining
+                        // output, followed by EOF.
                         return Ok(());
                     },
-                    // Cancel safe: a closed channel stays closed. If the program reads nothing and the other direction
-                    // has already ended, only this branch notices that the user is gone.
+                    // Cancel safe: a closed channel stays closed. If the server reads nothing and the other direction
+                    // has already closed, only this branch notices that the user has disconnected.
                     () = sender.closed() => return Err(disconnected()),
                 }
                 sender.send(frame(Frame::Taken(data.len() as u64))).await.map_err(|_| disconnected())?;
             }
             Some(Frame::Port(PortFrame { frame: Some(port_frame::Frame::Closed(_)) }) | Frame::End(_)) => {
-                // `NotConnected` means that the program has already closed its side.
+                // `NotConnected` means that the server has already closed its side.
                 return match writer.shutdown().await {
                     Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(()),
                     done => done.map_err(lost),

@@ -1,5 +1,5 @@
-//! The tunnel of a user's request, such as `exec`: a separate connection to the API server that has passed on the
-//! request. Its messages are called frames.
+//! A *tunnel* carries one user request, such as `exec`. It is a separate connection from the node agent to the API
+//! server that forwarded the request. Its messages are called frames.
 
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -10,7 +10,7 @@ use tonic::{Status, Streaming};
 
 use crate::api::dialer::Dialer;
 
-/// Maximum number of frames that wait to be sent on a tunnel. Each frame has at most 64 KiB, so a user who reads slowly
+/// Maximum number of frames queued for sending on a tunnel. Each frame has at most 64 KiB, so a user who reads slowly
 /// costs at most 1 MiB of memory.
 pub(super) const FRAME_QUEUE: usize = 16;
 
@@ -34,7 +34,7 @@ impl Tunnel {
         Ok(Self { sender, incoming: response.into_inner() })
     }
 
-    /// Tells the API server that this many bytes of input were passed on, so that the API server can send more.
+    /// Acknowledges this many bytes of input as forwarded, so that the API server can send more.
     pub(super) async fn taken(&self, bytes: usize) -> Result<(), Status> {
         if bytes == 0 { Ok(()) } else { self.send(Frame::Taken(bytes as u64)).await }
     }
@@ -43,8 +43,8 @@ impl Tunnel {
         self.sender.send(frame(content)).await.map_err(|_| Status::cancelled("the other side is gone"))
     }
 
-    /// Sends the last frame, and waits until the API server has received all frames and ends its side. Dropping the
-    /// incoming side earlier would cancel the stream, and the frames that still wait to be sent would be lost.
+    /// Sends the last frame, and waits until the API server has received all frames and closed its side. Dropping the
+    /// incoming side earlier would cancel the stream, and any queued frames would be lost.
     pub(super) async fn close(self, end: TunnelEnd) -> Result<(), Status> {
         self.send(Frame::End(end)).await?;
         let Self { sender, mut incoming } = self;

@@ -17,14 +17,15 @@ use crate::node::machine::{self, CpuTimes};
 use crate::pod::state::PodStates;
 use crate::report::chain;
 
-/// The reported use of CPU is the average over this time. The time covers five of the 100 ms periods in which the
-/// kernel enforces a CPU limit.
+/// Reported CPU usage is averaged over this window. It spans five of the 100 ms periods in which the kernel enforces a
+/// CPU limit.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// The zero of the clock of [`CpuCounter`].
+/// The origin of [`CpuCounter`] timestamps.
 static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Measures the machine and the running containers of the requested pods, and sends the result.
+/// Measures the machine and the running containers of the requested pods, and sends the result on `tunnel`, the
+/// request's stream to the API server.
 pub(super) async fn send(
     tunnel: &Tunnel,
     (pods, cgroup_root): (&PodStates, &str),
