@@ -1,5 +1,5 @@
-//! AppArmor on the real kernel. If the kernel supports it, profiles must confine containers. If not, the agent must
-//! refuse pods that request a profile.
+//! Tests AppArmor on the real kernel. If the kernel supports it, profiles must confine containers. If not, the node
+//! agent must reject pods that request a profile.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -13,7 +13,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
 use crate::support::*;
 
-/// Whether the kernel supports AppArmor. In the machine of `cargo xtask vm-test` it must.
+/// Whether the kernel supports AppArmor. In the `cargo xtask vm-test` VM it must.
 fn enabled() -> bool {
     let enabled = Path::new("/sys/kernel/security/apparmor").is_dir();
     assert!(enabled || std::env::var_os("MINIPOD_HAS_APPARMOR").is_none(), "this machine should have AppArmor");
@@ -29,8 +29,8 @@ fn load(text: &str) {
     assert!(parser.wait().expect("it ends").success());
 }
 
-/// The error when a thread with this profile opens a socket of the kernel's crypto API. The test uses a thread, because
-/// no test image has a program that opens such a socket.
+/// The error when a thread with this profile opens a kernel crypto API socket. The test uses a thread, because no test
+/// image has a binary that opens such a socket.
 fn crypto_socket_under(profile: &'static str) -> Option<Errno> {
     let thread = std::thread::spawn(move || {
         std::fs::write("/proc/thread-self/attr/current", format!("changeprofile {profile}")).expect("another profile");
@@ -96,7 +96,7 @@ async fn check_confinement(node: &Node) {
     }
     assert_eq!(crypto_socket_under("minipod-default"), Some(Errno::EACCES));
     assert_ne!(crypto_socket_under(PROFILE), Some(Errno::EACCES));
-    // A program that is later executed in the container must have the same profile.
+    // A command that is exec'd in the container later must get the same profile.
     let command = ["cat", "/proc/self/attr/current"].map(str::to_owned).to_vec();
     let exec = ExecStart { container: "own".into(), command, ..ExecStart::default() };
     let mut tunnel = node.api.open(uid, Request::Exec(exec)).await;
@@ -112,7 +112,7 @@ async fn check_confinement(node: &Node) {
     let waiting = format!("{:?}", container(&status, "missing").state);
     assert!(waiting.contains("no profile of that name is loaded"), "{waiting}");
 
-    // With `hostUsers: false`, the pod's processes enter a user namespace before they start the program. The profile
+    // With `hostUsers: false`, the pod's processes enter a user namespace before they exec the command. The profile
     // must apply there too.
     let users = "uid-users";
     let script = format!("{PRINT_PROFILE}(echo 1 >/proc/sys/kernel/shm_rmid_forced) 2>&1; echo end");

@@ -1,11 +1,11 @@
-//! Limits that the agent's flags set for pods, checked in the kernel.
+//! Tests that the kernel enforces the pod limits set by the node agent's flags.
 
 use crate::support::*;
 use minipod_podshim::cgroup::Cgroups;
 use minipod_proto::v1::{PodSecurityContext, PodStatus, Sysctl};
 
-/// Reads a file of a cgroup: the pod's, or that of all pods if `uid` is empty. `v1` names the controller and file of
-/// cgroup version 1, and `v2` the file of version 2.
+/// Reads a file from the pod's cgroup, or from the parent cgroup of all pods if `uid` is empty. `v1` is the controller
+/// and file for cgroup v1, and `v2` is the file for cgroup v2.
 fn value(node: &Node, uid: &str, v1: (&str, &str), v2: &str) -> String {
     let group = Cgroups::detect().expect("cgroups").root(&node.cgroup_root).child(uid);
     let (_, file) = group
@@ -31,8 +31,8 @@ fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
         let flags = ["--allocatable=cpu=1500m,memory=96Mi", "--pod-pids-limit=40"];
         node.flags.extend(flags.map(str::to_owned));
         node.start(&[]);
-        // One pod starts more processes than allowed. Another one has no memory limit and uses more than the node gives
-        // to all pods.
+        // One pod starts more processes than allowed. Another one has no memory limit and uses more than the node's
+        // allocatable memory.
         let forks = "(for n in $(seq 60); do sleep 1000 & done) 2>/v/refused; exec sleep 1000";
         let memory_hog = "echo up; exec tail /dev/zero";
         node.api.put(scripts("uid-forks", "Never", 0, &[("a:app", forks)])).await;
@@ -42,7 +42,7 @@ fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
         let end = terminated(container(&after_oom, "app")).expect("ended");
         assert_eq!(end.reason, "OOMKilled", "{end:?}");
         std::fs::write(node.data_dir().join("pods/uid-eats/volumes/v/eaten"), b"").expect("tell it");
-        // The kernel must kill only that container and not the whole pod. With cgroup version 2, a setting
+        // The kernel must kill only that container and not the whole pod. With cgroup v2, a setting
         // (`memory.oom.group`) would make it kill everything in the pod's cgroup.
         assert_eq!(after_oom.phase, "Running", "{after_oom:#?}");
         node.wait_log("uid-eats", "beside", "still").await;
@@ -52,7 +52,7 @@ fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
         let fork_error = || std::fs::read_to_string(&refused).ok().filter(|text| text.contains("fork"));
         node.api.wait_for("a fork that is refused", fork_error, || node.agent_log()).await;
 
-        // A new agent with other flags removes the memory limit.
+        // Restarting the agent with different flags removes the memory limit.
         node.end(nix::sys::signal::Signal::SIGTERM);
         node.flags.push("--enforce-node-allocatable=none".to_owned());
         node.start(&[]);
@@ -62,7 +62,8 @@ fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
         };
         node.api.wait_for("no ceiling", limit_removed, || node.agent_log()).await;
 
-        // If a new limit is below the current use, the agent must not apply it and kill processes, but log a warning.
+        // If a new limit is below the current usage, the agent must log a warning instead of applying it and killing
+        // processes.
         let tasks = |node: &Node| Cgroups::detect().expect("cgroups").root(&node.cgroup_root).tasks();
         let before = tasks(&node);
         node.end(nix::sys::signal::Signal::SIGTERM);

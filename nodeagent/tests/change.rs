@@ -1,4 +1,6 @@
-//! Running pods that change, or that exceed their deadline.
+//! Tests how the node agent handles running pods whose spec changes or that exceed their active deadline.
+//!
+//! The prefixes `i:`, `s:` and `a:` mark init, sidecar and app containers.
 
 use crate::support::*;
 use minipod_proto::v1::{LogsRequest, Pod, PodStatus};
@@ -6,7 +8,7 @@ use nix::sys::signal::Signal;
 
 const OTHER_IMAGE: &str = "minipod.local/toolbox";
 
-/// A copy of the pod in which the first container (or init container) has another image.
+/// A copy of the pod in which the first container (or init container) has a different image.
 fn with_image(pod: &Pod, init: bool, image: &str) -> Pod {
     let mut pod = pod.clone();
     pod.metadata.get_or_insert_default().generation += 1;
@@ -105,7 +107,7 @@ fn a_pod_that_is_corrected_starts_from_its_new_image() {
 fn backoff_resumes_after_an_agent_restart() {
     on_a_node(|| async {
         let mut node = Node::new().await;
-        // Use the default maximum of the restart delay, like a real node.
+        // Use the default maximum restart back-off, like a real node.
         node.flags.retain(|flag| !flag.starts_with("--max-restart-backoff-ms"));
         node.start(&[]);
         let uid = "uid-back-off";
@@ -120,8 +122,8 @@ fn backoff_resumes_after_an_agent_restart() {
         };
         node.wait(uid, "a first wait", is_backing_off(1, "back-off 10s")).await;
 
-        // While the container waits for its restart, the run that has ended is both the current and the previous one.
-        // So both requests must return its log.
+        // While the container waits to restart, the exited instance is both the current and the previous one, so both
+        // requests must return its log.
         for previous in [false, true] {
             let request = LogsRequest { previous, ..LogsRequest::default() };
             assert_eq!(node.api.logs(uid, request).await, ("run\n".to_owned(), String::new()), "previous {previous}");

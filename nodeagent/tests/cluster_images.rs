@@ -31,7 +31,7 @@ fn rootfs(version: &str) -> (Vec<u8>, ImageBlob) {
     (bytes, blob)
 }
 
-/// Sends a request with its data. Returns the agent's frames, and the final status code.
+/// Sends a request with its data. Returns the agent's response messages (frames) and the final status code.
 async fn send_request(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
     let mut tunnel = node.api.open("", request).await;
     let mut frames = Vec::new();
@@ -52,7 +52,8 @@ async fn answer(node: &Node, work: ImageWork) -> ImageWorkResponse {
     frames.into_iter().find_map(ImageWorkResponse::in_frame).unwrap_or_else(|| panic!("{code:?}\n{}", node.agent_log()))
 }
 
-/// Performs the first half of an image load. Returns a current version without replica holders.
+/// Performs the first half of an image load: uploads the blob and has the node describe the image. Returns a current
+/// image version without replica holders.
 async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) -> ImageVersion {
     let missing = answer(node, ImageWork::Missing(vec![blob.clone()])).await;
     assert!(
@@ -66,7 +67,7 @@ async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) ->
     ImageVersion { load, current: true, ..images.remove(0).version }
 }
 
-/// Sends the node a full image table in which `holder` is the replica holder of these versions.
+/// Sends the node the full table of cluster images, in which `holder` is the replica holder of these versions.
 async fn put_table(node: &Node, holder: &str, versions: &[&ImageVersion]) {
     let versions = versions.iter().map(|&version| ImageVersion { nodes: vec![holder.into()], ..version.clone() });
     let row = ImageRow { image: NAME.into(), versions: versions.collect() };

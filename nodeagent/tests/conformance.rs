@@ -1,6 +1,6 @@
-//! Behaviour of single pods that Kubernetes' conformance suite requires. `testdata/conformance.txt` lists manifests
-//! with the expected output of their containers. Other test files cover behaviour that one output cannot show: probes,
-//! hooks, restarts and updates.
+//! Tests the single-pod behaviour that Kubernetes' conformance suite requires. `testdata/conformance.txt` lists
+//! manifests with the expected output of their containers. Other test files cover behaviour that one output cannot
+//! show: probes, hooks, restarts and updates.
 
 use crate::support::*;
 use minipod_proto::v1::server_message::Message as ToAgent;

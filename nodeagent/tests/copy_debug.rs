@@ -1,4 +1,6 @@
-//! Copying files to and from running containers, and debug containers.
+//! Tests copying files to and from running containers, and debug (ephemeral) containers. Files travel as a series of
+//! `Part`s on a tunnel, the stream that the node agent opens to the API server for one request. A `fresh` copy belongs
+//! to the container's user instead of keeping its owner.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
@@ -13,7 +15,7 @@ use minipod_proto::v1::{
 use crate::support::fake_api::Tunnel;
 use crate::support::*;
 
-/// Maximum number of bytes that an API server sends before the agent confirms some of them.
+/// The flow control window: the maximum number of unacknowledged bytes that an API server sends.
 const CREDIT: usize = 256 << 10;
 
 fn part(part: Part) -> Frame {
@@ -45,8 +47,8 @@ async fn copy_out(node: &Node, uid: &str, container: &str, path: &str) -> (Vec<P
     }
 }
 
-/// Copies parts into a container. Like an API server, it never has more than [`CREDIT`] unconfirmed bytes. Returns the
-/// final message.
+/// Copies parts into a container. Like an API server, it never has more than [`CREDIT`] unacknowledged bytes. Returns
+/// the final message.
 async fn copy_in(node: &Node, uid: &str, (container, path, name): (&str, &str, &str), parts: Vec<Part>) -> String {
     let start = CopyStart {
         container: container.into(),
@@ -161,8 +163,7 @@ fn files_are_copied_to_and_from_containers() {
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "ready").await;
 
-        // Copy into a volume that both containers mount. The file is large enough to reach the limit of unconfirmed
-        // bytes.
+        // Copy into a volume that both containers mount. The file is large enough to fill the flow control window.
         let chunk = "x".repeat(64 << 10);
         let mut parts = vec![entry("", Kind::Directory, ""), entry("big", Kind::File, "")];
         parts.extend((0..40).map(|_| data(&chunk)));
@@ -195,7 +196,7 @@ fn files_are_copied_to_and_from_containers() {
                 .any(|part| matches!(part, Part::Entry(entry) if entry.path == "out" && entry.link == "/etc/passwd"))
         );
 
-        // The container's links must be resolved inside the container. Its /etc has no shadow file, while the node's
+        // The container's symlinks must be resolved inside the container. Its /etc has no shadow file, while the node's
         // has one.
         for path in ["/to-etc/hostname", "/up/etc/hostname", "/../../etc/hostname"] {
             assert_eq!(content(&copy_out(&node, uid, "app", path).await.0), format!("{uid}\n").into_bytes(), "{path}");
@@ -235,7 +236,7 @@ fn files_are_copied_to_and_from_containers() {
     });
 }
 
-/// The copied files must have the owners that the container sees, not the node's ids.
+/// The copied files must have the owners that the container sees, not the host ids.
 #[test]
 fn file_copy_works_with_a_user_namespace() {
     on_a_node(|| async {
@@ -250,7 +251,7 @@ fn file_copy_works_with_a_user_namespace() {
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "ready").await;
 
-        // Root in the container can read a file of another user of the pod.
+        // Root in the container can read a file owned by another user in the pod.
         let (parts, end) = copy_out(&node, uid, "app", "/tree").await;
         assert_eq!((content(&parts).as_slice(), end.as_str()), (&b"x\n"[..], ""));
 
@@ -357,7 +358,8 @@ fn debug_containers_join_a_running_pod() {
         assert_eq!((status.phase.as_str(), ready.status.as_str()), ("Running", "True"), "it counts for nothing");
         assert_eq!(state(&status, "d1").restart_count, 0);
 
-        // The other containers must not have restarted. A new agent must not start the exited debug container again.
+        // The other containers must not have restarted. A restarted agent must not start the exited debug container
+        // again.
         let others = |all: Vec<(String, u32, u64)>| -> Vec<_> {
             all.into_iter().filter(|(name, _, _)| !name.starts_with('d')).collect()
         };
@@ -418,7 +420,7 @@ fn copy_paths_are_relative_to_the_working_directory_and_files_can_be_marked_fres
         let node = Node::with_agent().await;
         let uid = "uid-here";
 
-        // Relative paths start at the container's configured working directory, even if its program has changed to
+        // Relative paths start at the container's configured working directory, even if its process has changed to
         // another one.
         let mut pod = scripts(uid, "Always", 0, &[("a:app", "echo here >file; cd /; echo ready; sleep 1000")]);
         pod.spec_mut().containers[0].working_dir = "/deep/down".into();

@@ -1,8 +1,9 @@
-//! Kills the agent at every failpoint, once while it creates a pod and once while it removes one. Each container must
-//! still run once, and the removed pod must leave nothing.
+//! Kills the node agent at every failpoint, once while it creates a pod and once while it removes one. Each container
+//! must still run exactly once, and the removed pod must leave nothing behind.
 //!
-//! A failpoint is a named place in the agent's code, such as `before:spawn-shim`. A special build of the agent kills
-//! itself there if the environment variable `FAILPOINTS` names it.
+//! A failpoint is a named location in the agent's code, such as `before:spawn-shim`. A special build of the agent kills
+//! itself there if the `FAILPOINTS` environment variable lists it. The shim, or supervisor, is the process that runs
+//! one pod's containers. The prefixes `i:`, `s:` and `a:` mark init, sidecar and app containers.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -21,8 +22,8 @@ fn all_running(status: &PodStatus) -> bool {
     status.phase == "Running" && status.container_statuses.iter().all(|container| running(container).is_some())
 }
 
-/// Runs a pod while the agent is to die at one failpoint. With `deletion`, the failpoint is active only while the agent
-/// removes the pod. Returns whether the agent died.
+/// Runs a pod with the agent set to crash at one failpoint. With `deletion`, the failpoint is active only while the
+/// agent removes the pod. Returns whether the agent died.
 async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool {
     let armed = format!("{name}=return");
     let once = [
@@ -142,7 +143,7 @@ fn an_agent_that_dies_while_it_cleans_up_goes_on_where_it_was() {
         let mut node = Node::new().await;
         node.program = program;
 
-        // The third case kills the supervisor while no agent runs. The next agent must detect this and save the
+        // The third case kills the supervisor while the agent is down. The next agent must detect this and save the
         // results.
         let cases = [("before:clean-up-shim", false), ("after:clean-up-shim", false), ("after:clean-up-shim", true)];
         for (number, (name, while_agent_is_down)) in cases.into_iter().enumerate() {

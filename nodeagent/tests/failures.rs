@@ -1,5 +1,7 @@
-//! Pods that change, get deleted or lose their supervisor (the process that runs their containers) while the agent
-//! works on them. The tests also check the reported events.
+//! Tests pods that change, get deleted or lose their supervisor (the shim process that runs their containers) while the
+//! agent works on them. The tests also check the reported events.
+//!
+//! The prefixes `s:` and `a:` mark sidecar and app containers.
 
 mod machine;
 
@@ -56,7 +58,7 @@ fn nothing_waits_for_an_image_that_is_no_longer_needed() {
     on_a_node(|| async {
         let registry = endless_registry();
         let mut node = node_with(&registry).await;
-        // The third request is for the layer, whose download never ends. Later pulls wait for the same layer.
+        // The third request is for the layer, whose download never finishes. Later pulls wait for the same layer.
         let fetching = || (registry.requests() >= 3).then_some(());
 
         node.api.put(with_image_from(&registry, scripts("uid-deleted", "Always", 30, &[("a:app", SLEEP)]))).await;
@@ -176,7 +178,7 @@ fn a_sandbox_start_failure_is_reported_and_retried_with_backoff() {
         let uid = "uid-no-sandbox";
         let mut pod = scripts(uid, "Always", 0, &[("a:app", SLEEP)]);
 
-        // Pods may set this kernel parameter, but the kernel refuses this value.
+        // Pods may set this sysctl, but the kernel rejects this value.
         let sysctls = vec![Sysctl { name: "net.ipv4.ip_local_port_range".into(), value: "x".into() }];
         pod.spec_mut().security_context = Some(PodSecurityContext { sysctls, ..PodSecurityContext::default() });
         node.api.put(pod).await;
@@ -281,7 +283,7 @@ fn events_match_the_actual_outcome() {
         node.api.put(probed("uid-once", "Never", SLEEP, "exit 1")).await;
         node.wait("uid-once", "its end", ended("app")).await;
 
-        // The probe is still running when the pod is deleted, and fails before the pod has ended.
+        // The probe is still running when the pod is deleted, and fails before the pod has terminated.
         let uid = "uid-asked";
         let stubborn = "trap '' TERM; while :; do sleep 0.05; done";
         let slow_probe = "touch /v/asked; until [ -e /v/answer ]; do sleep 0.05; done; touch /v/answered; exit 1";

@@ -1,5 +1,7 @@
-//! Files of a pod: host names and resolvers, termination messages, environment variables from files, volumes with many
-//! values, and hostPath volumes.
+//! Tests the files that the node agent provides to pods: host names and resolvers, termination messages, environment
+//! variables from files, volumes with many values, and hostPath volumes.
+//!
+//! The prefixes `i:` and `a:` mark init and app containers.
 
 use crate::support::*;
 use minipod_proto::v1::open_stream::Request;
@@ -73,7 +75,7 @@ fn termination_messages_come_from_the_file_or_the_log() {
         let cases = [
             ("file", "File", "echo -n bye > /dev/termination-log; exit 3", "bye"),
             ("user", "File", "echo -n $(id -u) > /dev/termination-log; exit 0", "1000"),
-            // The message is cut, because the six containers of the pod share 12 KiB.
+            // The message is truncated, because the six containers of the pod share 12 KiB.
             ("long", "File", "yes x | tr -d '\n' | head -c 9000 > /dev/termination-log", long.as_str()),
             ("fallback", "FallbackToLogsOnError", many, last_lines.as_str()),
             ("own", "FallbackToLogsOnError", "echo log; echo -n own > /dev/termination-log; exit 3", "own"),
@@ -159,8 +161,8 @@ fn an_init_container_provides_environment_variables_through_a_file() {
         let log = node.log("uid-env-file", "app", 0);
         assert_eq!(log, "hello,\n  \"two\" lines with 4 workers, region unknown\nand no volume\n");
 
-        // The first pod's file does not exist yet, so the pod waits and reports why. The second pod's file is a link
-        // that leads out of the volume, so the pod must wait forever.
+        // The first pod's file does not exist yet, so the pod waits and reports why. The second pod's file is a symlink
+        // that points outside the volume, so the pod must wait forever.
         let mut late =
             scripts("uid-late", "Never", 0, &[("a:writer", "sleep 1000"), ("a:app", "echo $FOUND; sleep 1000")]);
         let mut escaping =

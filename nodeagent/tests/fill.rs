@@ -1,4 +1,4 @@
-//! Populating volumes with initial content: from the image, and from an upload.
+//! Tests populating ("filling") volumes with initial content, from the image and from an upload.
 
 use minipod_proto::fill::{ANNOTATION, AWAITS_UPLOAD};
 use minipod_proto::v1::copy_entry::Kind;
@@ -16,7 +16,7 @@ fn entry(path: &str, kind: Kind) -> Part {
     Part::Entry(CopyEntry { path, kind: kind.into(), mode: 0o4640, uid: 12, gid: 34, ..CopyEntry::default() })
 }
 
-/// Returns whether the volume has accepted the parts, or the error.
+/// Uploads `parts` (file entries and their data) to the volume. Returns whether it accepted them, or the error.
 async fn upload(node: &Node, volume: &str, parts: Vec<Part>) -> Result<bool, String> {
     let start = CopyStart { volume: volume.into(), upload: true, ..CopyStart::default() };
     let mut tunnel = node.api.open(UID, Request::Copy(start)).await;

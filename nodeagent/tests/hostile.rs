@@ -1,4 +1,4 @@
-//! Pods and images that try to harm the node. The agent and the other pods must keep working.
+//! Tests pods and images that try to harm the node. The node agent and the other pods must keep working.
 
 use std::collections::BTreeMap;
 
@@ -90,8 +90,8 @@ fn directories_deeper_than_path_max_are_removed_with_their_pod() {
         let node = Node::with_agent().await;
         let uid = "uid-deep";
 
-        // Makes directories three times as deep as the longest possible path, in a volume and in the container's root.
-        // The script moves each tree to the end of the next one.
+        // Creates directories three times as deep as the longest possible path, in a volume and in the container's
+        // root. The script moves each tree to the bottom of the next one.
         let script = "long=$(printf 'd/%.0s' $(seq 1900)); for at in /v /deep; do mkdir -p $at; cd $at; mkdir -p a/$long; \
                       for i in 1 2; do mkdir -p b/$long && mv a b/${long}x && mv b a || exit 1; done; done; \
                       echo made; sleep 1000";
@@ -102,7 +102,7 @@ fn directories_deeper_than_path_max_are_removed_with_their_pod() {
         let agent = node.agent_pid();
         node.api.delete(uid, 0).await;
 
-        // The removal can take long: on a file system that reports every freed block to the disk (ext4 with `discard`),
+        // The removal can be slow: on a file system that reports every freed block to the disk (ext4 with `discard`),
         // removing a directory takes milliseconds.
         let began = std::time::Instant::now();
         while !node.api.is_finished(uid) {

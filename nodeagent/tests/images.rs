@@ -1,7 +1,8 @@
-//! The node's images: pulling them on request, image volumes, and removing unused images when the disk is full or a
-//! user requests it.
+//! Tests the node's image management: pulling on request, image volumes, and removing unused images when the disk is
+//! full or a user requests it.
 //!
-//! A supervisor (shim) is the process that runs one pod's containers.
+//! A supervisor (shim) is the process that runs one pod's containers. A tunnel is the stream that the agent opens to
+//! the API server for one request.
 
 use std::path::PathBuf;
 
@@ -171,7 +172,7 @@ fn a_restarted_agent_removes_no_image_until_it_knows_which_are_in_use() {
 
         kill(shim, Signal::SIGCONT).expect("let it go on");
         match pruned.next().await {
-            // The agent may have removed the image by itself before.
+            // Garbage collection may already have removed the image.
             Some(Frame::Images(list)) => {
                 assert!(list.images.iter().all(|image| image.names == [TOOLBOX]), "{list:?}");
             }
@@ -244,7 +245,7 @@ fn an_image_volume_mounts_and_pins_its_image() {
         assert!(log.contains("/image:\n") && log.contains("Read-only file system") && log.contains("not run"), "{log}");
         let prune_all = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
         assert_eq!(image_names_in_answer(&node, prune_all.clone()).await, Vec::<String>::new(), "both are in use");
-        // A new agent must also know that the images are in use.
+        // A restarted agent must also know that the images are in use.
         node.end(nix::sys::signal::Signal::SIGKILL);
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
@@ -472,7 +473,7 @@ fn an_image_volume_reports_waiting_only_until_its_image_arrives() {
         registry.push(&images()[0], "busybox:1");
         node.api.put_source("other", config_map("another")).await;
 
-        // The image is there now. The pod still waits, but only for the config map, so the reason must change.
+        // The image is there now. The pod still waits, but only for the ConfigMap, so the reason must change.
         node.wait(uid, "the map is missing", waits("ContainerCreating")).await;
         let missing = || {
             node.api.event_messages(uid, "FailedMount").iter().any(|reported| reported.contains("late")).then_some(())

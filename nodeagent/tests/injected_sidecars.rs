@@ -1,5 +1,7 @@
-//! Updates an injected sidecar (`PodHelper`, a container that a Sidecar object adds) in a running pod, also while the
-//! agent crashes before and after each step of the handover between versions.
+//! Tests updating an injected sidecar (`PodHelper`, a container that a Sidecar object adds) in a running pod, including
+//! when the agent crashes before and after each step of the handover between versions.
+//!
+//! The prefixes `i:` and `a:` mark init and app containers.
 
 use minipod_podshim::cleanup;
 use minipod_proto::container_id::{SCHEME, run_of};
@@ -34,7 +36,7 @@ fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodHelper {
     }
 }
 
-/// Waits for a state, and starts the agent again if it dies. Returns whether it has died.
+/// Waits for a state, restarting the agent if it dies. Returns whether it died.
 async fn survive_until(node: &mut Node, is_done: impl Fn(&Node) -> bool) -> bool {
     let has_died = wait_until_it_dies_or(node, &is_done).await;
     if has_died {

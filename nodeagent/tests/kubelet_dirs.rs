@@ -1,4 +1,5 @@
-//! Pods that mount `/var/log` or `/var/lib/kubelet` get those of their node.
+//! Tests that pods that mount `/var/log` or `/var/lib/kubelet`, such as log collectors and plugins, get their node's
+//! directories.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +31,7 @@ fn a_collector_finds_the_logs_of_a_pod_from_before_the_move_across_a_rotation() 
         node.wait_running(uid).await;
         let processes = node.processes(uid);
 
-        // Earlier releases had the files in `logs`.
+        // Recreate the layout of earlier releases, which kept the files in `logs`. The restarted agent moves them.
         node.end(Signal::SIGTERM);
         let data = node.data_dir();
         fs::remove_file(data.join("logs")).expect("a link");

@@ -1,6 +1,6 @@
-//! The pod lifecycle, with a real agent, supervisor and kernel. The test plays the API server. A supervisor (`shim`) is
-//! the process that runs one pod's containers, and `pause` is the process that holds the pod's namespaces, its
-//! "sandbox".
+//! Tests the pod lifecycle, with a real agent, supervisor and kernel. The test acts as the API server. A supervisor
+//! (`shim`) is the process that runs one pod's containers, and `pause` is the process that holds the pod's namespaces,
+//! its "sandbox". The prefixes `i:`, `s:` and `a:` mark init, sidecar and app containers.
 
 use crate::support::*;
 use minipod_proto::v1::server_message::Message as ToAgent;
@@ -207,7 +207,7 @@ fn an_agent_crash_restarts_nothing_and_loses_nothing() {
         node.wait_running(uid).await;
         assert_eq!(node.processes(uid), before);
 
-        // The same must hold when SIGTERM stops the agent. Then a container exits while no agent runs, and the next
+        // The same must hold when SIGTERM stops the agent. Then a container exits while the agent is down, and the next
         // agent must report its real exit code.
         assert_eq!(node.end(Signal::SIGTERM).code(), Some(0), "{}", node.agent_log());
         assert_eq!(node.processes(uid), before);
@@ -233,7 +233,7 @@ fn an_agent_crash_restarts_nothing_and_loses_nothing() {
     });
 }
 
-/// All values of the condition Initialized that the agent has reported.
+/// All values of the `Initialized` condition that the agent has reported.
 fn initialized(node: &Node) -> Vec<String> {
     let statuses = node.api.reports().into_iter().filter_map(|report| report.status);
     let conditions =
@@ -325,7 +325,7 @@ fn a_restart_rule_restarts_all_containers_in_the_same_sandbox() {
         node.wait_event(uid, "AllContainersRestarting").await;
         assert_eq!(node.api.event_messages(uid, "AllContainersRestarting"), reported);
 
-        // A new agent must continue the current round and not start another one.
+        // A restarted agent must continue the current round and not start another one.
         node.end(Signal::SIGKILL);
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
@@ -367,7 +367,7 @@ fn a_container_exit_status_survives_the_loss_of_agent_and_supervisor() {
         node.wait_running(uid).await;
         node.end(Signal::SIGKILL);
 
-        // The container exits while no agent runs. Then the supervisor, which has seen the exit code, dies too.
+        // The container exits while the agent is down. Then the supervisor, which has seen the exit code, dies too.
         let shim = node.shim_pid(uid);
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
         let left = || (node.processes(uid).len() == 1).then_some(());
@@ -500,8 +500,8 @@ fn values_of_config_maps_and_secrets_reach_containers_and_follow_changes() {
         node.api.put(relabelled).await;
         node.wait_log(uid, "app", "files blue two app=\"second\"").await;
 
-        // Changes that were made while no agent ran must reach the volumes after its start, and a container that
-        // restarts must see them.
+        // Changes made while the agent was down must reach the volumes after it starts, and a container that restarts
+        // must see them.
         node.end(Signal::SIGKILL);
         node.api.put_source("settings", config_map("settings", &[("colour", "green")])).await;
         node.start(&[]);
@@ -555,7 +555,7 @@ mod streams {
 
     use crate::support::*;
 
-    /// Loads the busybox image through a tunnel, under this name.
+    /// Loads the busybox image under this name, through a tunnel (the agent's stream for one request).
     pub async fn load(node: &Node, name: &str) {
         let start = ImageLoadStart { name: name.to_owned(), ..ImageLoadStart::default() };
         let mut tunnel = node.api.open("", Request::ImageLoad(start)).await;
@@ -571,7 +571,8 @@ mod streams {
     }
 }
 
-/// The test prepares the state after a power cut: the disk has the files of a run that the API server does not know.
+/// Simulates the state after a power cut: the disk has the files of a container instance that the API server never
+/// heard of.
 #[test]
 fn a_container_starts_with_a_clean_rootfs_despite_leftovers_of_an_unknown_run() {
     on_a_node(|| async {
@@ -586,7 +587,7 @@ fn a_container_starts_with_a_clean_rootfs_despite_leftovers_of_an_unknown_run() 
         node.api.put(scripts(uid, "Never", 0, &[("a:app", "ls -d /mark /v/kept 2>&1; echo end")])).await;
         let log = node.wait_log(uid, "app", "end\n").await;
 
-        // Volumes keep their content until the pod ends.
+        // Volumes keep their content until the pod terminates.
         assert_eq!(log, "ls: /mark: No such file or directory\n/v/kept\nend\n");
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;

@@ -1,4 +1,4 @@
-//! The integration tests of the node agent. They are modules of one binary, because each binary takes long to link.
+//! The integration tests of the node agent. They are modules of one binary, because each binary is slow to link.
 
 // Helpers.
 mod support;

@@ -1,9 +1,9 @@
-//! A node that loses its power several times while it works. `cargo xtask vm-test --power` runs this test in a virtual
-//! machine. Whenever the test prints the line [`CUT`], xtask kills the machine a little later and boots it again from
-//! the same disk. The test then runs again and checks the state that it finds.
+//! Tests a busy node that loses power several times. `cargo xtask vm-test --power` runs this test in a virtual machine.
+//! Whenever the test prints the line [`CUT`], xtask kills the machine a little later and boots it again from the same
+//! disk. The test then runs again and checks the state that it finds.
 //!
-//! The test plays the API server. It saves the reported statuses to disk some time before the cut, so at the next boot
-//! the API server knows less than had happened.
+//! The test acts as the API server. It saves the reported statuses to disk some time before the cut, so at the next
+//! boot the API server's state is out of date.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -38,7 +38,8 @@ fn write_durably(name: &str, bytes: &[u8]) {
 /// Pods that exist during all boots, by uid.
 fn pods() -> BTreeMap<&'static str, Pod> {
     let app = |uid, restart, script| scripts(uid, restart, 0, &[("a:app", script)]);
-    // Each run of this container must start without the previous run's files. The API server may not know that run.
+    // Each instance of this container must start without the previous instance's files, even if the API server never
+    // heard of that instance.
     let ends = "[ -e /mark ] && echo DIRTY; echo x >/mark; echo x >>/v/runs; sync; exit 3";
     let mut users = app("uid-users", "Always", "id -u; echo x >/mine; sleep 1000");
     users.spec_mut().host_users = Some(false);
@@ -126,7 +127,7 @@ fn saved_statuses() -> BTreeMap<String, PodStatus> {
     json.map(|json| serde_json::from_slice(&json).expect("JSON")).unwrap_or_default()
 }
 
-/// Waits until the pods run, starts a pull and asks for the power cut.
+/// Waits until the pods run, starts a pull and requests the power cut.
 async fn run_until_cut(node: &Node, fake_registry: &FakeRegistry, boot: u32) {
     for uid in ["uid-always", "uid-failing", "uid-users"] {
         node.wait_running(uid).await;
@@ -142,8 +143,8 @@ async fn run_until_cut(node: &Node, fake_registry: &FakeRegistry, boot: u32) {
     node.api.put(scripts(&gone, "Always", 0, &[("a:app", "echo x >/v/x; sleep 1000")])).await;
     node.wait_running(&gone).await;
 
-    // Add the present statuses to the saved ones. The saved ones are still needed, because after a boot the agent does
-    // not report again how finished pods ended.
+    // Add the current statuses to the saved ones. The saved ones are still needed, because after a boot the agent does
+    // not report again how finished pods terminated.
     let mut saved_statuses = saved_statuses();
     saved_statuses.extend(pods().into_keys().filter_map(|uid| Some((uid.to_owned(), node.api.status(uid)?))));
     write_durably("api.json", &serde_json::to_vec(&saved_statuses).expect("JSON"));
@@ -211,7 +212,7 @@ async fn check_after_boot(node: &mut Node, fake_registry: &FakeRegistry, boot: u
     assert!(unexpected.is_empty(), "{unexpected:?} have addresses");
     assert_eq!(entries(&node.data_dir().join("users")).len(), 1, "one pod has users of its own");
 
-    // No partly unpacked image may remain. The content of every image must be right, whether the agent fetched it
+    // No partly unpacked image may remain. The content of every image must be correct, whether the agent fetched it
     // before the cut or fetches it now.
     for dir in entries(&node.data_dir().join("layers")) {
         assert!(!dir.to_string_lossy().contains("/.work-"), "{} is left", dir.display());

@@ -1,5 +1,5 @@
-//! Eviction: pods that exceed their disk limits, and nodes that run out of memory or disk. The tests check which pods
-//! the agent evicts or refuses, and the messages.
+//! Tests eviction: pods that exceed their disk limits, and nodes that run out of memory or disk. The tests check which
+//! pods the agent evicts or rejects, and the messages.
 
 use crate::support::*;
 use minipod_proto::v1::{NodeStatus, Pod, PodStatus, ResourceRequirements};
@@ -24,7 +24,7 @@ async fn wait_evicted(node: &Node, uid: &str) -> PodStatus {
     status
 }
 
-/// With this threshold, the memory always counts as short, because some is always in use.
+/// Sets a threshold at which the node is always under memory pressure, because some memory is always in use.
 fn make_memory_short(node: &mut Node) {
     node.flags.retain(|flag| flag != "--eviction-hard=");
     node.flags.push("--eviction-hard=memory.available<100%".to_owned());
@@ -85,7 +85,7 @@ fn only_pods_that_use_too_much_disk_are_evicted() {
         let status = wait_evicted(&node, "uid-talker").await;
         assert_eq!(status.message, "Pod ephemeral local storage usage exceeds the total limit of containers 6Mi. ");
 
-        // The agent must remove the data of evicted pods. The pods themselves stay until somebody deletes them.
+        // The agent must remove the data of evicted pods. The pods themselves stay until they are deleted.
         for uid in ["uid-volume", "uid-layer"] {
             let data = node.data_dir().join("pods").join(uid);
             let gone = || (!data.exists()).then_some(());
@@ -117,7 +117,7 @@ fn memory_pressure_evicts_pods_above_their_requests() {
             pod
         };
 
-        // All pods run before the memory is short, so that only the rules decide the order of eviction.
+        // All pods are running before the memory pressure begins, so that only the rules decide the order of eviction.
         for pod in [
             with_request("uid-modest", "512Mi", 0),
             with_request("uid-over", "4Ki", 100),
@@ -203,7 +203,7 @@ fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
             node.wait_running(uid).await;
         }
 
-        // All pods use the disk. So with a disk shortage, the agent also refuses a pod with memory requests.
+        // All pods use the disk, so under disk pressure the agent also rejects a pod with memory requests.
         node.end(Signal::SIGTERM);
         node.flags.push("--eviction-soft=nodefs.available<100%".to_owned());
         node.flags.push("--eviction-soft-grace-period=nodefs.available=1h".to_owned());
@@ -214,7 +214,7 @@ fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
         node.api.put(late).await;
         wait_refused(&node, "uid-admit-late", "MemoryPressure DiskPressure").await;
 
-        // The agent must not evict pods that already ran when it started.
+        // The agent must not evict pods that were already running when it started.
         for uid in ["uid-admit-early", "uid-admit-asks", "uid-admit-critical"] {
             assert_eq!(node.api.status(uid).expect("known").phase, "Running", "{uid}");
         }
@@ -232,7 +232,7 @@ fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
     });
 }
 
-/// Checks that the agent refused the pod, with the same message as the kubelet, and created nothing for it.
+/// Checks that the agent rejected the pod, with the same message as the kubelet, and created nothing for it.
 async fn wait_refused(node: &Node, uid: &str, conditions: &str) {
     let status = node.wait(uid, "the refusal", |status| status.phase == "Failed").await;
     let message = format!("Pod was rejected: The node had condition: [{conditions}]. ");
@@ -279,7 +279,7 @@ fn no_pod_is_evicted_while_another_is_still_terminating() {
         }
 
         node.end(Signal::SIGTERM);
-        // With this threshold, the memory always counts as short, because some is always in use.
+        // With this threshold the node is always under memory pressure, because some memory is always in use.
         let soft = ["--eviction-soft=memory.available<100%", "--eviction-soft-grace-period=memory.available=0s"];
         node.flags
             .extend([FAST_HOUSEKEEPING, soft[0], soft[1], "--eviction-max-pod-grace-period=3"].map(str::to_owned));

@@ -1,4 +1,6 @@
-//! Probes and lifecycle hooks, with a real agent, supervisor and kernel.
+//! Tests probes and lifecycle hooks with a real node agent, pod supervisor (shim) and kernel.
+//!
+//! The prefixes `s:` and `a:` mark sidecar and app containers.
 
 use crate::support::*;
 use minipod_proto::v1::{
@@ -75,7 +77,7 @@ fn liveness_restarts_and_readiness_is_reported() {
         std::fs::write(volume.join("ready"), b"yes").expect("write");
         node.wait("uid-live", "ready", is_ready).await;
 
-        // A new agent must not restart the container or change its readiness.
+        // Restarting the agent must not restart the container or change its readiness.
         let before = node.processes("uid-live");
         node.end(Signal::SIGKILL);
         node.start(&[]);

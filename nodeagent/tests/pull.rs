@@ -1,5 +1,5 @@
-//! Pulling images: from Debian's docker-registry, and from a `FakeRegistry`, which responds incorrectly, slowly or not
-//! at all. It has a scripted `Reply` for each path.
+//! Tests pulling images: from Debian's docker-registry, and from a `FakeRegistry`, which responds incorrectly, slowly
+//! or not at all. It has a scripted `Reply` for each path.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ async fn pull(puller: &Puller, reference: &str) -> Result<ImageRecord, PullError
     puller.pull(reference, &Keyring::default(), &Progress::default()).await
 }
 
-/// An address on which nothing listens. No other program can use it as long as the socket exists.
+/// An address on which nothing listens. No other process can use it as long as the socket exists.
 fn unused_address() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
@@ -58,7 +58,8 @@ fn unused_address() -> (TcpSocket, String) {
     (socket, host)
 }
 
-/// Checks that an unfinished pull has left nothing: every directory of the store must be a layer of a known image.
+/// Checks that an unfinished pull has left nothing behind: every directory in the image store must be a layer of a
+/// known image.
 fn assert_no_leftovers(dir: &Path, store: &ImageStore) {
     let layers: Vec<String> =
         store.list().iter().flat_map(|image| image.layers.clone()).map(|l| l.hex().to_owned()).collect();
@@ -236,7 +237,7 @@ async fn a_tls_registry_needs_a_trusted_certificate() {
     trust(certs.path(), &registry.host, keys.path(), &[("other.pem", "ca.crt")]);
     trust(certs.path(), "127.0.0.1", keys.path(), &[("ca.pem", "ca.crt")]);
     refused(&registry.host, &untrusted).await;
-    // The CA is right, but the registry's certificate is for another name.
+    // The CA is correct, but the registry's certificate is for a different name.
     trust(certs.path(), &by_name, keys.path(), &[("ca.pem", "ca.crt")]);
     refused(&by_name, &["is not trusted", "not valid for name \"localhost\""]).await;
     std::fs::write(certs.path().join(&registry.host).join("new.crt"), "nonsense").expect("written");
@@ -290,8 +291,8 @@ async fn a_registry_on_this_machine_needs_no_tls() {
     assert_eq!(fake_registry.requests(), 4);
 }
 
-/// This test has one thread. With several, hyper can lose a request that is queued in the very moment in which the
-/// connection's task ends, and the pull then reports a timeout. The agent's next pull has the right error.
+/// This test is single-threaded. With several threads, hyper can lose a request that is queued just as the connection's
+/// task exits, and the pull then reports a timeout. The agent's next pull reports the correct error.
 #[tokio::test]
 async fn a_node_presents_the_client_certificate_that_a_registry_requires() {
     let keys = certificates();
@@ -313,7 +314,7 @@ async fn a_node_presents_the_client_certificate_that_a_registry_requires() {
     }
 
     trust(certs.path(), &registry.host, keys.path(), &[("client.pem", "node.cert"), ("client-key.pem", "node.key")]);
-    // skopeo, podman and docker use the same layout of this directory.
+    // skopeo, podman and docker use the same layout for this directory.
     let flag = format!("--dest-cert-dir={}", certs.path().join(&registry.host).display());
     registry.push_as(&archive("busybox"), "a/busybox:1", &[&flag]);
     pull(&puller, &image).await.expect("pulled");
@@ -357,7 +358,7 @@ fn a_pod_waits_until_its_registry_is_trusted() {
     });
 }
 
-// ----------------------------------------------------------------------------------- wrong answers of registries
+// ---------------------------------------------------------------------------------- invalid registry responses
 
 async fn pull_from(replies: BTreeMap<String, Reply>, reference: &str) -> (Result<ImageRecord, PullError>, usize) {
     let fake_registry = FakeRegistry::start(replies);
@@ -500,7 +501,7 @@ async fn an_image_is_found_by_every_digest_that_it_was_pulled_by() {
         [&digests[..], &[image_name(":1"), image_name(":2"), by_digest[1].clone()]].concat()
     );
 
-    // A pod's status contains the digest that the registry has for the tag, or the digest that the pod names.
+    // A pod's status contains the digest that the registry has for the tag, or the digest that the pod specifies.
     let local_image = store.get(&image_name(":1")).expect("here");
     for (name, want) in [
         (image_name(":1"), Some(&by_digest[0])),
@@ -549,7 +550,7 @@ async fn a_layer_pulled_with_credentials_is_not_reused_without_them() {
     let closed = |manifest| Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
     replies.insert("/v2/a/b/manifests/1".to_owned(), closed(manifest));
 
-    // Adds an image whose config names the private layer, but whose manifest gives `blob` as the layer.
+    // Adds an image whose config lists the private layer, but whose manifest gives `blob` as the layer.
     let mut add = |repository: &str, blob: &[u8], has_blob: bool| {
         let config = config_of(&[&private], &format!(r#","User":"{}""#, blob.len()));
         let manifest = manifest_of(&config, config.len() as u64, &[(digest(blob), blob.len() as u64)]);
@@ -745,7 +746,7 @@ async fn credentials_give_access_to_private_images() {
     let text = r#"{"auths": {"https://index.docker.io/v1/": {}, "x": {"auth": "dXNlcjp3b3Jk"}}, "credsStore": "pass"}"#;
     let read = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     assert!(read.for_repository("docker.io/a").is_empty() && read.for_repository("x/a") == [&own]);
-    // In that case, the error must name the credential helper.
+    // In that case, the error must mention the credential helper.
     let text = format!(r#"{{"auths": {{"{}": {{}}}}, "credsStore": "pass"}}"#, fake_registry.host);
     let helper_config = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     let error = puller.pull(&reference, &helper_config, &Progress::default()).await.expect_err("closed").to_string();
@@ -949,7 +950,7 @@ fn a_pod_uses_its_own_pull_secrets() {
 
 // -------------------------------------------------------------------------------------------- hostile registries
 
-/// The largest amount of memory that this process has used, in bytes.
+/// This process's peak memory usage, in bytes.
 fn peak_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("readable");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the kernel says it");
@@ -1076,7 +1077,7 @@ async fn a_redirect_target_gets_no_credentials() {
     let refused = puller.pull(&format!("{}/a/b:1", fake_registry.host), &keys, &Progress::default()).await;
     assert!(matches!(refused, Err(PullError::Unauthorized { .. })), "{refused:?}");
 
-    // The client must stop after the other server's first response, which asks for a token. A request for a token would
+    // The client must stop after the other server's first response, which demands a token. A token request would
     // contain the password.
     assert_eq!((fake_registry.requests(), stranger.requests()), (1, 1));
 }
@@ -1178,7 +1179,7 @@ async fn transient_registry_failures_are_retried() {
     outcome.expect("it has it in the end");
     assert_eq!(requests, 12);
 
-    // If a registry asks for a long delay, the pull fails at once. The pod's next attempt comes later.
+    // If a registry requests a long delay, the pull fails at once. The pod's next attempt comes later.
     let away = Reply::Status("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
     let replies = good.into_keys().map(|path| (path, away.clone())).collect();
     let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
@@ -1199,8 +1200,8 @@ async fn a_pull_resumes_from_the_previous_failed_pull() {
     let (may_answer, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
     let broken = Reply::Status("500 Internal Server Error", Vec::new());
 
-    // The last response breaks off after 600,000 bytes. So the pull succeeds only if it asks for the rest of the layer
-    // and not for all of it.
+    // The last response is cut off after 600,000 bytes, so the pull succeeds only if it requests the rest of the layer
+    // rather than all of it.
     let parts = vec![
         Reply::BreaksOff(large.clone(), CUT),
         Reply::When(may_answer.clone(), Box::new(broken)),

@@ -1,5 +1,7 @@
-//! Changing CPU and memory of a running pod. The kernel's limits must follow the pod's spec, and only containers whose
-//! manifest asks for it may restart.
+//! Tests in-place resizing of a running pod's CPU and memory. The cgroup limits must match the pod's spec, and only
+//! containers whose `resizePolicy` requires it may restart.
+//!
+//! The prefixes `i:` and `a:` mark init and app containers.
 
 use crate::support::*;
 use minipod_proto::resize::IN_PROGRESS;
@@ -36,7 +38,7 @@ fn limits_are_resized_in_place_and_reverted() {
             node.wait_event(uid, reason).await;
         }
 
-        // A new agent continues with the current limits.
+        // A restarted agent keeps the current limits.
         node.end(Signal::SIGKILL);
         node.start(&[]);
         let smaller = resized(&bigger, requirements("100m", "32Mi"));
@@ -52,7 +54,7 @@ fn limits_are_resized_in_place_and_reverted() {
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
 
-        // Containers without limits follow the limits of their pod: one in place, and one by a restart.
+        // Containers without limits get their pod's new limits: one in place, and one by a restart.
         let uid = "uid-whole";
         let lasting = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
         let mut pod = scripts(uid, "Always", 1, &[("a:app", "sleep 1000"), ("a:other", lasting)]);
@@ -86,8 +88,8 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
         let node = Node::with_agent().await;
         let uid = "uid-inuse";
 
-        // The volume is in memory, and its pages count for the container. The script writes in large blocks with a
-        // whole processor, because small blocks with a tenth of an emulated processor would take minutes.
+        // The volume is in memory, and its pages are charged to the container. The script writes in large blocks with a
+        // whole CPU, because small blocks with a tenth of an emulated CPU would take minutes.
         let app = "dd if=/dev/zero of=/m/held bs=1M count=40; echo held; until [ -e /v/go ]; do sleep 0.05; done; rm /m/held; sleep 1000";
         let mut pod = scripts(uid, "Always", 1, &[("a:app", app)]);
         let volume = minipod_proto::v1::EmptyDirVolumeSource { medium: "Memory".into(), ..Default::default() };
@@ -133,7 +135,7 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
     });
 }
 
-/// The process's adjustment of its OOM score. Processes with higher values are killed first when memory is short.
+/// The process's `oom_score_adj`. Processes with higher values are killed first when memory runs out.
 fn oom_score_adj(pid: u32) -> i32 {
     let path = format!("/proc/{pid}/oom_score_adj");
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));

@@ -1,4 +1,7 @@
-//! Logs of deleted pods: the agent retains them, even across a reboot, until it runs low on disk space.
+//! Tests the logs of deleted pods (`GonePod` in the API): the node agent retains them, even across a reboot, until it
+//! runs low on disk space.
+//!
+//! The prefixes `i:` and `a:` mark init and app containers.
 
 use crate::support::*;
 use minipod_podshim::cleanup;
@@ -14,7 +17,7 @@ const CRASH: &str = "uid-kept-crash";
 const CALM: &str = "uid-kept-calm";
 const AWAY: &str = "uid-kept-away";
 
-/// All frames of a response, including the final one.
+/// Sends a query about retained logs. Returns all messages (frames) of the response, including the final one.
 async fn query(node: &Node, namespace_uid: &str, question: Question) -> Vec<Frame> {
     let asked = KeptLogsQuestion { namespace_uid: namespace_uid.into(), question: Some(question) };
     let mut tunnel = node.api.open("", open_stream::Request::KeptLogs(asked)).await;
@@ -33,7 +36,7 @@ async fn find(node: &Node, namespace_uid: &str, pod: &str) -> Option<GonePod> {
     }
 }
 
-/// The text of a retained log, and then the message of the error.
+/// The text of a retained log, followed by the error message, if any.
 async fn read(node: &Node, namespace_uid: &str, uid: &str, logs: LogsRequest) -> String {
     let logs = Some(LogsRequest { pod: uid.into(), ..logs });
     let question = Question::Logs(GonePodLogsRequest { logs, uid: uid.into(), node: String::new() });
@@ -118,7 +121,7 @@ fn logs_outlive_their_pod_and_a_reboot_but_not_their_namespace_or_a_full_disk() 
             "its node keeps no logs of it (any more)"
         );
 
-        // `minictl check` sees only the directories that the agent does not list.
+        // `minictl check` reports only the retained log directories that the agent does not track.
         let lost = node.data_dir().join("kept-logs/uid-kept-lost");
         std::fs::create_dir(&lost).expect("made");
         let mut tunnel = node.api.open("", open_stream::Request::Inspect(Default::default())).await;
@@ -136,7 +139,7 @@ fn logs_outlive_their_pod_and_a_reboot_but_not_their_namespace_or_a_full_disk() 
         node.api.wait_for("the removal of images", removes_images, || node.agent_log()).await;
         wait_retained(&node, 2).await;
 
-        // At a threshold for evictions, the logs go before its grace period ends.
+        // Once an eviction threshold is crossed, the logs are removed before its grace period expires.
         node.end(Signal::SIGTERM);
         let short = ["--eviction-soft=nodefs.available<100%", "--eviction-soft-grace-period=nodefs.available=1h"];
         node.flags.extend(short.map(str::to_owned));

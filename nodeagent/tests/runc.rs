@@ -1,6 +1,6 @@
-//! Compares a container of minipod with one of runc on the same host. Both have the same image, and runc is configured
-//! as by containerd for Kubernetes. A program must find the same environment in both. The code lists each allowed
-//! difference with its reason. Needs Debian's package runc.
+//! Compares a minipod container with a runc container on the same host. Both have the same image, and runc is
+//! configured as containerd would configure it for Kubernetes. A process must see the same environment in both. The
+//! code lists each allowed difference with its reason. Needs Debian's runc package.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::*;
 
-/// Prints everything that a program can find out about its restrictions. Both containers run this with the same shell.
+/// Prints everything that a process can find out about its restrictions. Both containers run this with the same shell.
 const PRINT_ENVIRONMENT: &str = r##"
 echo "# status"; grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:|Umask)' /proc/self/status
 echo "# limits"; cat /proc/self/limits
@@ -24,8 +24,8 @@ echo "# mounts"; cat /proc/self/mountinfo
 echo "# end"
 "##;
 
-/// Prints the limits in the files where language runtimes (Java, Go, .NET) look for them. With cgroup version 1, a
-/// runtime takes the controller's cgroup from /proc/self/cgroup and looks for it below the controller's mount in
+/// Prints the limits in the files where language runtimes (Java, Go, .NET) look for them. With cgroup v1, a runtime
+/// takes the controller's cgroup from /proc/self/cgroup and looks for it below the controller's mount in
 /// /proc/self/mountinfo. Java uses the limits only if it finds the first four controllers.
 const PRINT_LIMITS: &str = r##"
 echo "# limits"
@@ -53,7 +53,7 @@ struct Case {
     readonly_root: bool,
 }
 
-/// Capabilities of Kubernetes' containers by default.
+/// The default capabilities of Kubernetes containers.
 const DEFAULT_CAPABILITIES: &[&str] = &[
     "CHOWN",
     "DAC_OVERRIDE",
@@ -128,7 +128,7 @@ fn compare(case: &str, ours: &Sections, theirs: &Sections) {
     }
     assert_eq!(ours.lines("writable"), [""; 0], "{case}");
     let more: Vec<&str> = difference(&ours.lines("devices"), &theirs.lines("devices"));
-    // Our containers have two additional files: the termination log, and the link /dev/core, which some programs
+    // Our containers have two additional files: the termination log, and the link /dev/core, which some applications
     // expect. They must have all of runc's.
     assert_eq!(more.len(), 2, "{case}: {more:?}");
     assert!(more[0] == "/dev/core -> /proc/kcore" && more[1].starts_with("/dev/termination-log regular "), "{more:?}");
@@ -150,15 +150,15 @@ fn compare(case: &str, ours: &Sections, theirs: &Sections) {
     let theirs = theirs.mounts();
     for (mount_point, (kind, flags)) in &theirs {
         match ours.get(mount_point) {
-            // Our containers lack the controllers that limit nothing in a pod. The controllers that programs look for
-            // must be there.
+            // Our containers lack the controllers that limit nothing in a pod. The controllers that applications look
+            // for must be there.
             None => {
                 let controllers = mount_point.strip_prefix("/sys/fs/cgroup/");
                 let is_used = |name: &str| ["cpu", "cpuacct", "cpuset", "memory", "pids"].contains(&name);
                 let is_unused = controllers.is_some_and(|controllers| !controllers.split(',').any(is_used));
                 assert!(is_unused, "{case}: {mount_point} is missing");
             }
-            // To hide a file, we mount the node's /dev/null over it, while runc makes its own null device. The effect
+            // To hide a file, we mount the node's /dev/null over it, while runc creates its own null device. The effect
             // is the same.
             Some((our_kind, _)) if our_kind == "devtmpfs" => assert_eq!(kind, "tmpfs", "{case}: {mount_point}"),
             Some((our_kind, our_flags)) => {
@@ -248,7 +248,7 @@ fn our_pod(case: &Case) -> minipod_proto::v1::Pod {
     pod
 }
 
-/// The output of the same script in a container of runc.
+/// The output of the same script in a runc container.
 fn runc(node: &Node, case: &Case, script: &str, limits: &Value) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let bundle = dir.path().display().to_string();
@@ -265,7 +265,7 @@ fn runc(node: &Node, case: &Case, script: &str, limits: &Value) -> String {
     process["terminal"] = json!(false);
     process["args"] = json!(["sh", "-c", script]);
 
-    // containerd adds the primary group to the additional groups.
+    // containerd adds the primary group to the supplementary groups.
     let groups: Vec<u32> = std::iter::once(case.user.1).chain(case.groups.iter().copied()).collect();
     process["user"] = json!({"uid": case.user.0, "gid": case.user.1, "additionalGids": groups});
     process["capabilities"] = json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities});

@@ -1,4 +1,4 @@
-//! Restrictions of containers, checked on the real kernel.
+//! Tests container security restrictions on the real kernel.
 
 use crate::support::{Node, container, ended, on_a_node, pod, waiting_reason};
 use minipod_proto::v1::PodStatus;
@@ -43,7 +43,7 @@ fn system_calls_are_filtered_as_the_manifest_says() {
         ] {
             node.wait(uid, "its end", ended(name)).await;
             let log = node.wait_log(uid, name, "end\n").await;
-            // The filter refuses `unshare`. Without the filter, the kernel refuses it too, because CAP_SYS_ADMIN is
+            // The filter denies `unshare`. Without the filter, the kernel denies it too, because CAP_SYS_ADMIN is
             // missing.
             assert_eq!(log, format!("Seccomp: {mode}\n{mkdir}{forbidden}\nend\n"), "{name}");
         }

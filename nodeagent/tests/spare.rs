@@ -1,5 +1,5 @@
-//! The spare supervisor that an agent starts in advance for the next pod. A supervisor is the process that runs one
-//! pod's containers.
+//! Tests the spare supervisor that the node agent starts in advance for the next pod. A supervisor (shim) is the
+//! process that runs one pod's containers.
 
 use crate::support::*;
 use minipod_podshim::assignment::SPARE;
@@ -52,7 +52,7 @@ fn pods_use_the_spare_supervisor_and_also_start_without_one() {
 }
 
 /// A spare supervisor has already prepared what most pods need, such as namespaces. A pod with other needs must still
-/// get the spare, and also everything that it asks for.
+/// get the spare, and also everything that it requests.
 #[test]
 fn the_spare_supervisor_runs_pods_of_every_kind() {
     on_a_node(|| async {
@@ -98,7 +98,7 @@ fn the_spare_supervisor_runs_pods_of_every_kind() {
             let map: Vec<&str> = log.lines().next().unwrap_or_default().split_whitespace().collect();
             assert_eq!(map.get(1) == Some(&"0"), uid != "uid-own-users", "{uid}: {map:?}");
 
-            // The pod must answer at the address in its status.
+            // The pod must respond at the address in its status.
             if !node_net {
                 let address = format!("{}:8080", status.pod_ip);
                 let get = || std::net::TcpStream::connect(&address).ok();

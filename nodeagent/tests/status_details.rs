@@ -1,4 +1,5 @@
-//! Compares details in the statuses of a pod and its node with the actual state of the machine.
+//! Compares details of the pod and node statuses with the machine's actual state. In the node's warnings, `login_end`
+//! is when its client certificate expires.
 
 use crate::support::*;
 use minipod_proto::v1::{
@@ -54,7 +55,7 @@ fn reported_user_mounts_and_stop_signal_match_the_process() {
         assert_eq!((numbers(pid, "Uid")[0], numbers(pid, "Gid")[0]), (1000, 2000));
         let mut groups = reported.supplemental_groups.clone();
         groups.sort_unstable();
-        // The kernel includes the primary group in the list if it was passed as an additional group.
+        // The kernel includes the primary group in the list if it was passed as a supplementary group.
         assert!(groups.ends_with(&[3000, 4000]), "{groups:?}");
         assert_eq!(numbers(pid, "Groups"), groups);
         assert_eq!((linux("plain").uid, linux("plain").gid), (Some(0), Some(0)));
@@ -88,8 +89,8 @@ fn containers_get_the_open_file_limit_of_the_agent() {
         std::fs::write(&text, format!("#!/bin/sh\nulimit -Sn 300; ulimit -Hn 900; exec {agent} \"$@\"\n"))
             .expect("written");
 
-        // Another process writes the program. A child of a parallel test could inherit this process's descriptor for
-        // writing, and the kernel refuses to run a file that is open for writing.
+        // Have another process write the executable. A parallel test's child could inherit a writable descriptor from
+        // this process, and the kernel refuses to execute a file that is open for writing.
         let copy = r#"cp "$0" "$1" && chmod +x "$1""#;
         let copied = std::process::Command::new("sh").args(["-c", copy]).arg(&text).arg(&wrapper).status();
         assert!(copied.expect("a shell").success());
@@ -116,7 +117,7 @@ fn container_settings_that_the_node_cannot_apply_cause_an_event() {
         let node = Node::with_agent().await;
         let uid = "uid-lacks";
 
-        // This pod has the quality of service Guaranteed, so the agent gives its processes the OOM score adjustment
+        // This pod is in the Guaranteed QoS class, so the agent gives its processes the OOM score adjustment
         // -997. Not every machine permits that.
         let mut pod = scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);
         pod.spec_mut().containers[0].resources = requirements("100m", "64Mi");

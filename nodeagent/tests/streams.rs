@@ -1,5 +1,5 @@
-//! Streams for exec, attach, logs and port forwarding. Each uses a tunnel: a connection that the agent opens to the API
-//! server for one request. The test plays the API server.
+//! Tests the streams for exec, attach, logs and port forwarding. Each uses a tunnel: a connection that the agent opens
+//! to the API server for one request. The test acts as the API server.
 
 use crate::support::fake_api::Tunnel;
 use crate::support::*;
@@ -179,7 +179,8 @@ fn a_request_waits_until_a_restarted_agent_has_adopted_the_pod() {
         let shim = Pid::from_raw(node.shim_pid(uid).cast_signed());
         node.end(Signal::SIGTERM);
 
-        // Stop the supervisor, so that it does not answer the new agent. Requests must wait until it does.
+        // Stop the pod's supervisor (shim), so that it does not respond to the restarted agent. Requests must wait
+        // until it does.
         kill(shim, Signal::SIGSTOP).expect("stop the supervisor");
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
@@ -205,9 +206,9 @@ fn a_request_waits_until_a_restarted_agent_has_adopted_the_pod() {
     });
 }
 
-/// Sends data to a program that reads nothing, until all buffers on the way are full.
+/// Sends data to a process that reads nothing, until all buffers in between are full.
 async fn fill_buffers(tunnel: &mut Tunnel, input: impl Fn(Vec<u8>) -> Frame) {
-    // Like an API server, send only a limited number of unconfirmed bytes. In the end, no more are confirmed.
+    // Like an API server, send only a limited number of unacknowledged bytes. Eventually the acknowledgements stop.
     let pause = std::time::Duration::from_millis(500);
     let mut sent = 0_u64;
     let mut confirmed = 0_u64;
@@ -304,7 +305,7 @@ fn port_frame(frame: port_frame::Frame) -> Frame {
     Frame::Port(PortFrame { frame: Some(frame) })
 }
 
-/// Reads data until the program closes its sending direction.
+/// Reads data until the server closes its write side.
 async fn received(tunnel: &mut Tunnel) -> Vec<u8> {
     let mut bytes = Vec::new();
     loop {
@@ -333,7 +334,7 @@ fn concurrent_execs_work_and_finish_when_the_container_dies() {
         node.api.put(scripts(uid, "Never", 0, &[("a:app", "sleep 1000"), ("a:other", "sleep 1000")])).await;
         node.wait_running(uid).await;
 
-        // Run nearly as many programs concurrently as a node allows. No output may be lost or mixed up.
+        // Run nearly as many commands concurrently as a node allows. No output may be lost or mixed up.
         for round in 0..3 {
             let mut tunnels = Vec::new();
             for number in 0..60 {
@@ -374,7 +375,7 @@ fn concurrent_execs_work_and_finish_when_the_container_dies() {
             output(&mut node.api.open(uid, exec_request("other", &["echo", "fine"], false)).await).await;
         assert_eq!((stdout.as_str(), end), ("fine\n", Ok(0)));
 
-        // Requests at the moment of the container's death must get an answer, either an exit code or an error.
+        // Requests at the moment of the container's death must get a response, either an exit code or an error.
         let mut racing = Vec::new();
         for number in 0..30 {
             racing.push(node.api.open(uid, exec_request("other", &["sleep", "984"], false)).await);
@@ -406,7 +407,7 @@ fn connections_reach_the_pods_localhost() {
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "up").await;
 
-        // The client closes its sending direction before the answer arrives.
+        // The client half-closes the connection before the response arrives.
         let mut tunnel = port(&node, uid, 8080).await;
         tunnel.send(port_frame(port_frame::Frame::Data("xxx".into()))).await;
         tunnel.send(port_frame(port_frame::Frame::Closed(true))).await;
@@ -416,15 +417,15 @@ fn connections_reach_the_pods_localhost() {
         assert!(matches!(end, Some(Frame::End(TunnelEnd { code: 0, .. }))), "{end:?}");
 
         // Open many connections at the same time, several times. The server is in this test, because busybox' nc has a
-        // listen queue of one and forks between two accepts. The kernel would drop connections that arrive in between,
-        // and reset those that have already sent everything.
+        // listen backlog of one and forks between two accepts. The kernel would drop connections that arrive in
+        // between, and reset those that have already sent everything.
         let pause = node.pause_pid(uid);
         let requests = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let netns = minipod_nodeagent::net::Netns::of_pid(pause).expect("the pod's network");
         let listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8082")).expect("enter").expect("listen");
         let served = requests.clone();
 
-        // This thread ends with the test's process.
+        // This thread runs until the test process exits.
         std::thread::spawn(move || {
             for connection in listener.incoming() {
                 served.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -468,7 +469,7 @@ fn connections_reach_the_pods_localhost() {
             }
         }
 
-        // When the user disconnects, the program must see the end of the connection.
+        // When the user disconnects, the server must see the connection close.
         let is_wc_running = || {
             let cmdline = |path: &std::path::Path| std::fs::read(path.join("cmdline")).unwrap_or_default();
             entries(std::path::Path::new("/proc")).iter().any(|path| cmdline(path) == b"wc\0-c\0")
@@ -513,8 +514,8 @@ fn a_forwarded_connection_closes_with_its_client_even_if_the_app_does_no_io() {
     });
 }
 
-/// The program reads the start of a long request, answers and closes the connection, like a web server that answers
-/// with status 413. The kernel then resets the connection, but the client must still get the answer.
+/// The server reads the start of a long request, responds and closes the connection, like a web server that returns
+/// status 413. The kernel then resets the connection, but the client must still get the response.
 #[test]
 fn a_response_arrives_despite_a_connection_reset() {
     on_a_node(|| async {
@@ -525,7 +526,7 @@ fn a_response_arrives_despite_a_connection_reset() {
         let netns = minipod_nodeagent::net::Netns::of_pid(node.pause_pid(uid)).expect("the pod's network");
         let listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8084")).expect("enter").expect("listen");
 
-        // This thread ends with the test's process.
+        // This thread runs until the test process exits.
         std::thread::spawn(move || {
             for connection in listener.incoming() {
                 let mut connection = connection.expect("a connection");
@@ -547,7 +548,8 @@ fn a_response_arrives_despite_a_connection_reset() {
                         response.extend_from_slice(&data);
                     }
                     Some(Frame::Port(_) | Frame::Taken(_)) => {}
-                    // The end may carry an error or not, depending on whether the agent notices the reset first.
+                    // The final frame may or may not carry an error, depending on whether the agent notices the reset
+                    // first.
                     Some(Frame::End(_)) => break,
                     other => panic!("{other:?} in round {round}"),
                 }
@@ -573,7 +575,7 @@ fn a_slow_log_follower_learns_how_much_it_missed() {
         assert!(matches!(tunnel.next().await, Some(Frame::Data(data)) if data == b"0\n"[..]));
 
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
-        // The client does not read while the container writes far more than the kept log files and all buffers can
+        // The client does not read while the container writes far more than the rotated log files and all buffers can
         // hold.
         node.wait(uid, "its end", |status| status.phase == "Succeeded").await;
         let mut text = Vec::new();
@@ -605,11 +607,11 @@ fn many_port_and_log_streams_do_not_block_other_requests() {
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "up").await;
 
-        // The kernel accepts connections to this socket, even if the program does not.
+        // The kernel completes connections to this socket even though nothing calls `accept`.
         let netns = minipod_nodeagent::net::Netns::of_pid(node.pause_pid(uid)).expect("the pod's network");
         let _listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8080")).expect("enter").expect("listen");
 
-        // Open more port and log streams than exec streams are allowed.
+        // Open more port and log streams than the limit for exec streams.
         let mut open_tunnels = Vec::new();
         for _ in 0..100 {
             open_tunnels.push(port(&node, uid, 8080).await);

@@ -1,4 +1,4 @@
-//! Pods with their own user ids (`hostUsers: false`) on the real kernel.
+//! Tests pods with a user namespace (`hostUsers: false`) on the real kernel.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -25,7 +25,7 @@ fn assigned_ranges(node: &Node) -> BTreeMap<String, u32> {
     files.filter_map(line).collect()
 }
 
-/// The user and group of a process, as ids of the node.
+/// The host uid and gid of a process.
 fn ids_on_node(pid: u32) -> (u32, u32) {
     let meta = std::fs::metadata(format!("/proc/{pid}")).unwrap_or_else(|error| panic!("process {pid}: {error}"));
     (meta.uid(), meta.gid())
@@ -129,13 +129,13 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_node() {
             assert_eq!(ids_on_node(node.pause_pid(uid)), (first, first));
 
             // Volumes on disk store the ids that the pod sees. Volumes in memory belong to a single pod and store the
-            // node's ids.
+            // host ids.
             assert_eq!(owner(&volumes.join("disk/file")), (0, 4321));
             assert_eq!(owner(&volumes.join("memory/file")), (first, first + 4321));
             assert_eq!(owner(&host.path().join("file")), (0, 0));
         }
 
-        // A new agent must find the assigned ranges, and restarted containers must keep their range.
+        // A restarted agent must find the assigned ranges, and restarted containers must keep their range.
         let before = node.processes("uid-one");
         node.end(Signal::SIGKILL);
         node.api.put_source("settings", config_map("settings", "colour", "blue")).await;
@@ -200,7 +200,7 @@ fn a_pod_waits_while_id_ranges_are_exhausted() {
         node.wait_running("uid-second").await;
         assert_eq!(assigned_ranges(&node), [("uid-second".to_owned(), 200_000)].into());
 
-        // The API server forgets a pod while no agent runs. The next agent must release the pod's ids.
+        // The API server forgets a pod while the agent is down. The next agent must release the pod's ids.
         node.end(Signal::SIGKILL);
         node.api.forget("uid-second").await;
         node.start(&[]);
@@ -210,7 +210,7 @@ fn a_pod_waits_while_id_ranges_are_exhausted() {
     });
 }
 
-/// Checks the access of containers to /proc, and that a privileged container can mount file systems inside the pod.
+/// Checks container access to /proc, and that a privileged container can mount file systems inside the pod.
 #[test]
 fn unmasked_procfs_and_privileged_containers_work_in_a_user_namespace() {
     on_a_node(|| async {
@@ -251,7 +251,7 @@ fn unmasked_procfs_and_privileged_containers_work_in_a_user_namespace() {
     });
 }
 
-/// Reads a stream until its output contains `last`.
+/// Reads a tunnel (the stream for one exec or attach request) until its output contains `last`.
 async fn read_until(tunnel: &mut support::fake_api::Tunnel, last: &str) -> String {
     let mut text = String::new();
     while !text.contains(last) {
@@ -272,8 +272,8 @@ async fn send_keys(tunnel: &support::fake_api::Tunnel, keys: &str) {
     tunnel.send(Frame::Exec(ExecFrame { frame: Some(keys) })).await;
 }
 
-/// Attach, exec, debug containers and resizes must work for pods with their own user ids. There, the node's root
-/// creates the terminals in the pod's devpts, and a debug container joins the namespaces of another container.
+/// Attach, exec, debug containers and resizes must work for pods with a user namespace. There, host root creates the
+/// terminals in the pod's devpts, and a debug container joins the namespaces of another container.
 #[test]
 fn attach_debug_and_resize_work_with_a_user_namespace() {
     on_a_node(|| async {
@@ -293,7 +293,7 @@ fn attach_debug_and_resize_work_with_a_user_namespace() {
         let log = node.wait_log(uid, "app", "1000").await;
         assert_eq!(log.replace('\r', ""), "/dev/pts/0\n1000\n", "the terminal is the container's user's");
 
-        // Attach, send input and disconnect. A new agent must serve the next user.
+        // Attach, send input and disconnect. A restarted agent must serve the next user.
         let size = Some(TerminalSize { rows: 30, columns: 90 });
         let attach =
             || Request::Attach(AttachStart { container: "app".into(), stdin: true, size, ..Default::default() });
@@ -306,15 +306,15 @@ fn attach_debug_and_resize_work_with_a_user_namespace() {
         let reports = || api.reports().iter().filter(|report| report.uid == uid).count();
         let before = reports();
         node.start(&[]);
-        // The new agent reports the pod when it has found the pod's supervisor. Before that, it does not know any
-        // running container.
+        // The new agent reports the pod when it has found the pod's supervisor (shim). Before that, it does not know
+        // any running container.
         let has_reported = || (reports() > before).then_some(());
         node.api.wait_for("the new agent's word on the pod", has_reported, || node.agent_log()).await;
         let mut tunnel = node.api.open(uid, attach()).await;
         send_keys(&tunnel, "y\n").await;
         read_until(&mut tunnel, "got y\r\n").await;
         drop(tunnel);
-        // A program can have its own terminal in the same container.
+        // An exec'd command can have its own terminal in the same container.
         let command = ["sh", "-c", "tty; stty size; id -u; cat /proc/self/uid_map"].map(str::to_owned).to_vec();
         let exec = ExecStart { container: "app".into(), command, tty: true, size, ..ExecStart::default() };
         let mut tunnel = node.api.open(uid, Request::Exec(exec)).await;

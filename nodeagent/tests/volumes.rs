@@ -1,4 +1,4 @@
-//! Volumes on the real kernel: hostPath, subPath and fsGroup.
+//! Tests volumes on the real kernel: hostPath, subPath and fsGroup.
 
 use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 
@@ -53,7 +53,7 @@ spec:
         let scratch = node.data_dir().join("pods").join(uid).join("volumes/scratch/logs/volumes/file");
         assert!(scratch.exists(), "{} is not there", scratch.display());
 
-        // The writer may end only now, because the agent removes the volumes of a pod that has ended.
+        // The writer must not exit before this point, because the agent removes a finished pod's volumes.
         std::fs::write(host.path().join("made/go"), b"").expect("tell it");
         node.wait(uid, "the writer's end", ended("writer")).await;
         let written = std::fs::read_to_string(host.path().join("made/file")).expect("what the container wrote");

@@ -1,5 +1,5 @@
-//! HTTP probes and hooks: the requests that the agent sends and how it evaluates the responses. The pods use the node's
-//! network, and the test runs the server.
+//! Tests HTTP probes and hooks: the requests that the agent sends and how it evaluates the responses. The pods use the
+//! node's network, and the test runs the server.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -24,7 +24,7 @@ impl Server {
         let heads = Arc::<Mutex<Vec<String>>>::default();
         let shared_heads = heads.clone();
 
-        // This thread ends with the test's process.
+        // This thread runs until the test process exits.
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
                 // An error means that the client has closed the connection.
@@ -40,7 +40,7 @@ impl Server {
     }
 }
 
-/// Records the request before it answers, because the test may look at the record as soon as it has the answer.
+/// Records the request before responding, because the test may check the record as soon as the response arrives.
 fn answer(mut connection: TcpStream, heads: &Mutex<Vec<String>>) -> Option<()> {
     let mut lines = BufReader::new(connection.try_clone().ok()?).lines();
     let head: Vec<String> = lines.by_ref().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();

@@ -1,5 +1,5 @@
-//! A real API server and a real agent in the test's network namespace, which has no link to the machine. So they use
-//! the default ports, and no packet leaves the test.
+//! A test cluster with a real API server and a real node agent. It runs in the test's network namespace, which is not
+//! connected to the host, so both use their default ports and no packet leaves the test.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -41,12 +41,12 @@ impl Drop for Process {
 pub struct Cluster {
     pub node: Node,
     pub server: Option<Process>,
-    /// The files of the API servers, in memory.
+    /// An in-memory directory for the API servers' files.
     pub dir: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// A cluster whose API server runs on the node. The agent does not run yet.
+    /// A cluster whose API server runs on the node. The agent is not running yet.
     pub async fn new(flags: &[&str]) -> Cluster {
         let dir = tempfile::tempdir_in("/dev/shm").expect("a directory");
         let mut cluster = Cluster { node: Node::new().await, server: None, dir };
@@ -105,7 +105,7 @@ impl Cluster {
         assert!(stderr.contains(why), "{script}: {stderr}");
     }
 
-    /// Repeats a script until it succeeds.
+    /// Retries a script until it succeeds.
     pub fn until(&self, script: &str) -> String {
         until(script, || self.shell(script))
     }
@@ -147,14 +147,15 @@ pub fn manifest(name: &str, spec: &str, container: &str) -> String {
     )
 }
 
-/// A client of the gRPC service that issues and checks tokens. It authenticates with the kubeconfig `file`.
+/// A client of the gRPC service that issues and checks tokens. It authenticates with the credentials (`login`) in the
+/// kubeconfig `file`.
 pub fn identities(file: &Path) -> IdentitiesClient<Channel> {
     let auth = Kubeconfig::read(file).and_then(|read| read.login(None, file)).expect("a login");
     let credentials = Credentials::of(&auth).expect("credentials");
     IdentitiesClient::new(credentials.channel(&auth.server, |endpoint| endpoint).expect("a channel"))
 }
 
-/// Repeats `attempt` until it succeeds.
+/// Retries `attempt` until it succeeds.
 pub fn until<T>(what: &str, attempt: impl Fn() -> Result<T, String>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {

@@ -17,7 +17,7 @@ const VAULT_VOLUME: &str = "volumes: [{name: v, projected: {sources: [{serviceAc
      expirationSeconds: 600}}, {configMap: {name: kube-root-ca.crt}}]}}]";
 const VAULT_MOUNT: &str = "volumeMounts: [{name: v, mountPath: /vault}]";
 
-/// Lets the API server check a token. Returns the token's user, or the reason why the token is invalid.
+/// Has the API server validate a token. Returns the token's user, or why it is invalid.
 async fn review(cluster: &Cluster, token: &str, audiences: &[&str]) -> String {
     let audiences = audiences.iter().map(ToString::to_string).collect();
     let request = ReviewTokenRequest { token: token.to_owned(), audiences };
@@ -196,7 +196,8 @@ fn the_plaintext_port_rejects_pods_port_forwards_probes_and_unprivileged_users()
             cluster.ok(&format!("minictl exec {pod} -- sh -c 'grep 10.96.0.1 /tmp/kubeconfig && minictl get pods'"));
         }
         cluster.refused(&format!("minictl exec on-host -- {}", list(PLAINTEXT_URL)), "process is in a pod");
-        // User 1234 may not be allowed to enter the directories above `minictl`, so the script goes there first.
+        // User 1234 may not be allowed to enter the directories above `minictl`, so the script changes into its
+        // directory first.
         let as_user = "cd $(dirname $(which minictl)); setpriv --reuid=1234 env PATH=.:/usr/bin";
         cluster.refused(&format!("{as_user} {}", list(PLAINTEXT_URL)), "runs as user 1234");
 
@@ -227,8 +228,8 @@ fn an_agent_follows_a_new_api_server_until_its_node_is_deleted() {
         let _second = Process::start("minipod-apiserver", &second);
         cluster.until(&format!("grep :6444 {}/api-servers", cluster.node.data_dir().display()));
 
-        // The first server restarts without its TLS port, and still provides the store. The agent's command line names
-        // only that port, so the restarted agent must use the saved address of the second server.
+        // The first server restarts without its TLS port, and still hosts the datastore. The agent's command line
+        // specifies only that port, so the restarted agent must use the saved address of the second server.
         cluster.node.end(Signal::SIGKILL);
         cluster.start_server(&[flags[0], "--secure-listen=off"]);
         cluster.node.start(&[]);
@@ -256,7 +257,7 @@ fn pods_run_without_a_secure_port() {
     });
 }
 
-/// The fake API server issues no tokens, like one of version 0.1.0.
+/// The fake API server issues no tokens, like a version 0.1.0 server.
 #[test]
 fn only_pods_with_a_custom_service_account_wait_on_an_old_api_server() {
     on_a_node(|| async {

@@ -1,4 +1,4 @@
-//! Device plugins: pods get their devices despite restarts and failures.
+//! Tests the node agent's device plugin support: pods get their devices despite restarts and failures.
 
 mod plugin;
 
@@ -46,7 +46,7 @@ async fn shown(node: &Node, uid: &str, attempt: u32) -> String {
     node.api.wait_for("the pod's output", line, || format!("{:#?}", node.api.status(uid))).await
 }
 
-/// `wanted` is `ALLOCATABLE/CAPACITY`.
+/// Waits until the node reports the device counts `wanted`, given as `ALLOCATABLE/CAPACITY`.
 async fn until_offered(node: &Node, wanted: &str) {
     let offered = || {
         let status = node.api.latest_node_status()?;
@@ -94,7 +94,7 @@ fn allocations_survive_restarts_of_container_plugin_agent_and_machine() {
         node.wait(first, "the restart", |status| container(status, "app").restart_count == 1).await;
         assert_eq!(plugin.calls("Allocate"), 2);
 
-        // After a reboot the agent asks again, for the same devices.
+        // After a reboot the agent requests the same devices again.
         node.end(Signal::SIGKILL);
         cleanup::clean_up(&node.run_dir().join("pods").join(first), &node.cgroup_root, first).expect("killed");
         fs::remove_dir_all(node.run_dir().join("pods")).expect("removed");
@@ -154,7 +154,7 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
     });
 }
 
-/// The node's fake devices. The plugin grants the directory `dri`, and `ro` for reading.
+/// The node's fake devices. The plugin grants access to the directory `dri`, and read-only access to `ro`.
 const FAKE_DEVICES_DIR: &str = "/var/lib/kubelet/stand-ins";
 
 fn directory_and_mounts(_: &[String]) -> ContainerResponse {

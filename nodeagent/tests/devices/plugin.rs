@@ -31,7 +31,7 @@ const SOCKET: &str = "thing.sock";
 pub enum Fault {
     Fail,
     Hang,
-    /// The plugin stays down until [`Plugin::start`].
+    /// The plugin exits, and stays down until [`Plugin::start`].
     End,
 }
 
@@ -40,14 +40,15 @@ pub struct Plugin {
     options: Options,
     answer: fn(&[String]) -> ContainerResponse,
     devices: watch::Sender<DeviceList>,
-    /// By method.
+    /// The injected faults, by gRPC method.
     faults: Mutex<BTreeMap<String, Fault>>,
     calls: Mutex<Vec<String>>,
     end: Notify,
 }
 
 impl Plugin {
-    /// A plugin with the devices a, b and c, which prefers the last ones. Call this before the agent starts.
+    /// A plugin with the devices a, b and c, which prefers the last ones. `wants_all_calls` enables the optional
+    /// `PreStartContainer` and `GetPreferredAllocation` calls. Call this before the agent starts.
     pub fn new(node: &Node, wants_all_calls: bool, answer: fn(&[String]) -> ContainerResponse) -> Arc<Self> {
         let dir = node.data_dir().join("var/lib/kubelet/device-plugins");
         std::fs::create_dir_all(&dir).expect("a directory");
@@ -83,7 +84,8 @@ impl Plugin {
         self.end.notify_waiters();
     }
 
-    /// Stops an earlier run. Like real plugins, this one restarts when its socket vanishes or it cannot register.
+    /// Starts the plugin, stopping any previous instance. Like real plugins, this one restarts when its socket vanishes
+    /// or it cannot register.
     pub fn start(self: &Arc<Self>) {
         self.stop();
         let plugin = Arc::clone(self);

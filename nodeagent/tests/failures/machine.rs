@@ -1,4 +1,4 @@
-//! Machines that lack what a node needs, and the DNS server across starts of the agent.
+//! Tests nodes that do not meet the agent's requirements, and the node's DNS server across agent restarts.
 
 use std::net::UdpSocket;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ fn a_new_dns_server_takes_over_without_losing_a_query() {
         let asking = std::thread::spawn({
             let is_over = Arc::clone(&is_over);
             move || {
-                // A header with one question, and that for the address of cluster.local.
+                // A DNS query with one question: the A record of cluster.local.
                 let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x07cluster\x05local\0\0\x01\0\x01";
                 while !is_over.load(Ordering::Relaxed) {
                     client.send(query).expect("the query is sent");

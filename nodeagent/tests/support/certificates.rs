@@ -2,11 +2,11 @@
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 
-/// Makes two certificate authorities, `ca.pem` and `other.pem`. `ca.pem` signs `server.pem` for 127.0.0.1, and
+/// Generates two certificate authorities, `ca.pem` and `other.pem`. `ca.pem` signs `server.pem` for 127.0.0.1, and
 /// `client.pem`. The keys are in `NAME-key.pem`.
 ///
 /// # Panics
-/// When a certificate cannot be made or written.
+/// When a certificate cannot be generated or written.
 pub fn certificates() -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: String| std::fs::write(dir.path().join(name), text).expect("written");
@@ -35,11 +35,11 @@ pub fn certificates() -> tempfile::TempDir {
     dir
 }
 
-/// Makes a self-signed certificate `server.pem` for 127.0.0.1, and its key. It is marked as a certificate authority,
-/// like those that openssl makes.
+/// Generates a self-signed certificate `server.pem` for 127.0.0.1, and its key. It is marked as a certificate
+/// authority, like those that openssl creates.
 ///
 /// # Panics
-/// When the certificate cannot be made or written.
+/// When the certificate cannot be generated or written.
 pub fn self_signed() -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("an address");

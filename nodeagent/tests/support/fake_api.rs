@@ -1,8 +1,8 @@
-//! A small API server for one node. It holds the node's pods, implements the service `Nodes`, and records what the
-//! agent reports.
+//! A fake API server for testing one node agent. It holds the node's pods, implements the `Nodes` gRPC service, and
+//! records what the agent reports.
 //!
-//! The "session" is the agent's permanent stream to the server. A "tunnel" is an additional stream that the agent opens
-//! for one request of a user, such as `exec`.
+//! The "session" is the agent's long-lived stream to the server. A "tunnel" is an additional stream that the agent
+//! opens for one user request, such as `exec`.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Maximum number of messages that wait to be sent to the agent. Tests send few.
+/// Maximum number of messages queued for the agent. Tests send few.
 const QUEUE: usize = 256;
 /// The agent closes its session after three intervals without a message, and in an emulated machine this server can lag
 /// by seconds.
@@ -46,15 +46,16 @@ struct State {
     /// The node's status from the last registration or report.
     latest_node_status: Option<NodeStatus>,
     session: Option<mpsc::Sender<Result<ServerMessage, Status>>>,
-    /// The requests that wait for their tunnels. Each new session gets them again, because the last may have lost them.
+    /// The requests that wait for their tunnels. Each new session gets them again, because the previous one may have
+    /// lost them.
     tunnels: HashMap<String, (OpenStream, oneshot::Sender<Tunnel>)>,
     sessions: usize,
     next_stream: usize,
     /// The images that the cluster's workloads refer to.
     named_images: Vec<String>,
-    /// Whether queries for them fail, as in a server of an earlier release.
+    /// Whether queries for them fail, as they do with an older API server.
     hides_images: bool,
-    /// The blobs that other nodes keep, by digest.
+    /// The image blobs that other nodes hold, by digest.
     blobs: HashMap<String, Vec<u8>>,
     loss_reports: usize,
 }
@@ -120,12 +121,12 @@ impl FakeApi {
         state.named_images = images.unwrap_or_default().iter().map(|&image| image.to_owned()).collect();
     }
 
-    /// Simulates another node that holds a blob of a cluster image.
+    /// Simulates another node that holds a blob of a cluster image (one loaded with `minictl image load`).
     pub fn put_blob(&self, digest: &str, content: &[u8]) {
         self.state.lock().expect("lock").blobs.insert(digest.to_owned(), content.to_vec());
     }
 
-    /// How often the node has reported that it lacks a blob.
+    /// How many times the node has reported a lost blob.
     pub fn loss_reports(&self) -> usize {
         self.state.lock().expect("lock").loss_reports
     }
@@ -184,7 +185,7 @@ impl FakeApi {
         self.state.lock().expect("lock").latest_node_status.clone()
     }
 
-    /// The node's condition `Ready`.
+    /// The node's `Ready` condition.
     pub fn readiness(&self) -> Option<NodeCondition> {
         let status = self.state.lock().expect("lock").latest_node_status.clone()?;
         status.conditions.into_iter().find(|condition| condition.r#type == "Ready")
@@ -218,7 +219,7 @@ impl FakeApi {
         self.state.lock().expect("lock").sessions
     }
 
-    /// Waits until the pod's status is `good`. On a timeout, the panic shows the last status.
+    /// Waits until the pod's status satisfies `good`. On a timeout, the panic shows the last status.
     pub async fn wait(&self, uid: &str, what: &str, good: impl Fn(&PodStatus) -> bool) -> PodStatus {
         let wanted = || self.status(uid).filter(|status| good(status));
         let description = || format!("{:#?}\nevents {:?}", self.status(uid), self.events(uid));
@@ -251,7 +252,7 @@ impl FakeApi {
         self.open_for("", pod_uid, request).await
     }
 
-    /// As [`Self::open`], with the tenant whose share of the node's streams the request uses.
+    /// As [`Self::open`], charging the request to `tenant`'s share of the node's stream limit.
     pub async fn open_for(&self, tenant: &str, pod_uid: &str, request: open_stream::Request) -> Tunnel {
         let (sender, receiver) = oneshot::channel();
         let open = {
@@ -264,7 +265,7 @@ impl FakeApi {
         };
         self.send_to_agent(ToAgent::OpenStream(open)).await;
 
-        // In an emulated machine, the agent can need seconds to connect while sixty programs start.
+        // In an emulated machine, the agent can need seconds to connect while sixty processes start.
         tokio::time::timeout(super::WAIT_TIMEOUT, receiver).await.expect("a tunnel in time").expect("tunnel")
     }
 
@@ -299,7 +300,7 @@ impl FakeApi {
                     }
                 }
 
-                // Like the real API server, remove the object only if somebody has deleted it.
+                // Like the real API server, remove the object only if it is marked for deletion.
                 let is_deleted =
                     |pod: &Pod| pod.metadata.as_ref().is_some_and(|meta| meta.deletion_timestamp.is_some());
                 if report.finished && state.pods.get(&report.uid).is_none_or(is_deleted) {
@@ -336,7 +337,7 @@ impl Nodes for FakeApi {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
         let node = request.into_inner().node;
         self.state.lock().expect("lock").latest_node_status = node.as_ref().and_then(|node| node.status.clone());
-        // The response has no cluster id, like that of API servers of version 0.1.0.
+        // Like a version 0.1.0 API server, send no cluster id.
         Ok(Response::new(RegisterResponse {
             node,
             pod_cidr: self.pod_cidr.clone(),

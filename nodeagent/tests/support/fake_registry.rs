@@ -21,9 +21,9 @@ const TLS_HANDSHAKE: u8 = 22;
 pub enum Reply {
     /// Sends this content type and body.
     Body(&'static str, Vec<u8>),
-    /// A manifest that the server sends for GET requests. It refuses HEAD requests.
+    /// A manifest that the server sends for GET requests. It rejects HEAD requests.
     GetOnly(Vec<u8>),
-    /// Sends the whole body but announces this length. If the length is greater, the connection ends too early.
+    /// Sends the whole body but announces this length. If the length is greater, the connection closes too early.
     WrongLength(Vec<u8>, usize),
     /// Closes the connection after this many bytes. Supports requests for the rest (`Range`).
     BreaksOff(Vec<u8>, usize),
@@ -31,9 +31,9 @@ pub enum Reply {
     Hangs(Vec<u8>),
     /// Sends the body only to requests with this `Authorization` header. All others get status 401 with this challenge.
     Secret(String, String, Vec<u8>),
-    /// Always answers with status 401 and this challenge.
+    /// Always responds with status 401 and this challenge.
     Unauthorized(String),
-    /// Answers with this status and an endless body.
+    /// Responds with this status and an endless body.
     Endless(&'static str),
     /// Sends one byte every 300 ms.
     Drips(Vec<u8>),
@@ -41,7 +41,7 @@ pub enum Reply {
     Slowly(Vec<u8>, usize, Duration),
     /// Redirects the client to this URL.
     Redirect(String),
-    /// Answers with this status and body. Further headers can follow the status, separated by a line break.
+    /// Responds with this status and body. Additional headers can follow the status, separated by a line break.
     Status(&'static str, Vec<u8>),
     /// Closes the connection without a response.
     HangsUp,
@@ -50,7 +50,7 @@ pub enum Reply {
     /// Uses the next reply of the list for each request, and then the last one for all others. The counter holds the
     /// number of requests.
     Sequence(Arc<AtomicUsize>, Vec<Reply>),
-    /// Waits until the flag is true, then answers.
+    /// Waits until the flag is true, then responds.
     When(Arc<AtomicBool>, Box<Reply>),
     /// Sends the body if the request's form contains all of these strings.
     Form(&'static [&'static str], Vec<u8>),
@@ -108,8 +108,7 @@ fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<S
     let path_and_query = request.split(' ').nth(1)?;
     let path = path_and_query.split('?').next()?;
 
-    // Some registries follow the `Accept` header strictly. They refuse a request for a layer that accepts only
-    // manifests.
+    // Some registries follow the `Accept` header strictly. They reject a layer request that accepts only manifests.
     if path.contains("/blobs/") && !header(&request, "accept").is_some_and(|types| types.contains("*/*")) {
         let refusal = b"HTTP/1.1 406 Not Acceptable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
         return stream.write_all(refusal).ok();

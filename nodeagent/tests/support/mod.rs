@@ -1,6 +1,8 @@
-//! A node for one test. It has its own network namespace with an API server and an agent, its own directories and its
-//! own cgroup. All of this is removed after the test, even if the test fails. The tests need root and Debian's packages
-//! iproute2, nftables and busybox-static.
+//! The test harness for the node agent. Each test gets a node that has its own network namespace with a fake API server
+//! and an agent, its own directories and its own cgroup. All of this is removed after the test, even if the test fails.
+//! The tests need root and Debian's packages iproute2, nftables and busybox-static.
+//!
+//! Each pod has a `shim`, the process that runs its containers, and a `pause` process that holds its namespaces.
 
 #![allow(dead_code)]
 
@@ -33,11 +35,11 @@ use fake_api::FakeApi;
 /// The timeout for waits that should succeed. It only catches hung tests, so it is long enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The addresses of the node's pods.
+/// The node's pod CIDR.
 pub const POD_CIDR: &str = "10.231.7.0/24";
 
 /// Runs a test on a new thread in a new network namespace. Processes that the test starts inherit the namespace. The
-/// kernel removes the namespace's links and rules when its last process ends.
+/// kernel removes the namespace's interfaces and firewall rules when its last process exits.
 pub fn on_a_node<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let node = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; these tests need root");
@@ -74,7 +76,7 @@ pub fn binary(name: &str) -> PathBuf {
     path
 }
 
-/// The archives that `cargo xtask images` makes. If they are missing, this runs the command.
+/// The archives that `cargo xtask images` builds. If they are missing, this runs the command.
 pub fn images() -> &'static [PathBuf; 2] {
     static IMAGES: OnceLock<[PathBuf; 2]> = OnceLock::new();
     IMAGES.get_or_init(|| {
@@ -82,7 +84,7 @@ pub fn images() -> &'static [PathBuf; 2] {
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir));
         let archives = ["busybox", "toolbox"].map(|name| target.join("images").join(format!("{name}.oci.tar")));
 
-        // Tests run in many processes, and only one of them may make the archives.
+        // Tests run in many processes, and only one of them may build the archives.
         let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("images.lock")).expect("a lock file");
         lock.lock().expect("the lock");
         if !archives.iter().all(|archive| archive.is_file()) {
@@ -234,7 +236,7 @@ impl Node {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Waits until the pod's reported status is `good`. On a timeout, the panic shows the agent's log.
+    /// Waits until the pod's reported status satisfies `good`. On a timeout, the panic shows the agent's log.
     pub async fn wait(&self, uid: &str, what: &str, good: impl Fn(&PodStatus) -> bool) -> PodStatus {
         let wanted = || self.api.status(uid).filter(|status| good(status));
         self.api.wait_for(what, wanted, || self.describe(uid)).await
@@ -268,7 +270,7 @@ impl Node {
         self.api.wait_for(&format!("the event {reason} of {uid}"), has_event, || self.agent_log()).await;
     }
 
-    /// The name, process id and start time of each running container's first process.
+    /// The name, process id and start time of each running container's main process.
     pub fn processes(&self, uid: &str) -> Vec<(String, u32, u64)> {
         let state = cleanup::saved_state(&self.run_dir().join("pods").join(uid)).expect("the supervisor's state");
         let running = state.runs.into_iter().filter(|run| run.ended.is_none());
@@ -323,8 +325,8 @@ impl Node {
         self.api.wait_for(&format!("{text:?} in the log of {container}"), get, describe).await
     }
 
-    /// Everything on the machine that belongs to the pod: processes, mounts, network links, cgroups and files. Its
-    /// retained logs do not count.
+    /// Everything on the machine that belongs to the pod: processes, mounts, network links, cgroups and files. The logs
+    /// that are retained after its deletion do not count.
     pub fn leftovers_of(&self, uid: &str) -> Vec<String> {
         let mut found = Vec::new();
         for pid in entries(Path::new("/proc")) {
@@ -546,7 +548,7 @@ pub fn limits_of(pid: u32) -> (u64, u64) {
     (read(path("cpu"), ["cpu.cfs_quota_us", "cpu.max"]), read(path("memory"), ["memory.limit_in_bytes", "memory.max"]))
 }
 
-/// The mount point of a controller in cgroup version 1. An empty name stands for version 2.
+/// The mount point of a cgroup v1 controller. An empty name selects cgroup v2.
 fn mount_of(controller: &str) -> PathBuf {
     let mounts = fs::read_to_string("/proc/thread-self/mountinfo").expect("mounts");
     let found = mounts.lines().find_map(|line| {
@@ -563,7 +565,7 @@ fn mount_of(controller: &str) -> PathBuf {
     found.unwrap_or_else(|| panic!("{controller:?} is not mounted:\n{mounts}"))
 }
 
-/// A copy of the pod in which the container `app` has other resources, as if the API server had granted a resize.
+/// A copy of the pod in which the container `app` has different resources, as if the API server had granted a resize.
 pub fn resized(pod: &Pod, resources: Option<ResourceRequirements>) -> Pod {
     let mut pod = pod.clone();
     let found = pod.spec_mut().containers.iter_mut().find(|one| one.name == "app");

@@ -1,5 +1,4 @@
-//! Runs Debian's docker-registry for a test. skopeo pushes the images. The tests of whole clusters include this file
-//! too.
+//! Runs Debian's docker-registry for a test. skopeo pushes the images. The full-cluster tests include this file too.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -79,7 +78,7 @@ impl Registry {
         let host = address.to_string();
         let users = dir.path().join("users");
 
-        // The bcrypt hash of the password `word`, with the fewest rounds. The password is no secret.
+        // The bcrypt hash of the password `word`, with the fewest rounds. The password is not a secret.
         let line = "user:$2b$04$RB6GR70.lKCxsw0GVH79D.hbnMDo3FMUfeRvVzW.Wi8rfyUZ85sWG\n";
         std::fs::write(&users, line).expect("written");
         let config = format!(
