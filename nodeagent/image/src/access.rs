@@ -1,6 +1,6 @@
 //! Decides which pods may use an image that was pulled with a pod's credentials (KEP-2535). A pod that has the same
-//! credentials may use the image. For any other pod the agent asks the registry. All pods may use an image that was
-//! loaded from a file, or that was pulled without credentials or with the node's own credentials.
+//! credentials may use the image. For any other pod the node agent checks with the registry. All pods may use an image
+//! that was loaded from a file, or that was pulled without credentials or with the node's own credentials.
 //!
 //! Layers need the same protection. Images share layers, and a pull skips a layer that is already on the node. But any
 //! image can list any layer, so a pod must not be able to get a private layer through another image that lists this
@@ -16,20 +16,21 @@ use super::Digest;
 use super::pull::Credentials;
 use super::recent_set::RecentSet;
 
-/// The permissions for an image, by repository, because a registry decides by repository. Empty if an older agent
+/// The permissions for an image, by repository, because a registry authorizes per repository. Empty if an older agent
 /// loaded the image and recorded no permissions. All pods may use such an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Access(BTreeMap<String, Grant>);
 
-/// The permissions that one repository has given for an image.
+/// The permissions that one repository has granted for an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Grant {
     /// Whether all pods may use the image.
     everybody: bool,
     /// Hashes of the credentials that the registry accepted. Some credentials change every few hours, so only the
-    /// newest hashes are kept. If a pod has credentials whose hash was dropped, the agent asks the registry again.
+    /// newest hashes are kept. If a pod has credentials whose hash was dropped, the agent checks with the registry
+    /// again.
     #[serde(rename = "proofs")]
     credential_hashes: RecentSet<String>,
     /// True if the pull skipped layers that only pods with the credentials in `credential_hashes` may use. The
@@ -59,8 +60,8 @@ pub struct PodCredentials {
 }
 
 impl Access {
-    /// Whether a pod may use the image under a name in `repository` without asking the registry. `credentials_for`
-    /// returns the pod's credentials for a repository.
+    /// Whether a pod may use the image under a name in `repository` without checking with the registry.
+    /// `credentials_for` returns the pod's credentials for a repository.
     #[must_use]
     pub fn allows(
         &self,
@@ -72,7 +73,7 @@ impl Access {
             || self.0.get(repository).is_some_and(|grant| grant.allows(image, &credentials_for(repository)))
     }
 
-    /// Like [`Access::allows`], for an image that the pod names by its id, without a repository.
+    /// Like [`Access::allows`], for an image that the pod refers to by its id, without a repository.
     #[must_use]
     pub fn allows_in_any_repository(
         &self,
@@ -260,7 +261,7 @@ mod tests {
                 && access.repository_may_grant(&image, "r/a", Some(&wrong))
         );
 
-        // An image of another repository with the same layer, which that repository has not sent.
+        // An image from another repository with the same layer, which that repository has not sent.
         let mut partial = Access::default();
         partial.grant(&image, "r/b", Some(&right));
         partial.mark_partial("r/b");
@@ -274,7 +275,7 @@ mod tests {
         let text = serde_json::to_string(&partial).expect("written");
         assert_eq!(serde_json::from_str::<Access>(&text).expect("read"), partial);
 
-        // Once a repository has sent all layers, the record keeps that.
+        // Once a repository has sent all layers, the record remembers it.
         let mut whole = Access::default();
         whole.grant(&image, "r/b", Some(&wrong));
         partial.add_older(&whole);

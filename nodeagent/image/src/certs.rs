@@ -1,7 +1,7 @@
 //! Reads the certificates that the node's operator has installed for registries: one directory for each registry, as
 //! for docker and podman.
 //!
-//! In `DIR/HOST[:PORT]/`, each `*.crt` contains certificate authorities that the agent trusts in addition to the
+//! In `DIR/HOST[:PORT]/`, each `*.crt` contains certificate authorities that the node agent trusts in addition to the
 //! system's, or the registry's own certificate. `NAME.cert` and `NAME.key` are the node's client certificate for the
 //! registry, and its key. The agent reads these files for each pull, so a change needs no restart.
 
@@ -22,8 +22,8 @@ pub struct Certs {
     pub identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 }
 
-/// A directory of certificates cannot be used. The pull then fails, because the agent must trust neither more nor less
-/// than the operator wants.
+/// A certificate directory cannot be used. The pull then fails, because the agent must trust neither more nor less than
+/// the operator wants.
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
     /// A file or directory cannot be read.
@@ -37,7 +37,7 @@ pub enum CertsError {
         /// The expected content.
         wanted: &'static str,
     },
-    /// The node's certificate and its key do not belong together.
+    /// The node's certificate and its key do not match.
     #[error("{}: the node's certificate and its key", dir.display())]
     Identity {
         /// The registry's directory.
@@ -53,8 +53,8 @@ pub enum CertsError {
 /// # Errors
 /// See [`CertsError`].
 pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
-    // Host names come from pods and from redirects, so they are untrusted. A name such as `..` must not be able to lead
-    // out of `dir`.
+    // Host names come from pods and from redirects, so they are untrusted. A name such as `..` must not be able to
+    // escape `dir`.
     if matches!(host, "" | "." | "..") || host.contains(['/', '\0']) {
         return Ok(None);
     }

@@ -8,19 +8,19 @@ use minipod_fs::{FileError, file_error};
 /// Why an image could not be loaded, found, used or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// A file operation of the store failed.
+    /// A file operation in the image store failed.
     #[error(transparent)]
     Io(#[from] FileError),
     /// The archive could not be read: it is truncated, or is not an archive.
     #[error("read the image archive: {0}")]
     Archive(#[source] io::Error),
-    /// The archive is of no known kind, or contradicts itself.
+    /// The archive has an unknown format, or is inconsistent.
     #[error("image archive: {0}")]
     Malformed(String),
     /// The archive lacks a file that one of its images needs.
     #[error("image archive: {0} is named, but is not in the archive")]
     FileAbsent(String),
-    /// The archive is correct, but needs a feature that minipod does not have.
+    /// The archive is valid, but needs a feature that minipod does not have.
     #[error("not supported: {0}")]
     Unsupported(String),
     /// The content of a blob does not match its digest.
@@ -43,17 +43,17 @@ pub enum ImageError {
         /// The reason.
         reason: String,
     },
-    /// The image is over a limit of the store.
+    /// The image exceeds one of the image store's limits.
     #[error("image is over the limit of {limit} {unit}: {detail}")]
     TooBig {
         /// The limit.
         limit: u64,
         /// The unit of the limit.
         unit: &'static str,
-        /// The part that is over the limit.
+        /// The part that exceeds the limit.
         detail: String,
     },
-    /// A plain root file system contains no name, so the caller has to give one.
+    /// A plain root file system contains no name, so the caller has to supply one.
     #[error("the archive names no image: give a name")]
     NeedsName,
     /// An index has only images for other platforms.
@@ -66,7 +66,7 @@ pub enum ImageError {
         /// The platforms in the index.
         offered: Vec<String>,
     },
-    /// An image for another architecture would take the name of one that runs on this node.
+    /// An image for another architecture would take over the name of one that runs on this node.
     #[error("{name} stays as it is, because {warning}. Choose the nodes with --node, or remove the old image first")]
     WouldNotRun {
         /// The name.
@@ -74,12 +74,12 @@ pub enum ImageError {
         /// See [`crate::ImageRecord::platform_warning`].
         warning: String,
     },
-    /// The text is not an image reference.
+    /// The string is not a valid image reference.
     #[error("image reference {reference:?}: {reason}")]
     BadReference {
-        /// The text.
+        /// The rejected string.
         reference: String,
-        /// The problem with it.
+        /// Why it is invalid.
         reason: &'static str,
     },
     /// The node has no such image.
@@ -91,7 +91,7 @@ pub enum ImageError {
     /// No pod uses the image now, but the cluster still needs it.
     #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's release to go back")]
     Needed(String),
-    /// The node does not have this blob of a cluster image.
+    /// The node does not have this blob of a cluster image (one uploaded with `minictl image load`).
     #[error("blob {0} is not on this node")]
     BlobAbsent(String),
     /// A blob is corrupt or unreadable on the node's disk, and counts as missing from here on.
@@ -99,10 +99,10 @@ pub enum ImageError {
     BlobDamaged {
         /// The blob.
         digest: String,
-        /// How the corruption showed.
+        /// How the corruption was detected.
         why: String,
     },
-    /// No replica holder delivered a blob of a cluster image.
+    /// None of the nodes that store a cluster image delivered one of its blobs.
     #[error("{0}")]
     NotFetched(String),
     /// The user or group of the container cannot be found in the image.
@@ -110,7 +110,7 @@ pub enum ImageError {
     User {
         /// The user as written in the container's spec or the image's config.
         user: String,
-        /// The problem with it.
+        /// Why it cannot be resolved.
         reason: String,
     },
     /// Another process has locked the store's directory.

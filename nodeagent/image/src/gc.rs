@@ -1,8 +1,8 @@
-//! Garbage collection: decides which images the agent removes from a full disk. Pure functions.
+//! Garbage collection: decides which images the node agent removes from a full disk. Pure functions.
 //!
 //! The rules are the kubelet's. When disk usage reaches the high threshold, the agent removes the least recently used
 //! images until usage is down to the low threshold. The agent keeps images that a pod uses, and images that were used
-//! or loaded a short time ago.
+//! or loaded recently.
 
 use super::Digest;
 
@@ -25,9 +25,9 @@ pub struct GcPolicy {
 pub struct GcCandidate {
     /// The image's id.
     pub id: Digest,
-    /// Bytes of its layers. Other images may share some of them.
+    /// The size of its layers in bytes. Other images may share some of them.
     pub bytes: u64,
-    /// When a pod last used the image or the image was loaded, milliseconds since the epoch.
+    /// When a pod last used the image or the image was loaded, as Unix time in milliseconds.
     pub last_used_ms: u64,
     /// Whether a pod uses it now.
     pub in_use: bool,
@@ -35,9 +35,9 @@ pub struct GcCandidate {
     pub named: bool,
 }
 
-/// The images to remove, in order. `total` and `free` are bytes of the disk. `known_since_ms` is the time when the
-/// image store began to record the use of images. With `has_disk_pressure` the thresholds do not count: the result has
-/// every image that was unused for at least `min_age_ms`.
+/// The images to remove, in order. `total` and `free` are the disk's size and free space in bytes. `known_since_ms` is
+/// the time when the image store began to track image usage. With `has_disk_pressure` the thresholds are ignored: the
+/// result has every image that was unused for at least `min_age_ms`.
 #[must_use]
 pub fn plan(
     policy: &GcPolicy,

@@ -1,5 +1,5 @@
-//! Malicious layers. They attack files outside of their directory, the agent's memory, the disk, or the code that
-//! removes them. Needs root.
+//! Tests with malicious image layers, which target files outside their directory, the node agent's memory, the disk, or
+//! the code that removes them. Needs root.
 
 use std::fs;
 use std::io::Read;
@@ -40,7 +40,7 @@ impl Read for Repeat {
     }
 }
 
-/// Unpacks a layer that is over a limit. Returns the limit's unit, and how many bytes were read until then.
+/// Unpacks a layer that exceeds a limit. Returns the limit's unit, and how many bytes were read until then.
 fn unpack_until_limit(mut blob: Repeat, limits: &Limits) -> (&'static str, u64) {
     let dir = tempfile::tempdir().expect("tempdir");
     match unpack(&mut blob, "x", dir.path(), &mut Budget::new(limits)) {
@@ -68,7 +68,7 @@ fn ten_gigabytes_and_a_million_entries_are_read_as_far_as_the_limits_go() {
         assert!(read < 1 << 20, "{read} bytes were read");
     }
     let no_ratio_limit = Limits { ratio: u64::MAX, unpacked_bytes: 100 << 20, ..Limits::default() };
-    // A header that promises ten gigabytes, followed by that many zeros.
+    // A header that declares ten gigabytes, followed by that many zeros.
     let mut big = header(FILE, "big", "");
     big.set_size(10 << 30);
     big.set_cksum();
@@ -138,7 +138,7 @@ fn endless_headers_and_directories_use_bounded_memory() {
         }
     }
 
-    // The times of directories stay in memory until the layer is complete.
+    // Directory mtimes stay in memory until the layer is complete.
     let name = "n".repeat(90);
     let items: Vec<Item<'_>> = (0..1000).map(|_| (DIR, name.as_str(), "")).collect();
     match load(&store, dir.path(), &tarball(&items), "x") {
@@ -157,7 +157,7 @@ fn a_layer_of_maximum_path_depth_can_be_refused_and_removed() {
     let refused = tarball(&[(FILE, "../file", "")]);
     let bad = [&good[..good.len() - 1024], &refused[..]].concat();
 
-    // The removal must work on a small stack and with a service's usual number of open files.
+    // The removal must work on a small stack and with a service's usual open file limit.
     let small = std::thread::Builder::new().stack_size(512 << 10);
     let path = dir.path().to_owned();
     let work = move || {
@@ -286,7 +286,7 @@ fn a_config_is_bounded_and_its_texts_are_not_repeated_at_length() {
         })
     };
 
-    // The store checks the size and the digest before it reads the text as a config.
+    // The store checks the size and the digest before it parses the config.
     let bigger = load(&store, dir.path(), &corrupt("A=1", "x".repeat(5 << 20)), "").expect_err("5 MiB");
     assert!(matches!(bigger, ImageError::TooBig { unit: "bytes", .. }), "{bigger}");
 

@@ -1,13 +1,13 @@
-//! Corrects the attributes of directories that a layer only implies.
+//! Corrects the attributes of directories that an image layer only implies.
 //!
 //! A layer may contain `tmp/x` without an entry for `tmp/`. Then the layer does not say which mode and owner /tmp has.
 //! The unpacked layer still needs a directory for the file, and overlayfs would show that directory's attributes
 //! instead of the right ones from a layer below.
 //!
 //! So each unpacked layer has a list of its implied directories (the file `implied`). If an image would show wrong
-//! attributes, the store adds a generated layer on top. The generated layer contains only the affected directories,
-//! with the attributes from the uppermost layer that has an entry for them. The image's own layers stay unchanged, so
-//! that other images can share them.
+//! attributes, the image store adds a generated layer on top. The generated layer contains only the affected
+//! directories, with the attributes from the uppermost layer that has an entry for them. The image's own layers stay
+//! unchanged, so that other images can share them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -43,14 +43,15 @@ fn read(layer: &Path) -> Result<Paths, ImageError> {
     }
 }
 
-/// The right attributes of the affected directories, and of all directories that lead to them.
+/// The correct attributes of the affected directories and all their ancestors.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct CorrectedDirs(BTreeMap<Vec<u8>, Attributes>);
 
 /// The directories that an image of these layers (the uppermost first) would show with wrong attributes. `None`: all
-/// are right. `max_bytes` limits the memory for paths.
+/// are correct. `max_bytes` limits the memory for paths.
 pub(super) fn corrected_dirs(layers: &[PathBuf], max_bytes: usize) -> Result<Option<CorrectedDirs>, ImageError> {
-    // In the lowest layer, implied directories are right as they are: no layer below it has other attributes for them.
+    // In the lowest layer, implied directories are correct as they are: no layer below it has other attributes for
+    // them.
     let Some((lowest, upper)) = layers.split_last() else { return Ok(None) };
     let mut implied: Vec<Paths> = upper.iter().map(|layer| read(layer)).collect::<Result<_, _>>()?;
     if implied.iter().all(BTreeSet::is_empty) {
@@ -149,7 +150,7 @@ impl LayerStack {
 
 impl CorrectedDirs {
     /// Creates the corrected directories in the empty directory `into`. The returned digest covers their paths and
-    /// attributes. The digest never equals a real layer's diff id, because no tar begins with the text that is hashed
+    /// attributes. The digest never equals a real layer's diff id, because no tar begins with the prefix that is hashed
     /// first.
     pub(super) fn create_in(&self, into: &Path) -> Result<Digest, ImageError> {
         self.create_below(into).map_err(io_error("make directories in", into))
@@ -169,7 +170,7 @@ impl CorrectedDirs {
             }
         }
 
-        // The times are set last, because making a directory changes the time of its parent.
+        // The mtimes are set last, because creating a directory changes its parent's mtime.
         for (path, attributes) in self.0.iter().rev() {
             top.open(path)?.set_mtime(attributes.meta().mtime)?;
         }

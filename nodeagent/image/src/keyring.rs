@@ -1,15 +1,15 @@
 //! Finds the credentials for an image. Entries of docker's config.json have the same meaning as for the kubelet
 //! (pkg/credentialprovider/keyring.go).
 //!
-//! An entry names a registry. The entry's host may contain `*`. The entry may also have a path, and then matches only
-//! images whose path has this prefix. Several entries can match one image, for example if each project of a registry
-//! has its own token. A pull tries the most specific entry first, and then the others.
+//! An entry specifies a registry. The entry's host may contain `*`. The entry may also have a path, and then matches
+//! only images whose path has this prefix. Several entries can match one image, for example if each project of a
+//! registry has its own token. A pull tries the most specific entry first, and then the others.
 
 use super::reference::split_port;
 use super::registries::Credentials;
 
-/// Maximum number of credentials that the agent sends to one registry for one image. A Secret can hold thousands, and
-/// its author must not be able to use a node to guess passwords.
+/// Maximum number of credentials that the node agent sends to one registry for one image. A Secret can hold thousands,
+/// and its author must not be able to use a node to guess passwords.
 const MAX_CREDENTIALS: usize = 32;
 
 /// Credentials, each with the registry and path that they are for.
@@ -112,8 +112,8 @@ fn covers_repository(scope: &str, repository: &str) -> bool {
         && pattern.iter().zip(&image_labels).all(|(pattern, label)| glob_matches(pattern.as_bytes(), label.as_bytes()))
 }
 
-/// Go's `path.Match` for one label of a host name: `*`, `[a-z]`, `[^a-z]`. The time is at most proportional to the
-/// product of both lengths, for any pattern.
+/// Go's `path.Match` for one label of a host name: `*`, `[a-z]`, `[^a-z]`. The running time is at most proportional to
+/// the product of both lengths, for any pattern.
 fn glob_matches(mut pattern: &[u8], label: &[u8]) -> bool {
     // `prefix_matches[n]` says whether the pattern so far matches the first `n` bytes of the label.
     let mut prefix_matches = vec![false; label.len() + 1];

@@ -1,5 +1,5 @@
-//! The unpacked image layers in `<data-dir>/layers/<diff id>/`: adding, counting users, flushing and removing. The diff
-//! id is the digest of the layer's uncompressed tar.
+//! The unpacked image layers in `<data-dir>/layers/<diff id>/`: adding, reference counting, flushing and removing. The
+//! diff id is the digest of the layer's uncompressed tar.
 //!
 //! A load (from an archive) or a pull (from a registry) *pins* the layers that it needs: it raises their reference
 //! counts. A layer is removed when no image has it and it is not pinned. Loads and pulls pin a layer before they check
@@ -18,7 +18,7 @@ use minipod_component_base::lock;
 use super::error::io_error;
 use super::{Digest, ImageError};
 
-/// Prefix of temporary directories. The next start of the agent removes them.
+/// The name prefix of temporary directories. The node agent removes them at its next startup.
 const TEMPORARY_PREFIX: &str = ".work-";
 
 /// All layers of this node.
@@ -30,8 +30,8 @@ pub(super) struct Layers {
     /// The number of the next temporary directory.
     next: AtomicU64,
     pins: Mutex<HashMap<Digest, LayerPin>>,
-    /// Layers that are not flushed yet, so that a power cut could damage them. A load must flush its layers before it
-    /// writes the image's record, the file that lists them.
+    /// Layers that are not flushed yet, so that a power failure could corrupt them. A load must flush its layers before
+    /// it writes the image's record, the file that lists them.
     unflushed: Mutex<HashSet<Digest>>,
 }
 
@@ -45,7 +45,7 @@ struct LayerPin {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RemovedLayers {
     pub(super) layers: usize,
-    /// Bytes of the files in these layers.
+    /// The total file size of these layers in bytes.
     pub(super) bytes: u64,
 }
 
@@ -64,7 +64,7 @@ impl Layers {
         self.dir.join(diff.hex())
     }
 
-    /// Bytes of a layer's files; `None` if the layer does not exist.
+    /// A layer's total file size in bytes; `None` if the layer does not exist.
     pub(super) fn bytes(&self, diff: &Digest) -> Option<u64> {
         std::fs::read_to_string(self.layer_dir(diff).join("bytes")).ok()?.trim().parse().ok()
     }
@@ -108,9 +108,9 @@ impl Layers {
         Ok(())
     }
 
-    /// Makes sure that these layers, which the caller has pinned, survive a power cut. Linux cannot flush a directory
-    /// tree, so this flushes the whole file system. Does nothing if the layers are already flushed, or if `durable` is
-    /// off.
+    /// Makes sure that these layers, which the caller has pinned, survive a power failure. Linux cannot flush a
+    /// directory tree, so this flushes the whole file system. Does nothing if the layers are already flushed, or if
+    /// `durable` is off.
     pub(super) fn flush(&self, layers: &[Digest]) -> Result<(), ImageError> {
         if !self.durable || !self.has_unflushed(layers) {
             return Ok(());

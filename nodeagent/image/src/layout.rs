@@ -1,6 +1,6 @@
 //! The temporary directory in which a pull collects an image's blobs: its manifest, config and layers. The directory
 //! has the standard format "oci-layout", so the image store loads it like any archive. Loading or fetching a cluster
-//! image (see `cluster`) uses such a directory too.
+//! image (one uploaded with `minictl image load`) uses such a directory too.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::archive;
 use super::error::io_error;
 use super::{Digest, ImageError, ImageStore, ReusedLayers};
 
-/// Runs disk work inside an asynchronous task. The agent has only two threads for all tasks: if both waited for a
+/// Runs disk work inside an asynchronous task. The node agent has only two threads for all tasks: if both waited for a
 /// stalled disk, no probe would run and no heartbeat would be sent.
 pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
@@ -27,7 +27,7 @@ pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 pub(super) struct Layout {
     store: Arc<ImageStore>,
     pub(super) dir: PathBuf,
-    /// The image's layers that this pull has pinned: the store does not remove them before the pull ends.
+    /// The image's layers that this pull has pinned: the store does not remove them before the pull finishes.
     pub(super) pinned: Vec<Digest>,
     /// The layers in `pinned` that are already on the node and need not be fetched.
     pub(super) reused: ReusedLayers,

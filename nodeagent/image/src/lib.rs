@@ -6,8 +6,8 @@
 //!   directories for a container's root file system.
 //! - [`pull::Puller`] pulls images from registries into a store.
 //! - [`cluster::ClusterImageStore`] handles *cluster images*, which are uploaded with `minictl image load` and
-//!   distributed without a registry. It has the table of these images, stores their blobs, and fetches them into a
-//!   store.
+//!   distributed without a registry. It keeps the API server's list (*table*) of these images, stores their blobs, and
+//!   fetches them into a store.
 //! - [`secrets`] reads the credentials in a pod's imagePullSecrets.
 //! - [`gc`] selects the images to garbage-collect.
 //!

@@ -9,8 +9,8 @@ use crate::tests::{FILE, header, load, sha, store};
 
 const NAME: &str = "minipod.local/x:1";
 
-/// An OCI layout with an image of the name [`NAME`] for each architecture and variant. The index names the platform
-/// only together with a variant. Each image's command is its variant.
+/// An OCI layout with an image named [`NAME`] for each architecture and variant. The index specifies the platform only
+/// together with a variant. Each image's command is its variant.
 pub(super) fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
     let mut add = |name: Option<&str>, content: serde_json::Value| {

@@ -6,22 +6,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The progress of a pull. Other tasks can read it while the pull runs.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// For each missing layer: the bytes that have arrived, and the layer's size in bytes. This includes layers that
-    /// another pull is fetching.
+    /// For each missing layer: the bytes received, and the layer's size in bytes. This includes layers that another
+    /// pull is fetching.
     layers: Mutex<Vec<(Arc<AtomicU64>, u64)>>,
 }
 
 /// How much of an image a pull has fetched.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fetched {
-    /// Bytes that have arrived.
+    /// Bytes received so far.
     pub bytes: u64,
-    /// Bytes of all missing layers. This is 0 while the manifest is not known yet, and also if no layer is missing.
+    /// The total size of all missing layers in bytes. This is 0 while the manifest is not known yet, and also if no
+    /// layer is missing.
     pub of_bytes: u64,
 }
 
 impl Progress {
-    /// The progress now.
+    /// The current progress.
     #[must_use]
     pub fn now(&self) -> Fetched {
         let layers = self.layers.lock().unwrap_or_else(PoisonError::into_inner);

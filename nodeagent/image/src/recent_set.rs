@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// A set of at most 100 values, the newest last. This type limits the size of lists in an image's record that could
-/// grow for ever.
+/// grow without bound.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RecentSet<T>(Vec<T>);

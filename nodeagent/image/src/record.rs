@@ -1,4 +1,4 @@
-//! The record that the store keeps of each image, and the types in it: digests and the image's config.
+//! The record that the image store keeps of each image, and the types in it: digests and the image's config.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,13 +81,14 @@ pub struct ImageConfig {
     pub stop_signal: String,
     /// `LABEL`, sorted by name.
     pub labels: BTreeMap<String, String>,
-    /// `VOLUME`: directories that the container writes to. Left out of the JSON when empty: the id of a plain root file
-    /// system is a hash of this JSON, and must not change.
+    /// `VOLUME`: directories that the container writes to. Left out of the JSON when empty: the id of a bare rootfs
+    /// image is a hash of this JSON, and must not change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
 }
 
-/// How an image's name relates to the cluster image (see `cluster`) of the same name.
+/// How an image's name relates to the cluster image of the same name. Cluster images are uploaded with `minictl image
+/// load` and distributed by the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum NameOrigin {
@@ -119,9 +120,9 @@ pub struct ImageRecord {
     pub id: Digest,
     /// Normalised references that currently resolve to this image. Empty when all names have moved to newer images.
     pub names: Vec<String>,
-    /// The digest of the manifest (or index) that the image came with the last time, if it had one.
+    /// The digest of the manifest (or index) that the image last came with, if it had one.
     pub manifest_digest: Option<Digest>,
-    /// By repository: all digests by which `repository@digest` can name this image. There can be several: that of a
+    /// By repository: all digests by which `repository@digest` can refer to this image. There can be several: that of a
     /// multi-platform index, that of the manifest in it, or that of a manifest with differently compressed layers.
     #[serde(default)]
     pub digests: BTreeMap<String, RecentSet<Digest>>,
@@ -144,9 +145,9 @@ pub struct ImageRecord {
     /// The digests of the layers' uncompressed tars (diff ids), the lowest layer first. The last one may be a layer
     /// that the store generated, see `implied.rs`.
     pub layers: Vec<Digest>,
-    /// Bytes of the unpacked layers, each counted once.
+    /// The size of the unpacked layers in bytes, each counted once.
     pub size_bytes: u64,
-    /// When the image was loaded, milliseconds since the epoch.
+    /// When the image was loaded, as Unix time in milliseconds.
     pub loaded_wall_ms: u64,
     /// Which pods may use the image.
     #[serde(default)]
@@ -166,8 +167,8 @@ impl ImageRecord {
         Some(format!("{}@{}", reference.repository, digest?))
     }
 
-    /// All references by which pods and tools can name the image, in the order of Kubernetes' list of a node's images:
-    /// first `repository@digest`, then names.
+    /// All references to the image that pods and tools can use, ordered as in a Node's `status.images`: first
+    /// `repository@digest`, then names.
     #[must_use]
     pub fn references(&self) -> Vec<String> {
         let pulled: BTreeSet<String> = self.pulled.keys().filter_map(|name| self.pulled_as(name)).collect();
@@ -187,7 +188,7 @@ impl ImageRecord {
         self.names.iter().map(String::as_str).chain(digests.map(Digest::as_str))
     }
 
-    /// A warning when the image is for another architecture than the node's.
+    /// A warning if the image's architecture differs from the node's.
     #[must_use]
     pub fn platform_warning(&self) -> Option<String> {
         platform_warning(&self.foreign_architecture)

@@ -1,5 +1,5 @@
-//! Reads image references by the rules of Docker's Go library `distribution/reference`: `docker.io` and `library/` may
-//! be left out.
+//! Parses image references by the rules of Docker's Go library `distribution/reference`: `docker.io` and `library/` may
+//! be omitted.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -16,14 +16,14 @@ const MAX_NAME_BYTES: usize = 255;
 pub struct Reference {
     /// Registry and path, without tag and digest: `docker.io/library/busybox`.
     pub repository: String,
-    /// The tag. It is `latest` if the text has neither tag nor digest.
+    /// The tag. It is `latest` if the reference has neither tag nor digest.
     pub tag: Option<String>,
-    /// The digest, if the text has one.
+    /// The digest, if the reference has one.
     pub digest: Option<Digest>,
 }
 
 impl Reference {
-    /// Reads `busybox`, `minipod.local/app:1`, `host:5000/a/b@sha256:…` and so on.
+    /// Parses `busybox`, `minipod.local/app:1`, `host:5000/a/b@sha256:…` and so on.
     ///
     /// # Errors
     /// [`ImageError::BadReference`].
@@ -71,7 +71,7 @@ impl Reference {
         Ok(Self { repository, tag, digest })
     }
 
-    /// `repository:tag`, if there is a tag. The store lists images by this name.
+    /// `repository:tag`, if there is a tag. The image store lists images by this name.
     #[must_use]
     pub fn name(&self) -> Option<String> {
         self.tag.as_ref().map(|tag| format!("{}:{tag}", self.repository))
@@ -122,7 +122,7 @@ pub(super) fn split_port(domain: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Whether a part of a path is valid: `[a-z0-9]+`, joined by `.`, `_`, `__` or any number of `-`.
+/// Whether a path component is valid: `[a-z0-9]+`, joined by `.`, `_`, `__` or any number of `-`.
 pub(super) fn is_valid_component(component: &str) -> bool {
     let word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = component.as_bytes();

@@ -1,8 +1,9 @@
 //! Writes images as an archive: an OCI layout in one tar, with a `manifest.json` so that docker can load it too.
 //!
-//! The store keeps layers unpacked, so it has to rebuild their tars. The new tars contain the same files with their
-//! owners, modes, links and attributes, and times in whole seconds. But they are not byte for byte the layers that the
-//! image came with, so they have other digests. An image that is saved, loaded and saved again keeps its digests.
+//! The image store keeps layers unpacked, so it has to rebuild their tars. The new tars contain the same files with
+//! their owners, modes, links and attributes, and mtimes in whole seconds. But they are not byte for byte the layers
+//! that the image came with, so they have different digests. An image that is saved, loaded and saved again keeps its
+//! digests.
 //!
 //! Every layer is read twice: once for its digest and size, and once for the archive. So the archive needs no temporary
 //! copy.
@@ -30,7 +31,7 @@ use super::unpack::{Hashing, OPAQUE, WHITEOUT};
 use super::{Digest, ImageError, ImageRecord, Reference};
 
 const BLOCK: usize = 512;
-/// Bytes that a tar header has for a path or a link's target. A longer path or target goes into a pax record before the
+/// The size of a tar header's path and link target fields. A longer path or target goes into a pax record before the
 /// header.
 const HEADER_PATH_BYTES: usize = 100;
 
@@ -176,8 +177,8 @@ fn config_of(record: &ImageRecord, diff_ids: &[String]) -> Value {
     })
 }
 
-/// Writes one file of the archive. A layer's tar is made a second time here. If its digest differs from the first time,
-/// the layer has changed in between.
+/// Writes one file of the archive. A layer's tar is generated a second time here. If its digest differs from the first
+/// time, the layer has changed in between.
 fn write_file(
     out: &mut impl Write,
     name: &str,

@@ -1,4 +1,4 @@
-//! Saves images and loads the archives again, with the store and with skopeo. Needs root (owners, whiteouts) and
+//! Saves images and loads the archives again, with the image store and with skopeo. Needs root (owners, whiteouts) and
 //! skopeo.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use tar::EntryType;
 
 use super::*;
 
-/// Describes every file in a directory: kind, mode, owner, time, size or link target, attributes and content, and which
-/// names are hard links to one file.
+/// Describes every file in a directory: kind, mode, owner, mtime, size or link target, attributes and content, and
+/// which names are hard links to one file.
 fn everything(top: &Path) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut open = vec![top.to_owned()];
@@ -40,7 +40,7 @@ fn everything(top: &Path) -> BTreeMap<String, String> {
         let marks = [attributes("trusted.overlay.opaque"), attributes("user.note")];
         let one_with = first_names.entry(meta.ino()).or_insert_with(|| name.clone()).clone();
 
-        // An archive keeps no time for a whiteout.
+        // An archive keeps no mtime for a whiteout.
         let time = if meta.file_type().is_char_device() { 0 } else { meta.mtime() };
         let stat_fields = (meta.mode(), meta.uid(), meta.gid(), time, meta.rdev());
         all.insert(name, format!("{stat_fields:?} {marks:?} {one_with} {content}"));
@@ -96,7 +96,8 @@ fn a_saved_image_matches_the_loaded_one_for_minipod_and_other_tools() {
     };
     let before = layers(&here, &loaded);
     let after = layers(&there, &again);
-    // The uppermost layer is the generated one, because the layer below it has no entry for /etc.
+    // The image store generated the uppermost layer to preserve the attributes of /etc, because the layer below it has
+    // no entry for that directory.
     assert!(
         before[2].len() > 10 && before[1].values().any(|stat_fields| stat_fields.contains("Some([121])")),
         "{before:#?}"

@@ -12,7 +12,7 @@ const CONFIG: &str = ".dockerconfigjson";
 /// The key of a Secret in the older format, with the content of `auths` alone (type `kubernetes.io/dockercfg`).
 const OLD_CONFIG: &str = ".dockercfg";
 
-/// The credentials in the Secrets that the pod's `imagePullSecrets` name, and a description of each problem.
+/// The credentials in the Secrets listed in the pod's `imagePullSecrets`, and a description of each problem.
 ///
 /// If two Secrets have credentials for the same registry and path, a pull tries those of the first Secret first. A
 /// Secret that is missing or malformed is not an error: the image may be public, or the node may have credentials of

@@ -25,7 +25,7 @@ pub(super) struct Entry {
     /// The target of a symlink or hard link, as written in the archive.
     pub(super) link: Vec<u8>,
     pub(super) kind: EntryType,
-    /// Bytes of the content after the headers.
+    /// The content size in bytes.
     pub(super) size: u64,
     pub(super) mode: u32,
     pub(super) uid: u64,
@@ -141,7 +141,7 @@ impl<R: Read> Tar<R> {
         (self.content_left, self.padding) = (0, 0);
         let mut block = [0; BLOCK];
 
-        // Unlike `read_exact`, this tells the end of the archive from half a block.
+        // Unlike `read_exact`, this distinguishes the end of the archive from a partial block.
         let mut next_block = self.inner.by_ref().take(BLOCK as u64);
         let read_bytes = io::copy(&mut next_block, &mut block.as_mut_slice()).map_err(from_io)?;
         match read_bytes as usize {
@@ -173,7 +173,7 @@ impl<R: Read> Tar<R> {
     }
 
     /// Starts to read an extended header, and subtracts its size from `header_budget`. All extended headers of an entry
-    /// share one limit, because their content stays in memory until the entry comes.
+    /// share one limit, because their content stays in memory until the entry itself is read.
     fn begin_extended_header(&mut self, size: u64, header_budget: &mut u64) -> Result<(), ImageError> {
         let left = header_budget.checked_sub(size.saturating_add(BLOCK as u64));
         *header_budget = left.ok_or_else(|| too_big(self.max_header, "header bytes", "the headers of an entry"))?;
@@ -285,7 +285,7 @@ fn time(text: &[u8]) -> Option<(i64, u32)> {
     Some((whole, nanos))
 }
 
-/// The number in a header's `field`. `parsed` is the tar crate's result for it. The crate refuses a blank field, but
+/// The number in a header's `field`. `parsed` is the tar crate's result for it. The crate rejects a blank field, but
 /// here a blank field means zero, as in other tar readers.
 fn number_of<T: Default>(
     header: &Header,
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn blank_numbers_of_a_header_are_zero() {
-        // Fuzzing found that the tar crate refuses these fields. GNU tar and Go read them as 0.
+        // Fuzzing found that the tar crate rejects these fields. GNU tar and Go read them as 0.
         for blank in [0, b' '] {
             let mut header = Header::new_gnu();
             header.as_old_mut().name[0] = b'a';

@@ -382,7 +382,7 @@ fn links_of_a_layer_are_followed_within_it() {
     assert_eq!(fs::read_link(top.join("lib")).expect("it stays"), Path::new("/usr/lib"));
     assert_eq!((read(&format!("{}/file", &target[1..])), names(&outside)), ("f".into(), vec![]));
 
-    // A path through many links takes as much time as many entries, so it counts as many.
+    // Resolving a path through many links is as slow as unpacking many entries, so it counts against the entry limit.
     drop(store);
     let store = open(dir.path(), Limits { entries: 1_000, ..Limits::default() }).expect("a store");
     let winding = "d/../".repeat(19);
@@ -466,7 +466,7 @@ fn decompression_bombs_are_limited_by_unpacked_size() {
     }
 
     drop(store);
-    // The login logs of an image that has a user with a large id.
+    // Like lastlog and faillog in an image that has a user with a large UID.
     load(&self::store(dir.path()), dir.path(), &oci(&layers, no_change), "x").expect("two large files of zeros");
 }
 
@@ -486,7 +486,7 @@ fn an_archive_must_contain_private_layers_itself() {
     fs::write(dir.path().join("pulled.tar"), &archive).expect("write");
     store.load(&dir.path().join("pulled.tar"), &options).expect("load");
 
-    // The config names the layer, but the file for this layer has other content.
+    // The config lists the layer, but the file for this layer has different content.
     let forged = oci(std::slice::from_ref(&layer), |name, bytes| {
         if name.ends_with(sha(&layer).hex()) {
             *bytes = tarball(&[(FILE, "b", "anything")]);

@@ -1,5 +1,5 @@
 //! Creates files below one directory and never outside of it. The kernel resolves each path from the directory's
-//! descriptor with `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`. The last part of a path is never followed if it is a
+//! descriptor with `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`. The last component of a path is never followed if it is a
 //! symlink.
 //!
 //! The directory is an unpacked layer of an image. overlayfs stacks such layers, and two markers let a layer hide files
@@ -20,7 +20,7 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 use xattr::FileExt as _;
 
-/// Maximum number of symlinks that are followed on the way to one file, as in the kernel.
+/// Maximum number of symlinks followed while resolving one path, as in the kernel.
 const MAX_LINKS: u64 = 40;
 
 /// Owner, permissions, modification time and extended attributes of a file.
@@ -75,7 +75,7 @@ pub(super) fn join(parent: &[u8], name: &[u8]) -> Vec<u8> {
     if parent.is_empty() { name.to_vec() } else { [parent, b"/", name].concat() }
 }
 
-/// Splits a path into its parent directory, which is empty for the top, and its last name.
+/// Splits a path into its parent directory, which is empty for the top, and its last component.
 pub(super) fn parent_and_name(path: &[u8]) -> (&[u8], &[u8]) {
     path.iter().rposition(|byte| *byte == b'/').map_or((&[][..], path), |slash| (&path[..slash], &path[slash + 1..]))
 }
@@ -84,12 +84,12 @@ pub(super) fn parent_and_name(path: &[u8]) -> (&[u8], &[u8]) {
 #[derive(Debug)]
 pub(super) struct Dir(OwnedFd);
 
-/// The kind of file under a name.
+/// The type of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntryKind {
     Nothing,
     Dir,
-    /// The overlayfs marker that hides this name of the layers below.
+    /// The overlayfs marker that hides this name in the layers below.
     Whiteout,
     Other,
 }
@@ -110,8 +110,8 @@ impl Dir {
         Ok(Self(open_within(&self.0, path, how)?))
     }
 
-    /// Like [`Dir::open`], but makes missing directories (mode 0755, owned by root). Also returns how many directories
-    /// it made. They are always the last components of the path.
+    /// Like [`Dir::open`], but creates missing directories (mode 0755, owned by root). Also returns how many
+    /// directories it created. They are always the last components of the path.
     pub(super) fn open_or_make(&self, path: &[u8]) -> io::Result<(Self, u64)> {
         match self.open(path) {
             // The path may contain a whiteout, which is not a directory.
@@ -134,8 +134,8 @@ impl Dir {
                 dir.open(name)?
             };
             if found == EntryKind::Whiteout {
-                // This layer deleted the directory of the layers below and makes a new one, so the content of the old
-                // directory must stay hidden.
+                // This layer deleted the directory from the lower layers and creates a new one, so the content of the
+                // old directory must stay hidden.
                 dir.make_opaque()?;
             }
         }
@@ -143,9 +143,9 @@ impl Dir {
         Ok((dir, created_dirs))
     }
 
-    /// Resolves the symlinks in a path. Each symlink leads to the same place as in a container that has this directory
-    /// as its root, so no symlink leads out of this directory. Names that do not exist stay as they are written. Also
-    /// returns how many names were looked up. Fails with `ELOOP` after too many symlinks.
+    /// Resolves the symlinks in a path. Each symlink resolves as it would in a container that has this directory as its
+    /// root, so no symlink escapes this directory. Names that do not exist stay as they are written. Also returns how
+    /// many names were looked up. Fails with `ELOOP` after too many symlinks.
     pub(super) fn resolve_links(&self, path: &[u8]) -> io::Result<(Vec<u8>, u64)> {
         // The names are in reverse order, because the loop pops them from the end.
         let names = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect::<Vec<_>>();
@@ -273,7 +273,7 @@ impl Dir {
         Ok(mknodat(&self.0, name, SFlag::S_IFIFO, Mode::from_bits_truncate(0o600), 0)?)
     }
 
-    /// Creates a whiteout: it hides this name of the layers below.
+    /// Creates a whiteout: it hides this name in the layers below.
     pub(super) fn make_whiteout(&self, name: &[u8]) -> io::Result<()> {
         Ok(mknodat(&self.0, name, SFlag::S_IFCHR, Mode::empty(), 0)?)
     }
@@ -306,7 +306,7 @@ impl Dir {
         Ok(futimens(&self.0, &mtime, &mtime)?)
     }
 
-    /// Sets the owner and time of a symlink or pipe, and with `has_mode` its permissions.
+    /// Sets the owner and mtime of a symlink or pipe, and with `has_mode` its permissions.
     pub(super) fn set_meta_of(&self, name: &[u8], meta: &Meta<'_>, has_mode: bool) -> io::Result<()> {
         let uid = Some(Uid::from_raw(meta.uid));
         let gid = Some(Gid::from_raw(meta.gid));
@@ -329,7 +329,7 @@ pub(super) fn is_blocked(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| code == Errno::ELOOP as i32 || code == Errno::ENOTDIR as i32)
 }
 
-/// Whether a path leads to nothing, or through something that is not a directory.
+/// Whether the error says that a path does not exist, or passes through a non-directory.
 fn is_missing_or_no_dir(error: &io::Error) -> bool {
     [Errno::ENOENT, Errno::ENOTDIR].map(|no| Some(no as i32)).contains(&error.raw_os_error())
 }

@@ -1,8 +1,8 @@
 //! Unpacks a layer into a directory that overlayfs can use as a lower directory.
 //!
-//! Nothing in a layer is trusted. The agent refuses entries and links that lead out of the layer's directory, and
-//! leaves out devices. The agent checks sizes and counts against limits. While it unpacks, it computes the digests of
-//! the compressed bytes (the *blob*) and of the tar (the *diff id*). So both digests cover exactly the bytes that were
+//! Nothing in a layer is trusted. The node agent rejects entries and links that escape the layer's directory, and skips
+//! devices. The agent checks sizes and counts against limits. While it unpacks, it computes the digests of the
+//! compressed bytes (the *blob*) and of the tar (the *diff id*). So both digests cover exactly the bytes that were
 //! unpacked.
 //!
 //! Two kinds of entries delete files of the layers below: the *whiteout* `.wh.NAME` hides NAME, and `.wh..wh..opq`
@@ -32,8 +32,8 @@ pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 /// overlayfs.
 const AUFS: &[u8] = b".wh..wh.";
 const READ_BUFFER_BYTES: usize = 128 << 10;
-/// Resolving the symlinks in one path may take this many look-ups of names. Each additional look-up counts against the
-/// limit for entries, because a path through many symlinks takes as much time as many entries.
+/// Resolving the symlinks in one path may take this many name lookups. Each additional lookup counts against the entry
+/// limit, because a path through many symlinks takes as much time as many entries.
 const FREE_LOOKUPS: u64 = 16;
 
 /// The limits for the layers of one archive, and how much these layers have used of them so far.
@@ -65,7 +65,7 @@ pub(super) struct Unpacked {
     pub(super) blob: Digest,
     /// The digest of the tar stream.
     pub(super) diff: Digest,
-    /// Bytes of content in its files.
+    /// The total size of its files in bytes.
     pub(super) bytes: u64,
     /// Directories without an entry of their own. The layer only implies them, because it has entries for files below
     /// them.
@@ -124,7 +124,7 @@ impl<T> Hashing<T> {
         self.bytes += bytes.len() as u64;
     }
 
-    /// The digest and the number of the bytes.
+    /// The digest and the byte count.
     pub(super) fn finish(self) -> (Digest, u64) {
         (Digest::from_hash(&self.hash.finalize()), self.bytes)
     }
@@ -172,8 +172,8 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
         Ok(Self { coding, budget })
     }
 
-    /// Reads the rest of the stream, because padding after the tar's end belongs to the digests. Returns the digest of
-    /// the blob and the diff id.
+    /// Reads the rest of the stream, because padding after the tar's end is covered by the digests. Returns the digest
+    /// of the blob and the diff id.
     fn finish(mut self) -> Result<(Digest, Digest), ImageError> {
         io::copy(&mut self, &mut io::sink()).map_err(from_io)?;
         let (mut rest, diff) = match self.coding {
@@ -237,7 +237,7 @@ struct Writer<'a> {
     /// Paths and modification times of directories. The times are set at the end, because each new file in a directory
     /// changes the directory's time. Each tar entry adds at most one element.
     dir_times: Vec<(Vec<u8>, TimeSpec)>,
-    /// Directories that were made only because a path goes through them. Some of them may have been removed again.
+    /// Directories that were created only because a path goes through them. Some of them may have been removed again.
     implied: BTreeSet<Vec<u8>>,
     /// Bytes of memory that `dir_times` and `implied` may still use.
     free_directory_bytes: usize,
@@ -254,8 +254,8 @@ impl Writer<'_> {
         ImageError::Refused { layer: self.layer.to_owned(), entry, reason: reason.into() }
     }
 
-    /// Converts an error of the kernel. If a file or symlink blocks the entry's path, the entry is refused. Other
-    /// errors are reported as I/O errors.
+    /// Converts an OS error. If a file or symlink blocks the entry's path, the entry is rejected. Other errors are
+    /// reported as I/O errors.
     fn failed(&self, entry: &Entry, operation: &'static str) -> impl FnOnce(io::Error) -> ImageError + use<> {
         let refused = self.refuse(entry, "a file or a circle of links lies on its way");
         let path = Path::new(OsStr::from_bytes(&entry.path)).to_owned();
@@ -268,7 +268,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Unpacks an entry. Returns how many directories were made because its path implies them.
+    /// Unpacks an entry. Returns how many directories were created because its path implies them.
     fn write(&mut self, entry: &Entry, content: &mut impl Read) -> Result<u64, ImageError> {
         let Some((mut parent, name)) = self.split_path(entry, &entry.path)? else {
             if entry.kind.is_dir() {
@@ -290,7 +290,7 @@ impl Writer<'_> {
         if name == OPAQUE {
             dir.make_opaque().map_err(self.failed(entry, "mark as opaque the directory of"))?;
         } else if name.starts_with(AUFS) {
-            // Metadata of aufs is left out.
+            // aufs metadata is skipped.
         } else if let Some(hidden_name) = name.strip_prefix(WHITEOUT) {
             self.whiteout(entry, &dir, hidden_name)?;
         } else {
@@ -342,8 +342,8 @@ impl Writer<'_> {
         content: &mut impl Read,
     ) -> Result<(), ImageError> {
         if entry.kind.is_character_special() || entry.kind.is_block_special() {
-            // Devices are skipped. Images of whole systems have some in /dev, but no container needs them: an ordinary
-            // container cannot open devices on its root file system, and a privileged one has the node's.
+            // Devices are skipped. Full OS images have some in /dev, but no container needs them: an ordinary container
+            // cannot open devices on its root file system, and a privileged one has the node's.
             return Ok(());
         }
 
@@ -359,8 +359,8 @@ impl Writer<'_> {
             let subdir = subdir.map_err(failed)?;
             subdir.set_meta(&meta).map_err(self.failed(entry, "set metadata of"))?;
             if found == EntryKind::Whiteout {
-                // This layer deleted the directory of the layers below and made a new one, so the content of the old
-                // directory must stay hidden.
+                // This layer deleted the directory from the lower layers and created a new one, so the content of the
+                // old directory must stay hidden.
                 subdir.make_opaque().map_err(self.failed(entry, "mark as opaque"))?;
             }
 
@@ -412,7 +412,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Applies a whiteout, which hides a name of the layers below. A file that this layer itself has under the name
+    /// Applies a whiteout, which hides a name in the layers below. A file that this layer itself has under the name
     /// stays.
     fn whiteout(&self, entry: &Entry, dir: &Dir, hidden_name: &[u8]) -> Result<(), ImageError> {
         if matches!(hidden_name, b"" | b"." | b"..") {
@@ -478,7 +478,7 @@ pub(super) fn inflate(from: &Path, to: &Path, limits: &Limits) -> Result<(), Ima
     Ok(())
 }
 
-/// Whether a file begins like gzip or zstd.
+/// Whether a file starts with the gzip or zstd magic number.
 pub(super) fn is_compressed(file: &Path) -> io::Result<bool> {
     let mut head = Vec::new();
     File::open(file)?.take(4).read_to_end(&mut head)?;

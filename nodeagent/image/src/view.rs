@@ -11,10 +11,9 @@ use super::ImageError;
 use super::error::io_error;
 use super::tree::{Dir, EntryKind};
 
-/// Maximum number of symlinks that are followed on the way to one file, as in the kernel. Each `..` counts as a symlink
-/// too.
+/// Maximum number of symlinks followed while resolving one path, as in the kernel. Each `..` counts as a symlink too.
 const MAX_LINKS: usize = 40;
-/// Maximum number of names in a path. Each name is looked up in every layer.
+/// Maximum number of path components. Each is looked up in every layer.
 const MAX_NAMES: usize = 32;
 /// Maximum number of bytes that are read from a file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -25,7 +24,7 @@ pub(super) struct ImageView(Vec<Dir>);
 
 /// The result of following a path.
 enum PathStep {
-    /// The path ends here, at a file or at nothing.
+    /// The path is fully resolved. `None` if there is no such file.
     End(Option<File>),
     /// The path contains a symlink or `..`. This is the same path with that part resolved.
     Continue(PathBuf),
@@ -45,7 +44,7 @@ impl ImageView {
         layers.iter().map(open).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The text of a file by its absolute path. Empty if there is no such file.
+    /// Reads a text file by its absolute path. Empty if there is no such file.
     pub(super) fn read(&self, path: &str) -> Result<String, ImageError> {
         let mut bytes = Vec::new();
         let read = self.find(path).and_then(|file| match file {

@@ -1,7 +1,7 @@
 //! Reads a container's log file: finds where to begin, returns the next lines, and continues with the next file after a
 //! rotation.
 //!
-//! The pod's supervisor process writes the log at the same time. It *rotates* a full file: `x.log.1` becomes `x.log.2`,
+//! The pod supervisor (shim) writes the log concurrently. It *rotates* a full file: `x.log.1` becomes `x.log.2`,
 //! `x.log` becomes `x.log.1`, and a new `x.log` begins. Each line is `<time> <stream> <tag> <text>`. The tag `P` marks
 //! a fragment of a longer line.
 
@@ -16,17 +16,17 @@ use minipod_fs::{file_error, line_count};
 use super::LogError;
 use super::lines::Entry;
 
-/// Number of bytes that are read at once. A line that the pod's supervisor (podshim) writes has at most 16 KiB of text.
-/// If a whole block has no line end, it counts as a line.
+/// The read size in bytes. The supervisor writes at most 16 KiB of text per line. A whole block without a newline
+/// counts as a line.
 const BLOCK_BYTES: usize = 64 << 10;
-/// The number of bytes that is enough for the time, the stream and the tag at the beginning of a line.
+/// Enough bytes for the timestamp, stream and tag at the beginning of a line.
 const HEAD_BYTES: usize = 64;
 /// Maximum number of times that the log's files are listed again because a rotation has changed them, and the delay
 /// before each retry.
 const MAX_LISTINGS: u32 = 1_000;
 const RETRY_DELAY: Duration = Duration::from_millis(1);
-/// How many times the reader looks for the newest file, or for its stored line number, before it accepts that there is
-/// none. During a rotation either is missing for only some microseconds.
+/// How many times the reader checks for the newest file, or for its stored line number, before it accepts that there is
+/// none. During a rotation either is missing for only a few microseconds.
 const MAX_ABSENT: u32 = 10;
 
 /// A log that is being read. It can consist of several files, because of rotation.
@@ -44,7 +44,7 @@ pub(super) struct LogFile {
     buffer: Vec<u8>,
 }
 
-/// How reading goes on after the last complete line.
+/// How reading continues after the last complete line.
 enum AfterLastLine {
     /// There is nothing more to read now.
     Wait,
@@ -92,7 +92,7 @@ impl LogFile {
             }
             AfterLastLine::File(next) => {
                 if read_bytes > 0 {
-                    // The rest of this line will never come.
+                    // The rest of this line will never arrive.
                     on_line(block);
                 }
                 self.missed_lines += lines_between(file, &next);
@@ -126,7 +126,7 @@ impl LogFile {
         Ok(true)
     }
 
-    /// Decides how to go on after the last complete line. `rest` bytes of an incomplete line come after it.
+    /// Decides how to continue after the last complete line. `rest` bytes of an incomplete line come after it.
     fn after_last_line(&self, file: &File, rest: u64) -> Result<AfterLastLine, LogError> {
         let current = file.metadata().map_err(file_error("look at log", &self.path))?;
         if current.len() < self.position {
@@ -150,8 +150,7 @@ impl LogFile {
     }
 }
 
-/// Identifies a file, whatever its name. This is valid only while the file is open, because the file system uses the
-/// numbers of removed files again.
+/// Identifies a file by device and inode. Valid only while the file is open, because inode numbers are reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileId(u64, u64);
 
@@ -163,12 +162,12 @@ impl FileId {
 
 /// Whether any file of the log exists.
 pub(super) fn exists(path: &Path) -> bool {
-    // During a rotation the newest file has no name for a moment, so the older ones count too.
+    // During a rotation the newest file is briefly missing, so the older ones count too.
     path.exists() || open_files(path).is_ok_and(|files| !files.is_empty())
 }
 
-/// The last lines of a log that nobody writes any more, about `max_bytes` at most. Also returns whether earlier lines
-/// are missing.
+/// The last lines of a log that has no writer left, about `max_bytes` at most. Also returns whether earlier lines are
+/// missing.
 pub(super) fn read_tail(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)> {
     let mut end = Vec::new();
     let mut is_cut = false;
@@ -179,7 +178,7 @@ pub(super) fn read_tail(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, boo
         let length = file.metadata()?.len();
         let remaining_bytes = max_bytes.saturating_sub(end.len() as u64);
 
-        // One more byte shows whether the first line is whole.
+        // One extra byte shows whether the first line is complete.
         let start = length.saturating_sub(remaining_bytes.saturating_add(1));
         let mut part = vec![0; usize::try_from(length - start).map_err(io::Error::other)?];
         let read_bytes = read_full_at(&file, &mut part, start)?;
@@ -202,10 +201,10 @@ pub(super) fn read_tail(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, boo
     Ok((end, is_cut))
 }
 
-/// The log's files as they are at one moment, the newest first.
+/// A consistent snapshot of the log's files, newest first.
 ///
-/// A rotation may run at the same time. The rotation renames each file to the next number, beginning with the oldest,
-/// and then creates a new file. This function opens the files by increasing number, so it misses none. But it may see a
+/// A rotation may run concurrently. The rotation renames each file to the next number, beginning with the oldest, and
+/// then creates a new file. This function opens the files by increasing number, so it misses none. But it may see a
 /// file twice, or find one number without a file, and has to skip both. If the first file that it opened is no longer
 /// the newest file afterwards, the function starts again.
 fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
@@ -308,7 +307,7 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
         let begin = end.saturating_sub(BLOCK_BYTES as u64);
         let size = usize::try_from(end - begin).unwrap_or(BLOCK_BYTES);
 
-        // Also reads the beginning of the next block, because a line's time, stream and tag may continue there.
+        // Also reads the beginning of the next block, because a line's timestamp, stream and tag may continue there.
         let read_bytes = read_full_at(file, &mut buffer[..size + HEAD_BYTES], begin)?;
         for position in (0..size.min(read_bytes)).rev() {
             let absolute = begin + position as u64;

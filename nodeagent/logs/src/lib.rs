@@ -38,9 +38,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use file::LogFile;
 use lines::Lines;
 
-/// Maximum number of chunks that wait for a slow caller.
+/// Maximum number of chunks queued for a slow caller.
 const CHUNK_QUEUE: usize = 4;
-/// Largest chunk, in bytes.
+/// Maximum chunk size in bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 /// How often the reader checks a followed file even if the kernel has not reported a change. Some file systems do not
 /// report changes.
@@ -49,7 +49,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Selects the part of a log that the user wants.
 #[derive(Debug, Clone, Default)]
 pub struct LogOptions {
-    /// Whether to wait for new lines until the container's run is over.
+    /// Whether to wait for new lines until the container exits.
     pub follow: bool,
     /// Only this many lines from the end of the log as it is now.
     pub tail_lines: Option<u64>,
@@ -57,7 +57,7 @@ pub struct LogOptions {
     pub since: Option<SystemTime>,
     /// Stop after this many bytes, even within a line.
     pub limit_bytes: Option<u64>,
-    /// Whether to begin each line with its time.
+    /// Whether to prefix each line with its timestamp.
     pub timestamps: bool,
 }
 
@@ -137,8 +137,8 @@ async fn read(
             break;
         }
 
-        // Some lines stay incomplete for hours, for example when a program draws a progress bar. So incomplete lines
-        // are sent after a while. A line that is completed before then is sent whole.
+        // Some lines stay incomplete for hours, for example when an application draws a progress bar. So incomplete
+        // lines are sent after a while. A line that is completed before then is sent whole.
         if last_check.elapsed() >= CHECK_INTERVAL {
             last_check = Instant::now();
             if reader.lines.flush_old_fragments() {
@@ -207,8 +207,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// Sends everything that can be read now, and reads it on a thread that may block. `None` if `limit_bytes` is
-    /// reached, the caller has dropped the stream, or the runtime is shutting down.
+    /// Sends everything that can be read now, reading it on a blocking thread. `None` if `limit_bytes` is reached, the
+    /// caller has dropped the stream, or the runtime is shutting down.
     async fn drain(self, sender: &Sender) -> Result<Option<Self>, LogError> {
         let mut reader = self;
         loop {
@@ -230,7 +230,7 @@ impl Reader {
     /// Reads the next chunk. Also returns whether there is nothing more to read now.
     fn fill(&mut self) -> Result<(Chunk, bool), LogError> {
         let mut at_end = false;
-        // A chunk ends where rotation has removed lines, so that the caller can show the gap at the right place.
+        // A chunk ends where rotation has removed lines, so that the caller can show the gap at the right position.
         while !at_end && !self.lines.has_chunk() && !self.lines.is_finished() && self.file.missed_lines == 0 {
             at_end = !self.file.read(&mut |line| self.lines.add(line))?;
             if self.file.missed_lines > 0 {

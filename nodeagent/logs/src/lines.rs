@@ -1,7 +1,7 @@
 //! Turns the entries of a CRI log file into the lines that a user reads.
 //!
-//! A long line of a container is stored as several entries, its *fragments*. The last fragment has the tag `F`, the
-//! others `P`. Fragments of stdout and stderr can alternate, so each stream is joined separately.
+//! A long line of container output is stored as several entries, its *fragments*. The last fragment has the tag `F`,
+//! the others `P`. Fragments of stdout and stderr can alternate, so each stream is joined separately.
 
 use std::time::UNIX_EPOCH;
 
@@ -66,8 +66,8 @@ impl Lines {
             let nanos = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
             let seconds = i64::try_from(nanos / 1_000_000_000).unwrap_or(i64::MAX);
             let nanos = i32::try_from(nanos % 1_000_000_000).unwrap_or(0);
-            // `add` compares times as text, which works because RFC 3339 has fixed widths. The `Z` is removed because
-            // the log's times have more decimal places, and `Z` would sort after a digit.
+            // `add` compares timestamps as strings, which works because RFC 3339 has fixed widths. The `Z` is removed
+            // because the log's timestamps have more decimal places, and `Z` would sort after a digit.
             MicroTime { seconds, nanos }.to_string().trim_end_matches('Z').to_owned()
         });
         Self {
@@ -81,7 +81,7 @@ impl Lines {
         }
     }
 
-    /// Adds a line of the file, without its line end.
+    /// Adds a line of the file, without its newline.
     pub(super) fn add(&mut self, line: &[u8]) {
         let Some(entry) = Entry::parse(line) else {
             // Another process has written this line. The user gets it unchanged.

@@ -1,4 +1,5 @@
-//! Tests of reading and following container logs, including across rotations.
+//! Tests of reading and following container logs, including across rotations. The tests play the pod supervisor (shim),
+//! which writes and rotates the files.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -156,7 +157,7 @@ async fn following_goes_across_rotation_to_the_end() {
     assert_eq!(rest, b"the end");
 }
 
-/// For example, a program shows its progress by writing the same line again and again.
+/// For example, an application shows its progress by redrawing the same line.
 #[tokio::test]
 async fn a_follower_sees_an_unterminated_line_grow() {
     let dir = tempfile::tempdir().expect("tempdir");
@@ -222,7 +223,7 @@ async fn rotated_files_are_read_too() {
         assert_eq!(collect(&log, options).await, lines(30_u32.saturating_sub(tail)), "the last {tail}");
     }
 
-    // `follow` also begins in an older file, and goes on with new lines.
+    // `follow` also begins in an older file, and continues with new lines.
     let options = LogOptions { follow: true, tail_lines: Some(15), ..LogOptions::default() };
     let mut chunks = read_log(log.clone(), options, std::future::pending());
     assert_eq!(until(&mut chunks, "line 29\n").await, lines(15));
@@ -240,7 +241,8 @@ async fn rotated_files_are_read_too() {
     assert_eq!(collect(&log, LogOptions::default()).await, (0..20).map(|n| format!("line {n}\n")).collect::<String>());
 }
 
-/// Rotates the log as podshim does, but more slowly: each file gets the next number. The next write creates a new file.
+/// Rotates the log as the supervisor does, but more slowly: each file gets the next number. The next write creates a
+/// new file.
 fn rotate(log: &Path) {
     let name = |number: u32| if number == 0 { log.to_owned() } else { log.with_extension(format!("log.{number}")) };
     for number in (0..100).rev() {
@@ -248,8 +250,8 @@ fn rotate(log: &Path) {
     }
 }
 
-/// A follower and other readers read the log while it is rotated as often as possible. Each must get every line once
-/// and in order.
+/// A reader with `follow` and other readers read the log while it is rotated as often as possible. Each must get every
+/// line once and in order.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
     use std::sync::atomic::{AtomicU32, Ordering};

@@ -13,7 +13,7 @@
 
 use core::arch::{asm, naked_asm};
 
-/// The text that the program prints if it gets an argument.
+/// The description that is printed if any argument is given.
 const ABOUT: &str = concat!(
     "minipod-pause ",
     env!("CARGO_PKG_VERSION"),
@@ -84,12 +84,12 @@ unsafe fn call(number: usize, a: usize, b: usize, c: usize, d: usize) -> isize {
 
 fn exit(code: usize) -> ! {
     loop {
-        // SAFETY: exit_group takes only a number and does not return.
+        // SAFETY: exit_group takes only an integer and does not return.
         unsafe { call(number::EXIT_GROUP, code, 0, 0, 0) };
     }
 }
 
-/// The kernel starts the program here. The number of arguments is on top of the stack.
+/// The process entry point. `argc` is on top of the stack.
 #[cfg(target_arch = "x86_64")]
 #[unsafe(no_mangle)]
 #[unsafe(naked)]
@@ -97,7 +97,7 @@ pub extern "C" fn _start() -> ! {
     naked_asm!("mov rdi, [rsp]", "call {main}", "ud2", main = sym main)
 }
 
-/// The kernel starts the program here. The number of arguments is on top of the stack.
+/// The process entry point. `argc` is on top of the stack.
 #[cfg(target_arch = "aarch64")]
 #[unsafe(no_mangle)]
 #[unsafe(naked)]
@@ -107,7 +107,7 @@ pub extern "C" fn _start() -> ! {
 
 extern "C" fn main(arguments: usize) -> ! {
     if arguments > 1 {
-        // SAFETY: the kernel only reads the text, which is a constant. A write error is ignored, because there is no
+        // SAFETY: the kernel only reads the string, which is a constant. A write error is ignored, because there is no
         // way to report it.
         unsafe { call(number::WRITE, 1, ABOUT.as_ptr().addr(), ABOUT.len(), 0) };
         exit(0);

@@ -1,5 +1,5 @@
-//! Measures the time and memory that a pod needs on this machine: `cargo bench -p minipod-podshim`. Prints lines of
-//! `key=value`.
+//! Benchmarks the latency and memory use of the pod supervisor (shim), the process that runs a pod's containers: `cargo
+//! bench -p minipod-podshim`. Prints `key=value` lines.
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -23,8 +23,8 @@ fn main() {
         if when_idle {
             pss_kb.push(pss);
         }
-        // On an idle node, the first pod must wait for an RCU grace period of the kernel. This delay makes every pod
-        // wait for one, so that all measurements are comparable.
+        // On an idle node, the first pod must wait for a kernel RCU grace period. This delay makes every pod wait for
+        // one, so that all measurements are comparable.
         std::thread::sleep(Duration::from_millis(30));
     }
 
@@ -51,7 +51,7 @@ fn pss_kb(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }
 
-/// The processor time that a process has used, in seconds.
+/// The CPU time that a process has used, in seconds.
 fn cpu_s(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("stat");
     let fields: Vec<&str> = stat.rsplit_once(')').expect("a name").1.split_whitespace().collect();
@@ -133,7 +133,7 @@ fn exec_and_logs() {
         let megabytes = (text.len() * rounds) as f64 / 1e6;
         println!("{key}={:.0}", megabytes / at.elapsed().as_secs_f64());
 
-        // The throughput per second of processor time, which does not depend on other load on the machine.
+        // The throughput per second of CPU time, which does not depend on other load on the machine.
         println!("{key}_of_cpu={:.0}", megabytes / (cpu_s(pod.shim.id()) - cpu));
     }
     let shim = pod.shim.id();

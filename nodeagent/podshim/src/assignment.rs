@@ -1,5 +1,5 @@
-//! The message with which the agent assigns a pod to a *spare*. A supervisor is the process that runs the containers of
-//! one pod, and a spare is a supervisor that the agent has started in advance.
+//! The message with which the node agent assigns a pod to a *spare*. A supervisor is the process that runs the
+//! containers of one pod, and a spare is a supervisor that the agent has started in advance.
 //!
 //! The message contains the supervisor's command line for the pod, and three file descriptors: the pod's socket, the
 //! pod's lock file and the file for error messages. The message needs no length field, because the socket keeps message
@@ -13,7 +13,7 @@ pub const READY: u8 = b'r';
 /// Mount options of the tmpfs at each pod's /dev/shm, with the usual 64 MiB. The kernel charges a page to the container
 /// that uses it first. Spares prepare such a tmpfs.
 pub const SHARED_MEMORY: &str = "mode=1777,size=65536k";
-/// The largest message in bytes.
+/// The maximum message size in bytes.
 pub const MAX_BYTES: usize = 4096;
 
 /// Encodes a command line. Returns `None` if it is too long.

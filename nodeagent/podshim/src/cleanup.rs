@@ -1,4 +1,4 @@
-//! Cleans up after the death of a supervisor, so that nothing of its pod keeps running.
+//! Cleans up after a supervisor has died, so that nothing of its pod keeps running.
 //!
 //! The *supervisor* (also `shim`) is the process that runs the containers of one pod. It keeps a lock file, its state
 //! and its events in the pod's run directory, `dir` below. A *run* is one execution of a container.
@@ -17,13 +17,13 @@ use crate::cgroup::Cgroups;
 use crate::process::{boot_id, same_process};
 use crate::protocol::{Ended, Event, State, files, take_frame};
 
-/// The longest time that a killed supervisor may take to release its lock.
+/// How long a killed supervisor may take to release its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A process, cgroup or file of the pod could not be removed.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanupError {
-    /// An operation on a cgroup or on a file of the supervisor has failed.
+    /// An operation on a cgroup or on one of the supervisor's files failed.
     #[error(transparent)]
     File(#[from] FileError),
     /// The supervisor was killed but does not exit.
@@ -65,7 +65,7 @@ pub fn saved_state(dir: &Path) -> Option<State> {
     read(files::STATE).or_else(|| read(files::NEW_STATE))
 }
 
-/// The saved events that the agent has not acknowledged. An incomplete last event is left out: the supervisor died
+/// The saved events that the node agent has not acknowledged. An incomplete last event is skipped: the supervisor died
 /// while writing it.
 #[must_use]
 pub fn saved_events(dir: &Path) -> Vec<Event> {
@@ -89,8 +89,8 @@ pub fn unreported_exits(dir: &Path) -> Vec<Ended> {
 /// If something could not be removed. The call can be repeated.
 pub fn clean_up(dir: &Path, cgroup_root: &str, uid: &str) -> Result<(), CleanupError> {
     if let Some(state) = saved_state(dir).filter(|state| state.boot_id == boot_id()) {
-        // Kill the supervisor first, so that it starts no more processes. Killing the containers by process id is only
-        // an extra measure: the code below kills everything in the pod's cgroups.
+        // Kill the supervisor first, so that it starts no more processes. Killing the containers by PID is only a
+        // precaution: the code below kills everything in the pod's cgroups.
         let shim = std::iter::once((state.shim_pid, state.shim_start_ticks));
         let pause = std::iter::once((state.pause_pid, state.pause_start_ticks));
         let runs = state.runs.iter().filter(|run| run.ended.is_none());

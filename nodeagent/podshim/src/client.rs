@@ -12,8 +12,8 @@ use nix::sys::epoll::EpollFlags;
 
 use crate::supervisor::drain::Drain;
 
-/// If this many bytes wait to be sent, the supervisor produces no more for the connection. So a slow reader costs only
-/// a limited amount of memory.
+/// Once this many bytes are queued, the supervisor produces no more for the connection. This bounds the memory that a
+/// slow reader can consume.
 pub const MAX_OUTGOING_BYTES: usize = 256 << 10;
 /// The number of bytes to read from a connection at once.
 const READ_BYTES: u64 = 64 << 10;
@@ -28,7 +28,7 @@ pub struct Client {
     outgoing: Vec<u8>,
     /// The number of bytes of `outgoing` that were already sent.
     sent: usize,
-    /// If the connection is subscribed to events: the connection still needs the events after this sequence number.
+    /// For a connection that subscribes to events: the sequence number after which to resume sending.
     pub subscribed_after: Option<u64>,
     /// The exec or attach session of this connection. A connection with a session serves nothing else.
     pub exec: Option<ExecSession>,
@@ -44,29 +44,29 @@ pub struct Client {
 /// The state of an exec or attach session. For attach, "the process" is the container's main process.
 #[derive(Debug)]
 pub struct ExecSession {
-    /// The process id in the node's PID namespace.
+    /// The PID in the host's PID namespace.
     pub pid: u32,
     /// The id of the request that started the session.
     pub request: u64,
     /// Whether the process has started.
     pub started: bool,
-    /// The process's stdout and stderr, until they end.
+    /// The process's stdout and stderr, until EOF.
     pub outputs: [Option<OwnedFd>; 2],
     /// The process's stdin, until it is closed.
     pub input: Option<OwnedFd>,
-    /// Input that waits to be written to the process's stdin.
+    /// Input queued for the process's stdin.
     pub waiting_input: Vec<u8>,
     /// Whether the client has sent all input.
     pub input_ends: bool,
     /// The exit code, once the process has exited.
     pub exited: Option<i32>,
-    /// Once the process has exited: the wait for the rest of its output.
+    /// Tracks the wait for remaining output once the process has exited.
     pub drain: Option<Drain>,
     /// The number of output bytes that were read.
     pub read_bytes: u64,
-    /// The container's cgroup. `None` for attached users.
+    /// The container's cgroup. `None` for attach.
     pub cgroup: Option<CgroupHandle>,
-    /// For an attached user: the container's name. `None` for exec.
+    /// For attach: the container's name. `None` for exec.
     pub attached: Option<String>,
     /// Whether the streams are a terminal. `outputs[0]` reads from it, and `input` writes to it.
     pub terminal: bool,
@@ -127,8 +127,8 @@ impl Client {
             match self.stream.write(rest) {
                 Ok(count) => self.sent += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    // For a reader that is always slightly slow, the buffer never becomes empty. So remove the sent
-                    // part now and then.
+                    // For a reader that is always slightly slow, the buffer never becomes empty. So discard the sent
+                    // prefix periodically.
                     if self.sent >= MAX_OUTGOING_BYTES {
                         self.outgoing.drain(..self.sent);
                         self.sent = 0;
@@ -150,7 +150,7 @@ impl Client {
         self.outgoing.shrink_to(4 << 10);
     }
 
-    /// Reads the bytes that wait in the socket, at most `READ_BYTES`.
+    /// Reads up to `READ_BYTES` from the socket.
     pub fn receive(&mut self) {
         let before = self.incoming.len();
         let outcome = (&self.stream).take(READ_BYTES).read_to_end(&mut self.incoming);

@@ -13,20 +13,19 @@ use prost::Message;
 const FILE: &str = "deadline";
 const NEW_FILE: &str = "deadline.new";
 
-/// The times at which the supervisor terminates the pod's containers, in milliseconds on the boot clock
-/// (`CLOCK_BOOTTIME`).
+/// The times at which the supervisor terminates the pod's containers, in milliseconds since boot (`CLOCK_BOOTTIME`).
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Deadline {
-    /// At this time the containers get SIGTERM, and no container starts any more.
+    /// When the containers get SIGTERM. No container starts after this.
     #[prost(uint64, tag = "1")]
     pub term_at_ms: u64,
-    /// At this time all processes of the pod get SIGKILL.
+    /// When all of the pod's processes get SIGKILL.
     #[prost(uint64, tag = "2")]
     pub kill_at_ms: u64,
 }
 
 impl Deadline {
-    /// Reads the deadline from a pod's run directory. If the file is missing or damaged, both times are 0, so that the
+    /// Reads the deadline from a pod's run directory. If the file is missing or corrupt, both times are 0, so that the
     /// deadline counts as passed.
     #[must_use]
     pub fn load(dir: &Path) -> Self {

@@ -1,5 +1,5 @@
-//! The pod supervisor's own error log. Messages quote user-supplied commands and paths, so they are escaped to prevent
-//! log injection.
+//! The error log of the pod supervisor (shim) itself. Messages quote user-supplied commands and paths, so they are
+//! escaped to prevent log injection.
 
 /// Like `eprintln!`, but always writes one line.
 macro_rules! log_error {
@@ -8,7 +8,7 @@ macro_rules! log_error {
     };
 }
 
-/// Escapes all that is not printable ASCII.
+/// Escapes everything except printable ASCII.
 pub fn one_line(text: &str) -> String {
     let shown = |it: char| if matches!(it, ' '..='~') { it.to_string() } else { it.escape_default().to_string() };
     text.chars().map(shown).collect()

@@ -6,13 +6,13 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd
 use nix::errno::Errno;
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 
-/// The largest number of descriptors in one message.
+/// The maximum number of descriptors in one message.
 const MAX_DESCRIPTORS: usize = 4;
 
 /// Sends a message with file descriptors. The receiver gets copies of them.
 ///
 /// # Errors
-/// `EPIPE` if the other end is closed. The process gets no signal in this case.
+/// `EPIPE` if the other end is closed. No SIGPIPE is raised.
 pub fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> nix::Result<()> {
     let numbers: Vec<RawFd> = descriptors.iter().map(|descriptor| descriptor.as_raw_fd()).collect();
     let rights = [ControlMessage::ScmRights(&numbers)];
@@ -21,8 +21,8 @@ pub fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> 
     sendmsg::<()>(socket.as_fd().as_raw_fd(), &[IoSlice::new(bytes)], rights, flags, None).map(|_| ())
 }
 
-/// Receives a message into `buffer`. Returns its length, which is 0 at the end of the connection, and the received
-/// descriptors. The descriptors have the flag close-on-exec.
+/// Receives a message into `buffer`. Returns its length, which is 0 at EOF, and the received descriptors. The
+/// descriptors are close-on-exec.
 ///
 /// # Errors
 /// `EAGAIN` if there is no message yet and `flags` contains [`MsgFlags::MSG_DONTWAIT`].

@@ -1,6 +1,6 @@
-//! Saves the events and the state of a pod's supervisor, so that the agent can read them if the supervisor dies. An
-//! event says, for example, that a container has started or exited. Each event is saved before it is sent, and kept
-//! until the agent acknowledges its sequence number. The state is saved after every change.
+//! Persists the events and state of the pod supervisor (shim), so that the node agent can read them if the supervisor
+//! dies. An event says, for example, that a container has started or exited. Each event is saved before it is sent, and
+//! kept until the agent acknowledges its sequence number. The state is saved after every change.
 //!
 //! The files are not flushed to disk. If the supervisor dies, everything written is still there. If the machine fails,
 //! the pod dies anyway.
@@ -14,8 +14,8 @@ use minipod_fs::replace::replace_by_exchange;
 use minipod_podshim::protocol::{Event, EventKind, State, files, put_frame};
 use prost::Message as _;
 
-/// The largest number of unacknowledged events. At this number, the supervisor starts no more containers until the
-/// agent acknowledges some. Each run of a container causes two events: its start and its exit.
+/// The maximum number of unacknowledged events. At this limit, the supervisor starts no more containers until the agent
+/// acknowledges some. Each run of a container causes two events: its start and its exit.
 const MAX_PENDING: usize = 1024;
 
 /// When the event file is larger than this and all its events are acknowledged, the supervisor starts a new file.
@@ -78,7 +78,7 @@ impl Journal {
         self.pending.len() < MAX_PENDING
     }
 
-    /// The numbers of the newest event and of the newest acknowledged event.
+    /// The sequence numbers of the newest event and of the newest acknowledged event.
     pub fn positions(&self) -> (u64, u64) {
         (self.last, self.acknowledged)
     }
@@ -144,8 +144,8 @@ mod tests {
             assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(sandbox));
         }
 
-        // Simulate a supervisor of an old version that died after it had removed the old state file, but before it had
-        // renamed the new file.
+        // Simulate an older supervisor that died after it had removed the old state file, but before it had renamed the
+        // new file.
         std::fs::rename(dir.path().join(files::STATE), dir.path().join(files::NEW_STATE)).expect("rename");
         assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(2));
     }

@@ -1,10 +1,11 @@
 //! `minipod-podshim`: the supervisor (shim) of one pod. It starts the pod's processes, reaps them and writes their
 //! logs.
 //!
-//! The agent starts the supervisor with the pod's socket as stdin and the locked lock file as stdout (see the agent's
-//! `pod/shim/spawn.rs`). The agent can also start it without a pod and assign one later (see `spare`). The supervisor
-//! outlives the agent and exits on request. The main thread runs the loop in `supervisor`. A second thread, in `logs`,
-//! writes the containers' output. `child` holds the code that a new process runs between clone3 and exec.
+//! The node agent starts the supervisor with the pod's socket as stdin and the locked lock file as stdout (see the
+//! agent's `pod/shim/spawn.rs`). The agent can also start it without a pod and assign one later (a *spare*, see
+//! `spare.rs`). The supervisor outlives the agent and exits on request. The main thread runs the loop in `supervisor`.
+//! A second thread, in `logs`, writes the containers' output. `child` holds the code that a new process runs between
+//! clone3 and exec.
 
 #![deny(unsafe_op_in_unsafe_fn)]
 
@@ -55,7 +56,7 @@ pub struct Inherited {
 }
 
 fn main() -> ExitCode {
-    // A supervisor that has panicked must not go on. Release builds abort by themselves, debug builds unwind.
+    // A supervisor that has panicked must not continue. Release builds abort by themselves, debug builds unwind.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         report(info);
@@ -127,7 +128,7 @@ impl Inherited {
     }
 }
 
-/// Takes the socket from stdin and the lock from stdout, and replaces both with the null device.
+/// Takes the socket from stdin and the lock from stdout, and replaces both with `/dev/null`.
 fn take_inherited() -> Result<Inherited, String> {
     let socket: OwnedFd = take_descriptor(std::io::stdin().as_fd(), "take the socket")?.into();
     let lock = take_descriptor(std::io::stdout().as_fd(), "take the lock")?;
@@ -135,12 +136,12 @@ fn take_inherited() -> Result<Inherited, String> {
     Inherited::of(UnixListener::from(socket), lock)
 }
 
-/// Duplicates a standard stream. Programs that are started later do not inherit the copy.
+/// Duplicates a standard stream with close-on-exec set.
 fn take_descriptor(stream: BorrowedFd<'_>, what: &str) -> Result<File, String> {
     fcntl(stream, FcntlArg::F_DUPFD_CLOEXEC(10)).map(sys::file_of).map_err(|errno| format!("{what}: {errno}"))
 }
 
-/// Replaces stdin and stdout with the null device.
+/// Replaces stdin and stdout with `/dev/null`.
 fn release_standard_streams() -> Result<(), String> {
     let null = File::options().read(true).write(true).open("/dev/null");
     let null = null.map_err(|error| format!("open /dev/null: {error}"))?;
@@ -148,14 +149,14 @@ fn release_standard_streams() -> Result<(), String> {
     nix::unistd::dup2_stdout(&null).map_err(|errno| format!("release stdout: {errno}"))
 }
 
-/// Sets up this process: it starts its own session, leaves the agent's directory, becomes a subreaper, and hides its
-/// data in /proc from the containers.
+/// Sets up this process: it starts its own session (setsid), leaves the agent's working directory, becomes a subreaper,
+/// and hides its data in /proc from the containers.
 fn set_up_process() -> std::io::Result<()> {
     nix::unistd::setsid()?;
     nix::unistd::chdir("/")?;
 
-    // Block all signals before this process has any children. Writing to a closed pipe then returns an error and sends
-    // no signal.
+    // Block all signals before this process has any children. Writing to a closed pipe then returns an error instead of
+    // delivering SIGPIPE.
     nix::sys::signal::SigSet::all().thread_block()?;
     sys::reset_ignored_signals();
     sys::use_one_arena();
@@ -169,7 +170,7 @@ fn set_up_process() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Creates a pipe whose reading end does not block. Returns the reading end and the writing end.
+/// Creates a pipe with a non-blocking read end. Returns the read end and the write end.
 pub fn pipe() -> std::io::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC)?;
     fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;

@@ -1,5 +1,5 @@
-//! Functions that mount by file descriptor (fsopen(2), open_tree(2), move_mount(2), mount_setattr(2)). So a path is
-//! resolved only once and cannot change between two steps.
+//! Wrappers for the descriptor-based mount API (fsopen(2), open_tree(2), move_mount(2), mount_setattr(2)). With it, a
+//! path is resolved only once and cannot change between two steps.
 
 use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -23,7 +23,7 @@ pub type Tree = OwnedFd;
 /// the mounts below it.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn open_tree(dir: BorrowedFd<'_>, path: &CStr, recursive: bool) -> Result<Tree> {
     let mut flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_EMPTY_PATH.cast_unsigned();
     if recursive {
@@ -36,7 +36,7 @@ pub fn open_tree(dir: BorrowedFd<'_>, path: &CStr, recursive: bool) -> Result<Tr
 /// Attaches a mount to the open file or directory `target`.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn attach(tree: impl AsFd, target: impl AsFd) -> Result<()> {
     let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
     let from = tree.as_fd().as_raw_fd();
@@ -49,25 +49,24 @@ pub fn attach(tree: impl AsFd, target: impl AsFd) -> Result<()> {
 /// Sets flags (`MOUNT_ATTR_*`) and the propagation (such as `MS_PRIVATE`; 0 leaves it unchanged) of a mount.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn set_attributes(tree: impl AsFd, recursive: bool, set: u64, propagation: u64) -> Result<()> {
     mount_setattr(tree, recursive, &libc::mount_attr { attr_set: set, attr_clr: 0, propagation, userns_fd: 0 })
 }
 
-/// Lets processes open the device files of a mount.
+/// Lets processes open device files on a mount.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn allow_devices(tree: impl AsFd) -> Result<()> {
     let attributes = libc::mount_attr { attr_set: 0, attr_clr: libc::MOUNT_ATTR_NODEV, propagation: 0, userns_fd: 0 };
     mount_setattr(tree, false, &attributes)
 }
 
-/// Makes a mount show the owners of its files as ids of a user namespace (idmapped mount). The mount must not be
-/// attached yet.
+/// Turns a detached mount into an idmapped mount for a user namespace.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn set_idmap(tree: impl AsFd, recursive: bool, users: BorrowedFd<'_>) -> Result<()> {
     let userns_fd = u64::from(users.as_raw_fd().cast_unsigned());
     let attributes = libc::mount_attr { attr_set: libc::MOUNT_ATTR_IDMAP, attr_clr: 0, propagation: 0, userns_fd };
@@ -101,7 +100,7 @@ const FSMOUNT_CLOEXEC: libc::c_uint = 1;
 /// flags.
 ///
 /// # Errors
-/// The system's error.
+/// If a system call fails.
 pub fn new_mount(kind: &CStr, options: &[(CString, Option<CString>)], attributes: u64) -> Result<Tree> {
     // SAFETY: `kind` is a C string.
     let context = owned(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), FSOPEN_CLOEXEC) })?;
@@ -120,6 +119,6 @@ pub fn new_mount(kind: &CStr, options: &[(CString, Option<CString>)], attributes
     }
 
     config(FSCONFIG_CMD_CREATE, ptr::null(), ptr::null())?;
-    // SAFETY: the arguments are numbers.
+    // SAFETY: the arguments are plain integers.
     owned(unsafe { libc::syscall(libc::SYS_fsmount, fd, FSMOUNT_CLOEXEC, attributes) })
 }

@@ -1,6 +1,6 @@
 //! Resources that are the same for every pod, created in advance so that a pod starts faster. A *spare* creates them: a
-//! pod supervisor that has no pod yet. A *sandbox* is the set of namespaces and the `/dev/shm` that a pod's containers
-//! share.
+//! pre-started pod supervisor (shim) that has no pod yet. A *sandbox* is the set of namespaces and the `/dev/shm` that
+//! a pod's containers share.
 //!
 //! The resources exist only as file descriptors of this process and are mounted nowhere, so they disappear with it. The
 //! pod's first sandbox uses the namespaces that fit the pod, and the others are closed.
@@ -22,7 +22,7 @@ use crate::child::{rootfs, shared_memory};
 use crate::logs::Logger;
 use crate::sys::Tree;
 
-/// The number of prepared `/dev` trees, one per container. Four are enough for an init container and an app with two
+/// The number of prepared `/dev` mounts, one per container. Four are enough for an init container and an app with two
 /// sidecars.
 const DEV_TREES: usize = 4;
 /// The kinds of namespaces that all containers of a sandbox share, each with its path in /proc.
@@ -36,15 +36,14 @@ const MOUNT_NAMESPACE: &str = "/proc/self/ns/mnt";
 /// work.
 const TEMPORARY_MOUNT: &str = "/proc";
 
-/// The prepared resources. The default value has no resources, and the supervisor then makes each resource when it
-/// needs it.
+/// The prepared resources. The default value is empty, and the supervisor then creates each resource on demand.
 #[derive(Debug, Default)]
 pub struct PreparedResources {
     /// The machine's cgroup hierarchies.
     pub cgroups: Option<Cgroups>,
     /// Namespaces for the first sandbox.
     pub namespaces: Option<Namespaces>,
-    /// `/dev` trees for containers without a user namespace.
+    /// `/dev` mounts for containers without a user namespace.
     pub devs: Vec<Tree>,
     /// The thread that writes logs.
     pub logger: Option<Logger>,
@@ -60,7 +59,7 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Keeps only the namespaces of these kinds. Keeps the shared memory only if it was made with the mount options
+    /// Keeps only the namespaces of these kinds. Keeps the shared memory only if it was created with the mount options
     /// `shared_memory`.
     pub fn suitable_for(self, kinds: CloneFlags, shared_memory: &str) -> Self {
         let shared = self.shared.into_iter().filter(|(kind, _)| kinds.contains(*kind)).collect();
@@ -75,7 +74,7 @@ impl Namespaces {
 }
 
 /// Enters namespaces, runs `work` and returns to this process's own namespaces. If the return fails, the process
-/// aborts, because everything that it makes later would be in the wrong namespaces.
+/// aborts, because everything that it creates later would be in the wrong namespaces.
 ///
 /// # Errors
 /// If a namespace cannot be entered. The process is then back in its own namespaces.
@@ -98,8 +97,8 @@ pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], work: impl FnOnce() -
 }
 
 impl PreparedResources {
-    /// Prepares everything. If a part fails, the function leaves the part out. A pod that needs the part makes it at
-    /// its own start, and reports the problem then.
+    /// Prepares everything, skipping any part that fails. A pod that needs that part creates it at startup, and reports
+    /// the error then.
     ///
     /// # Errors
     /// If this process cannot return to its own namespaces. The process cannot supervise a pod then.
@@ -115,7 +114,7 @@ impl PreparedResources {
         Ok(prepared)
     }
 
-    /// Creates the resources. Afterwards this process is still in the new namespaces, also after an error.
+    /// Creates the resources. Afterwards this process is still in the new namespaces, even after an error.
     fn create_resources(&mut self) -> Result<(), String> {
         let text = |SetupError(refused): SetupError| {
             format!("{} {}: {}", refused.step, refused.object, Errno::from_raw(refused.errno))
@@ -165,8 +164,8 @@ impl OwnNamespaces {
         for (kind, namespace) in &self.shared {
             setns(namespace, *kind)?;
         }
-        // Entering a mount namespace changes the root to the namespace's top, but this process may have had a different
-        // root (chroot).
+        // Entering a mount namespace changes the root to the namespace's root, but this process may have had a
+        // different root (chroot).
         fchdir(&self.root)?;
         chroot(".")?;
         chdir("/")

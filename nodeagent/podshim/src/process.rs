@@ -1,22 +1,21 @@
-//! Identifies processes reliably. A process id alone is not enough, because the kernel may have given it to another
-//! process by the time it is used.
+//! Identifies processes reliably. A PID alone is not enough, because the kernel may have reused it in the meantime.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use nix::errno::Errno;
 
-/// A handle on a process (pidfd). It always refers to the same process, even if the kernel reuses the process id.
+/// A handle on a process (pidfd). It always refers to the same process, even if the kernel reuses the PID.
 #[derive(Debug)]
 pub struct Pidfd(OwnedFd);
 
 impl Pidfd {
-    /// Opens the process that has this id now.
+    /// Opens the process that currently has this PID.
     ///
     /// # Errors
     /// `ESRCH` if there is none.
     pub fn open(pid: u32) -> io::Result<Self> {
-        // SAFETY: pidfd_open(2) takes two numbers and accesses no memory of this process.
+        // SAFETY: pidfd_open(2) takes two integers and accesses no memory of this process.
         let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
         let fd = i32::try_from(Errno::result(fd)?).map_err(|_| Errno::EBADF)?;
         // SAFETY: the call succeeded, so `fd` is a new descriptor that nothing else owns.
@@ -48,8 +47,8 @@ impl AsFd for Pidfd {
     }
 }
 
-/// The start time of a process, in clock ticks since boot. Together with the process id and [`boot_id`] it identifies
-/// the process. `None` if there is no such process.
+/// The start time of a process, in clock ticks since boot. Together with the PID and [`boot_id`] it identifies the
+/// process. `None` if there is no such process.
 #[must_use]
 pub fn start_ticks(pid: u32) -> Option<u64> {
     ProcessInfo::of(pid).map(|process| process.start_ticks)
@@ -62,14 +61,14 @@ pub struct ProcessInfo {
     pub pid: u32,
     /// Its parent's process id.
     pub parent: u32,
-    /// The id of its session, which is the process id of the session's first process.
+    /// Its session ID (setsid(2)), which is the PID of the session leader.
     pub session: u32,
     /// Its start time, see [`start_ticks`].
     pub start_ticks: u64,
 }
 
 impl ProcessInfo {
-    /// Reads the data of a process. `None` if there is no such process.
+    /// Reads a process's entry in /proc. `None` if there is no such process.
     #[must_use]
     pub fn of(pid: u32) -> Option<Self> {
         Self::read(pid, &std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)

@@ -1,7 +1,7 @@
-//! Starts the binary of a pod's supervisor (the parent of the pod's containers) so that no container can modify it.
+//! Starts the pod supervisor binary (the shim, parent of the pod's containers) so that no container can modify it.
 //!
 //! A container can execute `/proc/self/exe` of the supervisor and then reach the binary's file through that process
-//! (CVE-2019-5736). So the agent starts the supervisor from a separate read-only mount that is attached to no
+//! (CVE-2019-5736). So the node agent starts the supervisor from a separate read-only mount that is attached to no
 //! directory.
 
 use std::ffi::CString;
@@ -26,7 +26,7 @@ impl Program {
     /// refers to the original file.
     ///
     /// # Errors
-    /// If the kernel cannot make such a mount. Linux 5.12 or later is needed.
+    /// If the kernel cannot create such a mount. Linux 5.12 or later is needed.
     pub fn sealed(path: &Path) -> Result<Self, Errno> {
         let name = CString::new(path.as_os_str().as_bytes()).map_err(|_| Errno::EINVAL)?;
         let mount = open_tree(AT_FDCWD, &name, false)?;

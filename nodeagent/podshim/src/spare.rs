@@ -1,5 +1,5 @@
-//! A *supervisor* is the process that runs the containers of one pod. A *spare* is a supervisor that the agent starts
-//! before there is a pod, so that the next pod need not wait for the process to start.
+//! A *supervisor* is the process that runs the containers of one pod. A *spare* is a supervisor that the node agent
+//! starts before there is a pod, so that the next pod need not wait for the process to start.
 //!
 //! The spare's stdin is a socket to the agent. The agent sends the command line and the file descriptors of a pod
 //! through this socket, and from then on the spare is that pod's supervisor. If the agent dies before it has sent a
@@ -16,7 +16,7 @@ use nix::sys::socket::MsgFlags;
 
 use crate::{Args, Inherited, parse, release_standard_streams, take_descriptor};
 
-/// Whether the command line asks for a spare. The other arguments must be blank: they only reserve memory for a pod's
+/// Whether the command line selects spare mode. The other arguments must be blank: they only reserve memory for a pod's
 /// command line, see [`set_command_line`].
 pub fn is_spare(words: &[String]) -> bool {
     words.first().is_some_and(|word| word == SPARE) && words.iter().skip(1).all(|word| word.trim().is_empty())
@@ -24,13 +24,13 @@ pub fn is_spare(words: &[String]) -> bool {
 
 /// Waits for a pod. Returns `None` if the agent has exited. `network` is a network namespace that the spare has
 /// prepared. The agent gets it at once, so that it can set up the pod's network in parallel with the rest of the pod's
-/// start. Pods with the node's network or with a user namespace do not use it.
+/// start. Pods with `hostNetwork` or with a user namespace do not use it.
 ///
 /// # Errors
 /// If stdin is not a socket, or the received message does not describe a pod.
 pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inherited)>, String> {
     if let Err(error) = set_command_line(&[SPARE.to_owned()]) {
-        // The error only makes the blank arguments visible in the list of processes.
+        // A failure only leaves the blank arguments visible in `ps`.
         log_error!("hide the place of a pod's command line: {error}");
     }
 
@@ -48,7 +48,7 @@ pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inh
     nix::unistd::dup2_stderr(&error_file).map_err(|errno| format!("take stderr: {errno}"))?;
     let args = parse(words.iter().cloned())?;
     if let Err(error) = set_command_line(&words) {
-        // The error only leaves the wrong command line in the list of processes.
+        // A failure only leaves the wrong command line in `ps`.
         log_error!("show the pod in the list of processes: {error}");
     }
 
@@ -64,7 +64,7 @@ fn receive(socket: &OwnedFd) -> nix::Result<Option<Assignment>> {
 }
 
 /// Overwrites this process's arguments with `words`, for example so that `ps` shows which pod the supervisor belongs
-/// to. If the new command line is longer than the original, its end is cut off.
+/// to. If the new command line is longer than the original, it is truncated.
 pub fn set_command_line(words: &[String]) -> std::io::Result<()> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let malformed =

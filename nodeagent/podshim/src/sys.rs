@@ -1,5 +1,5 @@
-//! System calls that the crate nix does not offer, or that a process must not use through nix after clone3. For
-//! example, glibc's `setresuid` asks all threads of the process to change too. A process from clone3 has only one
+//! System calls that the nix crate does not offer, or that a process must not use through nix after clone3. For
+//! example, glibc's `setresuid` applies the change to every thread of the process. A process from clone3 has only one
 //! thread, but glibc does not know this.
 //!
 //! The caller is a pod's *supervisor*, the process that runs the pod's containers, or one of its children before exec.
@@ -67,19 +67,19 @@ pub fn file_of(fd: libc::c_int) -> std::fs::File {
 /// Limits malloc to one arena, to save memory in every supervisor. The log thread allocates only at its start and needs
 /// no arena of its own.
 pub fn use_one_arena() {
-    // SAFETY: the arguments are numbers, and there is no second thread yet.
+    // SAFETY: the arguments are plain integers, and there is no second thread yet.
     unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
 }
 
 unsafe extern "C" {
-    /// The address of the program's first byte in memory. The linker defines this symbol.
+    /// The address of the executable's first byte in memory. The linker defines this symbol.
     static __executable_start: u8;
-    /// The address after the program's code. The linker defines this symbol.
+    /// The end address of the text segment. The linker defines this symbol.
     static etext: u8;
 }
 
 /// Releases the whole pages between two addresses. The kernel rounds a length up to whole pages, so a wrong page size
-/// would erase memory behind `to`. ARM machines have pages of 4, 16 or 64 KiB.
+/// would erase memory beyond `to`. ARM machines have pages of 4, 16 or 64 KiB.
 fn release_pages(from: usize, to: usize) {
     let Ok(Some(page_bytes)) = sysconf(SysconfVar::PAGE_SIZE) else { return };
     let Ok(page_bytes) = usize::try_from(page_bytes) else { return };
@@ -94,7 +94,7 @@ fn release_pages(from: usize, to: usize) {
 /// Releases memory that an idle supervisor does not need: freed memory, and the mapped pages of its code. The code
 /// stays in the page cache, which all supervisors share.
 pub fn release_memory() {
-    // SAFETY: malloc_trim takes a number and may be called at any time.
+    // SAFETY: malloc_trim takes an integer and may be called at any time.
     unsafe { libc::malloc_trim(0) };
     // These are private mappings of constants and code, which are never written. If a page is used again, the kernel
     // reads it from the same file. This also applies to the code that is running here.
@@ -125,7 +125,7 @@ pub fn close_in_child(fd: &impl AsFd) {
 
 /// Exits this process without running any cleanup code of the parent.
 pub fn exit_now(code: i32) -> ! {
-    // SAFETY: _exit(2) takes a number and does not return.
+    // SAFETY: _exit(2) takes an integer and does not return.
     unsafe { libc::_exit(code) }
 }
 
@@ -162,7 +162,7 @@ fn exit_status(status: i32) -> (i32, i32) {
 /// Kills a process group in this process's PID namespace.
 pub fn kill_group_of(leader: u32) {
     if let Ok(leader) = i32::try_from(leader) {
-        // SAFETY: the arguments are numbers. An error means that the group is empty.
+        // SAFETY: the arguments are plain integers. An error means that the group is empty.
         unsafe { libc::kill(-leader, libc::SIGKILL) };
     }
 }
@@ -170,7 +170,7 @@ pub fn kill_group_of(leader: u32) {
 /// Closes all descriptors. The values that own them in this process, such as an `OwnedFd`, must never be dropped
 /// afterwards.
 pub fn close_all() -> Result<()> {
-    // SAFETY: the arguments are numbers.
+    // SAFETY: the arguments are plain integers.
     Errno::result(unsafe { libc::syscall(libc::SYS_close_range, 0, u32::MAX, 0) })?;
     Ok(())
 }
@@ -202,8 +202,8 @@ fn pointers(texts: &[CString]) -> Vec<*const libc::c_char> {
 /// handlers, but ignored signals stay ignored.
 pub fn reset_ignored_signals() {
     for signal in 1..=64 {
-        // SAFETY: SIG_DFL runs no code of this program. The kernel and glibc refuse some signals, such as KILL and
-        // STOP, which is no problem.
+        // SAFETY: SIG_DFL runs no handler. The kernel and glibc reject some signals, such as KILL and STOP, which is
+        // harmless.
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             let result = libc::sigaction(signal, ptr::null(), &raw mut action);
@@ -225,10 +225,10 @@ pub fn unblock_signals() {
     }
 }
 
-/// Calls prctl with numbers.
+/// Calls prctl with integer arguments.
 fn prctl(option: libc::c_int, second: libc::c_ulong, third: libc::c_ulong) -> Result<()> {
     let zero: libc::c_ulong = 0;
-    // SAFETY: all options that this module uses take only numbers.
+    // SAFETY: all options that this module uses take only integers.
     Errno::result(unsafe { libc::prctl(option, second, third, zero, zero) })?;
     Ok(())
 }
@@ -327,13 +327,13 @@ pub fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> Res
     Ok(())
 }
 
-/// Sets the additional groups, the group and the user of this process, which must have only one thread.
+/// Sets the supplementary groups, the group and the user of this process, which must have only one thread.
 pub fn set_user(uid: u32, gid: u32, groups: &[u32]) -> Result<()> {
     // SAFETY: the kernel reads `groups.len()` 32-bit numbers from the slice.
     Errno::result(unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) })?;
-    // SAFETY: the arguments are numbers.
+    // SAFETY: the arguments are plain integers.
     Errno::result(unsafe { libc::syscall(libc::SYS_setresgid, gid, gid, gid) })?;
-    // SAFETY: the arguments are numbers.
+    // SAFETY: the arguments are plain integers.
     Errno::result(unsafe { libc::syscall(libc::SYS_setresuid, uid, uid, uid) })?;
     Ok(())
 }
@@ -381,7 +381,7 @@ pub fn load_seccomp(filter: &[u8]) -> Result<()> {
 
 /// Sets close-on-exec for every descriptor from `first` on.
 pub fn close_from_on_exec(first: u32) -> Result<()> {
-    // SAFETY: the arguments are numbers.
+    // SAFETY: the arguments are plain integers.
     Errno::result(unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) })?;
     Ok(())
 }
@@ -401,7 +401,7 @@ pub fn prlimit(resource: u32, new: Option<(u64, u64)>) -> Result<(u64, u64)> {
 /// The terminal does not become the controlling terminal.
 pub fn open_terminal_peer(master: BorrowedFd<'_>) -> Result<OwnedFd> {
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
-    // SAFETY: the argument is a number. The result is a new descriptor or an error.
+    // SAFETY: the argument is a plain integer. The result is a new descriptor or an error.
     let fd = Errno::result(unsafe { libc::ioctl(master.as_raw_fd(), libc::TIOCGPTPEER, flags) })?;
     // SAFETY: the kernel has just created this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
@@ -415,7 +415,7 @@ pub fn unlock_terminal(master: BorrowedFd<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Sets the size of a terminal. If it changes, the foreground processes get the signal SIGWINCH.
+/// Sets the size of a terminal. If it changes, the foreground processes get SIGWINCH.
 pub fn set_terminal_size(terminal: BorrowedFd<'_>, rows: u16, columns: u16) -> Result<()> {
     let size = libc::winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the kernel reads one winsize.
@@ -425,7 +425,7 @@ pub fn set_terminal_size(terminal: BorrowedFd<'_>, rows: u16, columns: u16) -> R
 
 /// Makes the terminal at stdin the controlling terminal of this session.
 pub fn set_controlling_terminal() -> Result<()> {
-    // SAFETY: the arguments are numbers.
+    // SAFETY: the arguments are plain integers.
     Errno::result(unsafe { libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0) })?;
     Ok(())
 }
@@ -440,7 +440,7 @@ pub fn unread_bytes(pipe: BorrowedFd<'_>) -> Result<u32> {
 
 /// Tries to set the size of a pipe.
 pub fn set_pipe_size(pipe: BorrowedFd<'_>, bytes: libc::c_int) {
-    // SAFETY: the arguments are numbers. If the kernel refuses, the size does not change.
+    // SAFETY: the arguments are plain integers. If the kernel refuses, the size does not change.
     unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) };
 }
 

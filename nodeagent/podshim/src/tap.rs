@@ -1,8 +1,8 @@
 //! Copies a container's output to attached users. Each user has a pipe per stream, a *tap*. This code runs on the log
-//! thread, which must not allocate memory (`logs/mod.rs` says why).
+//! thread of the pod supervisor (shim), which must not allocate memory (`logs/mod.rs` says why).
 //!
-//! A tap can exist from the container's start, before anybody has attached. Such a tap keeps the output for the *first
-//! client*, who would otherwise miss the first lines.
+//! A tap can exist from the container's start, before anybody has attached. Such a tap buffers the output for the
+//! *first client*, who would otherwise miss the first lines.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -14,7 +14,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use crate::supervisor::now_ms;
 use crate::sys;
 
-/// The writing end of an attached user's pipe. It does not block.
+/// The non-blocking write end of an attached user's pipe.
 #[derive(Debug)]
 pub struct Tap {
     pipe: File,
@@ -29,26 +29,26 @@ impl Tap {
     }
 }
 
-/// Whether a container's output is kept for its first client. The main thread and the log thread share this value.
+/// Whether a container's output is buffered for its first client. The main thread and the log thread share this value.
 #[derive(Debug, Default)]
 pub struct FirstClient(AtomicU8);
 
 impl FirstClient {
-    /// The client has attached, or no output is kept.
+    /// The client has attached, or no output is buffered.
     const INACTIVE: u8 = 0;
-    /// Output is kept until the pipe is full.
+    /// Output is buffered until the pipe is full.
     const BUFFERING: u8 = 1;
-    /// As [`Self::BUFFERING`], but the container waits when the pipe is full.
+    /// As [`Self::BUFFERING`], but the container blocks when the pipe is full.
     const BLOCKING: u8 = 2;
     /// The pipe was full, and output was lost.
     const OVERFLOWED: u8 = 3;
 
-    /// Starts to keep output. With `blocks_when_full`, the container waits when the pipe is full.
+    /// Starts buffering output. With `blocks_when_full`, the container blocks when the pipe is full.
     pub fn start_keeping(&self, blocks_when_full: bool) {
         self.0.store(if blocks_when_full { Self::BLOCKING } else { Self::BUFFERING }, Ordering::Relaxed);
     }
 
-    /// Stops keeping output. Returns whether all output since the container's start is in the pipe.
+    /// Stops buffering output. Returns whether all output since the container's start is in the pipe.
     pub fn stop_keeping(&self) -> bool {
         matches!(self.0.swap(Self::INACTIVE, Ordering::Relaxed), Self::BUFFERING | Self::BLOCKING)
     }
@@ -65,7 +65,7 @@ impl FirstClient {
 }
 
 /// Sends the bytes to all attached users, and removes those who have disconnected. Waits for slow users, at most
-/// `timeout_ms` for all together. In the state [`FirstClient::BLOCKING`] the wait has no limit.
+/// `timeout_ms` in total. In the state [`FirstClient::BLOCKING`] the wait has no limit.
 pub fn copy_to_all(taps: &mut [Option<Tap>], bytes: &[u8], timeout_ms: u64, first_client: &FirstClient) {
     let mut deadline_ms = None;
     for slot in taps {

@@ -1,5 +1,6 @@
-//! Creates terminals in a container's own devpts. The container may have manipulated its /dev, so the code checks what
-//! it opens.
+//! Creates terminals in a container's own devpts. The container may have tampered with its /dev, so the code checks
+//! what it opens. `or_node_error` and `or_container_error` record whether the node or the container is to blame for a
+//! failure.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -22,8 +23,8 @@ const DEVPTS_MAGIC: i64 = 0x1cd1;
 const PTMX_MAJOR: u64 = 5;
 const PTMX_MINOR: u64 = 2;
 
-/// Creates a terminal in the container of the process `pid`. Returns its master side, which does not block, and the
-/// slave side, which belongs to `owner`.
+/// Creates a terminal in the container of the process `pid`. Returns its non-blocking master side and the slave side,
+/// which belongs to `owner`.
 ///
 /// The path is resolved within the container's root. The result must be the `ptmx` device of a devpts file system,
 /// because the container may have replaced it.
@@ -67,15 +68,15 @@ fn check_multiplexer(file: &OwnedFd) -> SetupResult<()> {
 /// Sends a terminal to the process at the other end of the socket.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn send(to: &UnixStream, terminal: &OwnedFd) -> std::io::Result<()> {
     Ok(fd_passing::send(to, b"t", &[terminal.as_fd()])?)
 }
 
-/// Receives a terminal that was already sent. Does not wait.
+/// Receives a terminal that was already sent. Does not block.
 ///
 /// # Errors
-/// The system's error, or `InvalidData` if there is no terminal.
+/// The OS error, or `InvalidData` if there is no terminal.
 pub fn receive(from: &UnixStream) -> std::io::Result<OwnedFd> {
     let (_, descriptors) = fd_passing::receive(from, &mut [0], MsgFlags::MSG_DONTWAIT)?;
     descriptors.into_iter().next().ok_or_else(|| std::io::ErrorKind::InvalidData.into())
@@ -84,7 +85,7 @@ pub fn receive(from: &UnixStream) -> std::io::Result<OwnedFd> {
 /// Sets the size of a terminal. 0 rows or columns mean that the size is unknown.
 ///
 /// # Errors
-/// The system's error.
+/// If the system call fails.
 pub fn resize(terminal: BorrowedFd<'_>, window: Window) -> nix::Result<()> {
     let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
     sys::set_terminal_size(terminal, number(window.rows), number(window.columns))

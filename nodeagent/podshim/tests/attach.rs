@@ -1,4 +1,4 @@
-//! Tests of the pod supervisor's attach, with real containers.
+//! Tests attach in the pod supervisor (shim), with real containers. `pod.agent` plays the node agent.
 
 use std::time::Duration;
 
@@ -245,7 +245,7 @@ fn a_client_that_disconnects_with_pending_input_leaks_nothing() {
     std::thread::sleep(Duration::from_millis(100));
     drop(user);
 
-    // The container now reads its input, so the pipe is writable, but the user has disconnected.
+    // The container starts reading its input, so the pipe is writable, but the user has disconnected.
     assert_eq!(pod.exec("a", &["touch", "/go"], false).expect("runs").finish().2, 0);
     until("the first line", || pod.output("a", 0), |output| output == "got one\n");
     assert!(!pod.spins(), "the supervisor spins");
@@ -282,7 +282,7 @@ fn the_process_outlives_its_clients_and_they_are_notified_of_its_exit() {
     assert!(pod.attach("a", false, None).is_err(), "there is an end to how many");
 
     let pid = users[0].pid;
-    // This container takes no input. The supervisor must discard what is sent.
+    // This container has no stdin. The supervisor must discard what is sent.
     users[0].input(Input::Stdin(vec![b'x'; 60_000]));
     users[0].input(Input::Signal(libc::SIGKILL));
     drop(users.pop());

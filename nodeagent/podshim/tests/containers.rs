@@ -1,5 +1,5 @@
-//! Tests of the pod supervisor on the real kernel: how containers start and exit, what they see of the system, and
-//! their privileges.
+//! Tests of the pod supervisor (shim) on the real kernel: how containers start and exit, what they see of the system,
+//! and their privileges. `pod.agent` plays the node agent. A *run* is one execution of a container.
 
 use std::fs;
 use std::process::Command;
@@ -182,7 +182,7 @@ fn a_start_that_fails_names_its_step() {
     let (errno, detail) = refused_of("#!/bin/sh\n", 0o755, &format!("BOARD={}", "x".repeat(3 << 20)));
     assert!(errno == libc::E2BIG && detail.contains("variable BOARD has 3145728 bytes"), "{errno} {detail}");
 
-    // None of these failed starts counts as a run, so the same number can be used again.
+    // None of these failed starts counts as a run, so the same attempt number can be used again.
     let (ended, output) = pod.run("a", "echo fine");
     assert_eq!((ended.exit_code, output.as_str()), (0, "fine\n"));
     pod.stop();
@@ -220,8 +220,7 @@ fn signals_and_grace() {
     assert_eq!((ended.exit_code, ended.signal), (5, 0));
     assert_eq!(pod.output("polite", 0), "ready\ngot it\n");
 
-    // The first process of a PID namespace ignores a signal without a handler. A later request can only shorten the
-    // grace period.
+    // PID 1 in a PID namespace ignores a signal without a handler. A later request can only shorten the grace period.
     pod.start(pod.spec("deaf", "sleep 1000"));
     pod.kill("deaf", 0, libc::SIGTERM, 60_000);
     pod.kill("deaf", 0, libc::SIGTERM, 100);
@@ -231,7 +230,7 @@ fn signals_and_grace() {
     let took_ms = ended.finished_wall_ms - ended.started_wall_ms;
     assert!((100..10_000).contains(&took_ms), "killed after {took_ms} ms");
 
-    // A new agent repeats its request. The signal handler must still run only once.
+    // A restarted agent repeats its request. The signal handler must still run only once.
     let script = "trap 'echo got it' TERM; echo ready; until [ -e /done ]; do sleep 0.05; done";
     pod.start(pod.spec("asked-again", script));
     until("the trap", || pod.output("asked-again", 0), |output| output.contains("ready"));
@@ -324,7 +323,7 @@ fn a_seccomp_filter_needs_to_allow_only_the_syscalls_of_the_command() {
     let call = u32::try_from(libc::SYS_close_range).expect("a number");
     let refuse = libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
 
-    // The steps: load the number of the system call; if it is not `call`, skip the next step; refuse; allow.
+    // The filter: load the syscall number; if it is not `call`, skip the next instruction; deny; allow.
     let filter = [step(0x20, 0, 0), step(0x15, 1, call), step(6, 0, refuse), step(6, 0, libc::SECCOMP_RET_ALLOW)];
     for (name, no_new_privs) in [("a", true), ("b", false)] {
         let spec = pod.spec(name, "echo runs");
@@ -378,7 +377,7 @@ fn kernel_paths_are_masked_and_devices_are_minimal() {
     pod.stop();
 }
 
-/// All containers of a sandbox share the same memory, and no other process has it among its mounts.
+/// All containers of a sandbox share the same `/dev/shm`, and no other process has it among its mounts.
 #[test]
 fn memory_is_shared_within_the_sandbox() {
     let mounts = |of: &str| fs::read_to_string(format!("/proc/{of}/mountinfo")).expect("mounts");
@@ -395,7 +394,7 @@ fn memory_is_shared_within_the_sandbox() {
     let device = of_pause.split(' ').nth(2).expect("a device");
     assert!(mounts("self").lines().all(|line| line.split(' ').nth(2) != Some(device)), "the node has {of_pause}");
 
-    // The next sandbox must start with empty memory.
+    // The next sandbox must start with an empty `/dev/shm`.
     Command::new("kill").args(["-9", &pause.to_string()]).status().expect("kill");
     while !matches!(pod.agent.event().kind, Some(EventKind::SandboxEnded(_))) {}
     pod.create_sandbox(SandboxSpec { attempt: 2, hostname: "again".into(), ..SandboxSpec::default() });
@@ -469,8 +468,8 @@ fn a_sub_path_exposes_only_that_part_of_the_volume() {
     symlink("../..", volume.join("above")).expect("link");
     let part = |sub_path: &str| Mount { sub_path: sub_path.into(), ..bind(&volume, "/data") };
 
-    // Missing directories get the volume's mode, a file is mounted as a file, and links may point to other places in
-    // the volume.
+    // Missing directories get the volume's mode, a file is mounted as a file, and links may point elsewhere in the
+    // volume.
     let mut made = pod.spec("made", "echo x > /data/x; stat -c %a /data");
     made.mounts.push(part("new/deep"));
     assert_eq!(pod.run_spec(made).1, "777\n");
@@ -482,7 +481,7 @@ fn a_sub_path_exposes_only_that_part_of_the_volume() {
     inside.mounts.push(part("inside"));
     assert_eq!(pod.run_spec(inside).1, "part\n");
 
-    // Links may not lead out of the volume.
+    // Symlinks must not escape the volume.
     for (at, sub_path) in ["outside", "outside/ssl", "above/x", "outside/made/here"].into_iter().enumerate() {
         let mut spec = pod.spec(&format!("out-{at}"), "ls /data");
         spec.mounts.push(part(sub_path));
@@ -576,7 +575,7 @@ fn mounts_below_a_volume() {
         assert_eq!(pod.run_spec(spec).1, expected, "{name}");
     }
 
-    // Only the container that asks for it may see mounts that the node makes later.
+    // Only the container with mount propagation may see mounts that the host creates later.
     let script = "echo ready; until [ -e /data/go ]; do sleep 0.02; done; [ -e /data/later/mark ] && echo seen; true";
     for (name, propagation) in [("apart", Propagation::None), ("follows", Propagation::HostToContainer)] {
         let mut spec = pod.spec(name, script);
@@ -627,7 +626,7 @@ fn no_descriptor_of_the_supervisor_leaks() {
     pod.stop();
 }
 
-/// The first process of a PID namespace ignores a signal without a handler, so this test uses a shared namespace.
+/// PID 1 in a PID namespace ignores a signal without a handler, so this test uses a shared namespace.
 #[test]
 fn a_real_time_signal_ends_a_container() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
@@ -701,7 +700,7 @@ fn sysctls_apply_to_the_sandbox() {
 #[test]
 fn output_that_continues_after_exit_is_drained() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
-    // Another container writes to the first one's stdout, for longer than the supervisor waits for an idle output.
+    // Another container writes to the first one's stdout, for longer than the supervisor's idle timeout for output.
     pod.start(pod.spec("first", "echo $$; until [ -e /go ]; do sleep 0.02; done; exit 7"));
     let pid = until("its pid", || pod.output("first", 0), |output| output.ends_with('\n'));
     let script = format!(
@@ -719,7 +718,7 @@ fn output_that_continues_after_exit_is_drained() {
     pod.stop();
 }
 
-/// Users try `cat /proc/1/fd/1` to see a program's output. Each chunk of output then goes to only one of the two
+/// Users try `cat /proc/1/fd/1` to see a container's output. Each chunk of output then goes to only one of the two
 /// readers.
 #[test]
 fn reading_stdout_inside_a_container_blocks_no_other_log() {
@@ -750,8 +749,8 @@ fn an_exit_is_saved_even_if_the_supervisor_dies_before_reporting_it() {
     assert!(!saved_events(pod.dir.path()).iter().any(|event| matches!(event.kind, Some(EventKind::Ended(_)))));
 }
 
-/// Runs a container whose last line is `last_line`, and waits until its log has that line. A slow machine may take any
-/// time as long as the log grows.
+/// Runs a container whose last line is `last_line`, and waits until its log has that line. To allow for slow machines,
+/// there is no timeout as long as the log grows.
 fn run_until_logged(pod: &mut Pod, spec: ContainerSpec, last_line: &str) {
     /// The supervisor reports an exit before the log is complete only if the log thread has stalled for this long.
     const STALL: Duration = Duration::from_secs(2);

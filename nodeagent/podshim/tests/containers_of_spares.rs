@@ -1,4 +1,5 @@
-//! Runs the tests of `containers.rs` again with pre-started (spare) supervisors, which use prepared resources.
+//! Runs the tests of `containers.rs` again with *spares*: pod supervisors (shims) that are started ahead of their pod
+//! and pre-create its namespaces and `/dev`.
 
 mod containers;
 mod support;

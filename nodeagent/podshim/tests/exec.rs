@@ -1,4 +1,4 @@
-//! Tests of the pod supervisor's exec, with real containers.
+//! Tests exec in the pod supervisor (shim), with real containers. `pod.agent` plays the node agent.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn exec_runs_inside_the_container_with_its_privileges() {
     let (out, _, _) = pod.exec("a", &["sh", "-c", script], false).expect("runs").finish();
     assert_eq!(String::from_utf8_lossy(&out), "/home\n1000\n1000 5\n0000000000000000\n1\n4\n");
 
-    // The command must be in the container's cgroups, so that its memory and processes count for the container.
+    // The command must be in the container's cgroups, so that its memory and processes are charged to the container.
     let cgroup = |pid: &str| {
         let command = ["cat".to_owned(), format!("/proc/{pid}/cgroup")];
         let words: Vec<&str> = command.iter().map(String::as_str).collect();
@@ -65,7 +65,7 @@ fn exec_reports_a_container_at_its_pid_limit() {
     pod.start(spec);
     until("its processes", || pod.output("a", 0), |output| output == "full\n");
     match pod.exec("a", &["true"], false) {
-        // Cgroup version 1 allows existing processes to join the cgroup beyond its limit.
+        // Cgroup v1 allows existing processes to join the cgroup beyond its limit.
         Ok(mut process) => assert_eq!(process.finish().2, 0),
         Err(refused) => assert!(refused.detail.contains("as many processes"), "{refused:?}"),
     }
@@ -73,8 +73,8 @@ fn exec_reports_a_container_at_its_pid_limit() {
     pod.stop();
 }
 
-/// The container's cgroup enables controllers for its children, and then accepts no processes itself. With cgroup
-/// version 2, containers with systemd, k3s or Docker do this.
+/// The container's cgroup enables controllers for its children, and then accepts no processes itself. With cgroup v2,
+/// containers with systemd, k3s or Docker do this.
 #[test]
 fn exec_works_when_a_container_moved_its_processes_to_a_child_cgroup() {
     let mut pod = Pod::new();
@@ -182,7 +182,7 @@ fn child_processes_terminate_with_the_exec_process() {
         let process = if is_probe { pod.probe("a", script) } else { pod.exec("a", &["sh", "-c", script], false) };
         let process = process.expect("runs");
 
-        // The shell counts too, and so does the additional parent process of a probe.
+        // The shell counts too, and so does the subreaper that runs as a probe's parent.
         until("all of it", others, |others| *others == 5 + usize::from(is_probe));
         if is_probe {
             let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", process.pid)).expect("command line");
@@ -246,7 +246,7 @@ fn a_slow_reader_gets_what_was_written_before_the_end() {
     // All buffers together can hold this amount, so the command exits before the client reads anything.
     let mut process = pod.exec("a", &["sh", "-c", "head -c 400000 /dev/zero; exit 3"], false).expect("runs");
     let pid = process.pid;
-    // Wait longer than the supervisor waits for an idle output.
+    // Wait longer than the supervisor's idle timeout for output.
     std::thread::sleep(Duration::from_millis(1_500));
     let (out, _, code) = process.finish();
     assert_eq!((out.len(), code), (400_000, 3));
@@ -299,7 +299,8 @@ fn an_exec_terminal_belongs_to_the_container_and_has_the_requested_size() {
     assert!(begin.contains("/dev/pts/0\r\n33 44\r\nxterm\r\n"), "{begin:?}");
 
     process.input(Input::Resize(Window { rows: 50, columns: 132 }));
-    // The signal interrupts the shell's `read`. If `read` started just before the signal, the empty line ends it.
+    // The signal interrupts the shell's `read`. If `read` started just before the signal, the empty line makes it
+    // return.
     process.input(Input::Stdin(b"\n".to_vec()));
     process.read_until("50 132\r\n");
     process.input(Input::Stdin(b"one\n".to_vec()));

@@ -1,5 +1,5 @@
-//! Lifecycle tests of the pod supervisor (shim): the agent disconnects and reconnects, and each kind of process
-//! crashes.
+//! Lifecycle tests of the pod supervisor (shim): the node agent disconnects and reconnects, and each kind of process
+//! crashes. A pod's *deadline* is the time at which the supervisor fences it, unless the agent renews the deadline.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -99,7 +99,7 @@ fn a_frozen_pod_ends_at_its_deadline_without_an_agent() {
     assert_eq!((ended.exit_code, ended.by_deadline), (7, true));
     pod.stop();
     for dir in of_version_1.ancestors().take(2) {
-        // Version 2 has no such directory.
+        // Cgroup v2 has no such directory.
         let _ = fs::remove_dir(dir);
     }
 }
@@ -161,7 +161,7 @@ fn the_sandbox_ends_with_its_infra_container_and_is_made_anew() {
     let mut pod = Pod::new();
     let started = pod.start(pod.spec("a", "sleep 1000"));
     let netns = |pid: u32| std::path::PathBuf::from(format!("/proc/{pid}/ns/net"));
-    // Keep the namespace open, so that the kernel does not reuse its number.
+    // Keep the namespace open, so that the kernel does not reuse its inode number.
     let _open_netns = std::fs::File::open(netns(started.pid)).expect("netns");
     let before = std::fs::read_link(netns(started.pid)).expect("netns");
     let pause = minipod_podshim::process::Pidfd::open(pod.agent.state().pause_pid).expect("pidfd");

@@ -1,6 +1,6 @@
 //! Integration tests of the pod supervisor (shim). They are modules of one test binary, because linking is slow.
 
-// Helpers.
+// The test harness.
 mod support;
 
 // Tests.

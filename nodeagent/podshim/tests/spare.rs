@@ -89,7 +89,7 @@ fn a_prestarted_supervisor_that_dies_releases_its_unread_assignment() {
     );
 }
 
-/// The first sandbox must use the prepared network namespace, unless its spec asks for another one.
+/// The first sandbox must use the prepared network namespace, unless its spec requires another one.
 #[test]
 fn the_first_sandbox_uses_the_prepared_network_namespace() {
     let same = |spec: SandboxSpec| {
@@ -119,7 +119,7 @@ fn the_first_sandbox_uses_the_prepared_network_namespace() {
     assert_eq!(same(SandboxSpec { users, ..SandboxSpec::default() }), (false, false));
 }
 
-/// After a failed sandbox, the prepared resources are gone. The supervisor must then make everything itself.
+/// After a failed sandbox, the prepared resources are gone. The supervisor must then create everything itself.
 #[test]
 fn a_supervisor_can_create_a_sandbox_after_a_failed_attempt() {
     let mut pod = Pod::of_spare();

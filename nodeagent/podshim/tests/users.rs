@@ -17,7 +17,7 @@ fn own_users() -> SandboxSpec {
     SandboxSpec { users: Some(RANGE), ..SandboxSpec::default() }
 }
 
-/// The owner of a file, converted to the pod's ids. `None` for an id that the pod does not have.
+/// The owner of a file, converted to the pod's ids. `None` for an unmapped id.
 fn owner(path: &Path) -> (Option<u32>, Option<u32>) {
     let meta = path.symlink_metadata().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     (RANGE.inside(meta.uid()), RANGE.inside(meta.gid()))
@@ -40,7 +40,7 @@ fn container_root_maps_to_an_unprivileged_host_user() {
     let output = until("its words", || pod.output("a", 0), |output| output.ends_with("again\n"));
     let map = format!(" 0 {} {}", RANGE.first, RANGE.count);
 
-    // Only the device file belongs to a user of the node.
+    // Only the device file belongs to a host user.
     assert_eq!(output, format!("0\n{map}\n{map}\n5 6\n0 0 0 65534 \nagain\n"));
     let first = u64::from(RANGE.first);
     let pause = pod.agent.state().pause_pid;
@@ -160,7 +160,7 @@ fn volumes_show_the_ids_of_the_pods_user_namespace() {
     let disk = location("disk");
     let memory = location("memory");
 
-    // On disk, the file belongs to id 1000. The memory volume already belongs to the node's ids of the pod.
+    // On disk, the file belongs to id 1000. The memory volume already belongs to host ids in the pod's range.
     fs::write(disk.join("old"), "x").expect("write");
     std::os::unix::fs::chown(disk.join("old"), Some(1000), Some(1000)).expect("chown");
     std::os::unix::fs::chown(&memory, Some(RANGE.first), Some(RANGE.first + 7)).expect("chown");
@@ -199,7 +199,7 @@ fn volumes_show_the_ids_of_the_pods_user_namespace() {
     parts(&mut other);
     assert_eq!(pod.run_spec(other).1, "0:0 1000:1000 ");
 
-    // If a file system does not support idmapped mounts, the start must fail, and the error must name file systems that
+    // If a file system does not support idmapped mounts, the start must fail, and the error must list file systems that
     // do.
     let mut refused = pod.spec("c", "true");
     refused.mounts.push(bind(Path::new("/proc/self"), "/p", true));
@@ -216,7 +216,7 @@ fn one_pid_namespace_and_a_second_sandbox() {
     assert!(output.ends_with("pause\n0\nmine\n"), "{output}");
     pod.stop();
 
-    // The next sandbox has other user ids, and nothing of the previous one may remain.
+    // The next sandbox has a different id range, and nothing of the previous one may remain.
     let mut pod = Pod::with(own_users());
     let pause = pod.agent.state().pause_pid;
     let before = fs::read_link(format!("/proc/{pause}/ns/user")).expect("a namespace");

@@ -5,7 +5,7 @@
 //! - [`seccomp::choice`] finds the seccomp profile of a container, and [`seccomp::Profiles`] compiles it to a filter.
 //! - [`apparmor::Support`] says what the node supports, and [`apparmor::profile`] finds the AppArmor profile of a
 //!   container.
-//! - [`privileges`] has the kernel's capabilities by name.
+//! - [`privileges`] maps Linux capability names to bits.
 //!
 //! This crate starts no tasks. [`apparmor::Support::detect`] runs `apparmor_parser` and waits for it to exit.
 #![forbid(unsafe_code)]

@@ -1,10 +1,10 @@
-//! The errors of mounts and unmounts. Users read them in events.
+//! Volume mount and unmount errors. Users see them in events.
 
 use std::path::PathBuf;
 
 use minipod_fs::FileError;
 
-/// Why a volume is not mounted or not unmounted yet.
+/// Why a volume could not be mounted or unmounted yet.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
     /// The API server is unreachable, or has reported what the volume is waiting for.
@@ -20,9 +20,9 @@ pub enum MountError {
     Driver {
         /// The driver's name.
         driver: String,
-        /// The call's name.
+        /// The RPC name.
         call: &'static str,
-        /// The code of the failure.
+        /// The gRPC status code.
         code: tonic::Code,
         /// The driver's error message.
         message: String,
@@ -30,13 +30,13 @@ pub enum MountError {
     /// The volume or the host is not in the state that the mount requires.
     #[error("{0}")]
     Precondition(String),
-    /// A driver has reported an unmount that has not happened.
+    /// A driver reported a successful unmount, but the path is still mounted.
     #[error("{} is still a mount point", .0.display())]
     StillMounted(PathBuf),
     /// A file operation has failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The pod is terminating, or the agent is shutting down.
+    /// The pod is terminating, or the node agent is shutting down.
     #[error("given up")]
     Cancelled,
 }

@@ -18,9 +18,9 @@ use crate::error::{MountError, blocking};
 use crate::mount_points::{self, is_mounted};
 
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A disk is formatted only if this many bytes at its start are zero.
+/// A disk is formatted only if it starts with this many zero bytes.
 const BLANK_BYTES: u64 = 1 << 20;
-/// The exit code with which blkid says that it has found nothing.
+/// blkid's exit code when it finds no signature.
 const NOTHING_FOUND: i32 = 2;
 
 /// The kind of mount source.
@@ -34,17 +34,17 @@ pub(crate) enum Source {
 /// The arguments of `mount`, without the target.
 fn arguments(source: Source, volume: &VolumeDescription) -> Vec<String> {
     let (fs_type, first_option, what) = match source {
-        // The agent retries a failed mount itself, and meanwhile shows the reason.
+        // The node agent retries a failed mount itself, and meanwhile reports the reason.
         Source::Share => ("nfs", "retry=0", volume.nfs_share.as_str()),
         Source::Disk if volume.fs_type.is_empty() => ("auto", "defaults", volume.local_path.as_str()),
         Source::Disk => (volume.fs_type.as_str(), "defaults", volume.local_path.as_str()),
         Source::Directory => ("none", "bind", volume.local_path.as_str()),
     };
 
-    // With `bg`, mount would succeed without a mount, and mount later when the pod may be gone.
+    // With `bg`, `mount` would report success without mounting, and mount later, when the pod may have been deleted.
     let given = volume.mount_options.iter().flat_map(|options| options.split(',')).filter(|option| *option != "bg");
 
-    // All mounts of one disk must agree on this option, so there only the container's mount is read-only.
+    // All mounts of one disk must agree on this option, so for a disk only the container's mount is read-only.
     let read_only = (volume.read_only && source != Source::Disk).then_some("ro");
     let options: Vec<&str> = [first_option].into_iter().chain(given).chain(read_only).collect();
     ["-t", fs_type, "-o", &options.join(","), "--", what].map(str::to_owned).into()
@@ -98,7 +98,7 @@ fn lock(target: &Path) -> Result<File, MountError> {
     Ok(file)
 }
 
-/// Formats a blank disk. A disk with unknown content may be in use, so it stays as it is.
+/// Formats a blank disk. A disk with unknown content may be in use, so it is left alone.
 pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), MountError> {
     let disk = volume.local_path.clone();
     let mut probe = Command::new("blkid");
@@ -130,7 +130,7 @@ pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), Mo
     }
 }
 
-/// The name of the file system on a disk, such as `ext4`.
+/// The file system type of a disk, such as `ext4`.
 pub(crate) async fn type_of(disk: &Path) -> Result<String, MountError> {
     let mut probe = Command::new("blkid");
     probe.args(["-p", "-s", "TYPE", "-o", "value", "--"]).arg(disk).stdin(Stdio::null());
@@ -153,7 +153,7 @@ pub(crate) fn resize_command(fs_type: &str, disk: &Path, mount_point: &Path) -> 
     Some(command)
 }
 
-/// Runs a command of [`resize_command`].
+/// Runs a command returned by [`resize_command`].
 pub(crate) async fn grow(command: Command) -> Result<(), MountError> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     match run(command).await? {

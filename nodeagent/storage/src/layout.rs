@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use minipod_proto::v1::{DriverVolume, VolumeDescription};
 use sha2::{Digest, Sha256};
 
-/// Drivers put a socket here to register.
+/// Drivers create a socket here to register.
 pub(crate) const REGISTRY: &str = "/var/lib/kubelet/plugins_registry";
 const PODS: &str = "/var/lib/kubelet/pods";
 const CSI: &str = "/var/lib/kubelet/plugins/kubernetes.io/csi";
@@ -56,7 +56,7 @@ pub(crate) fn staging(volume: &VolumeDescription, csi: &DriverVolume) -> PathBuf
     })
 }
 
-/// The directories above a target or a staging path that belong to its pod or its volume alone, the innermost first.
+/// The ancestors of a target or staging path that belong only to its pod or volume, innermost first.
 pub(crate) fn own_parents(path: &Path) -> impl Iterator<Item = &Path> {
     let shared_levels = match path.strip_prefix(CSI) {
         Ok(rest) => Path::new(CSI).iter().count() + if rest.starts_with("volumeDevices") { 2 } else { 1 },

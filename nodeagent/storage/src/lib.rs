@@ -5,9 +5,9 @@
 //!  unmount   unpublish ▸ unstage, if no other pod has the volume ▸ remove the record ▸ report
 //! ```
 //!
-//! A *mount record* is on disk from before the first step until after the last, and every step is idempotent, so the
-//! agent, the driver or the machine may crash at any point. This crate removes only empty directories and its own
-//! files.
+//! A *mount record* is a JSON file that exists from before the first step until after the last, and every step is
+//! idempotent, so the agent, the driver or the machine may crash at any point. This crate removes only empty
+//! directories and its own files.
 //!
 //! | module | what it does |
 //! |---|---|

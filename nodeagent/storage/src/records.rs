@@ -1,5 +1,6 @@
-//! The records of the node's mounts: one JSON file for each volume of each pod. A record has all that an unmount needs,
-//! so a pod can be torn down without the API server, and after its objects are deleted. It has no secrets.
+//! The records of the node's mounts: one JSON file for each volume of each pod. A record holds everything that an
+//! unmount needs, so a pod can be torn down without the API server, and after its objects are deleted. It contains no
+//! secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,7 +31,7 @@ pub(crate) struct MountRecord {
     pub fs_group: Option<u32>,
     /// The target as a kubelet path, not mapped to the host. Unique among the records.
     pub target: PathBuf,
-    /// `None` for a file system that the agent mounts itself.
+    /// `None` for a file system that the node agent mounts itself.
     pub csi: Option<CsiRecord>,
     pub progress: Progress,
     /// Whether the target has to be a mount point. Some drivers only write files there.
@@ -83,7 +84,7 @@ struct Entry {
     check_at: Option<Instant>,
 }
 
-/// All records, by their targets.
+/// All records, keyed by target path.
 #[derive(Debug)]
 pub(crate) struct MountRecords {
     dir: PathBuf,
@@ -91,8 +92,8 @@ pub(crate) struct MountRecords {
 }
 
 impl MountRecords {
-    /// Reads the records of an earlier agent. A damaged one is an error: without it, its volume could be detached while
-    /// a pod writes to it.
+    /// Reads the records from before the agent's restart. A corrupt one is an error: without it, its volume could be
+    /// detached while a pod writes to it.
     pub(crate) fn load(dir: PathBuf) -> Result<MountRecords, FileError> {
         let files = match std::fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),

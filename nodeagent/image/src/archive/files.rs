@@ -9,8 +9,8 @@ use crate::error::{io_error, too_big};
 use crate::tarball::{Tar, from_io};
 use crate::{Digest, ImageError, Limits};
 
-/// Maximum number of files in a tar whose positions the agent keeps. An archive of images stays below this limit. A
-/// root file system may exceed it, but is unpacked as one layer and needs no positions.
+/// Maximum number of files in a tar whose offsets are indexed. An image archive stays below this limit. A root file
+/// system may exceed it, but is unpacked as one layer and needs no index.
 const MAX_INDEXED: usize = 20_000;
 
 /// The archive that blobs are read from.
@@ -25,7 +25,7 @@ pub(crate) enum Archive {
 }
 
 impl Archive {
-    /// Opens an archive. For a tar it also finds the positions of the files.
+    /// Opens an archive. For a tar it also indexes the file offsets.
     pub(crate) fn open(path: &Path, limits: &Limits) -> Result<Self, ImageError> {
         if path.is_dir() {
             return Ok(Self::Dir(path.to_owned()));
@@ -79,7 +79,7 @@ impl Archive {
     }
 
     /// Opens the file `name` of the archive. `name` needs no check for `..`: an [`Archive::Dir`] comes only from a
-    /// pull or a fetch, whose files are named by constants or digests.
+    /// registry pull or a fetch from another node, whose files are named by constants or digests.
     pub(crate) fn read(&self, name: &str) -> Result<Box<dyn Read>, ImageError> {
         match self {
             Self::Tar(path, _) if name.is_empty() => Ok(Box::new(File::open(path).map_err(io_error("open", path))?)),
@@ -113,7 +113,7 @@ impl Archive {
         Ok(bytes)
     }
 
-    /// Reads a small blob of an oci-layout and compares it with its digest.
+    /// Reads a small blob of an oci-layout and verifies it against its digest.
     pub(super) fn blob(&self, digest: &Digest, limits: &Limits) -> Result<Vec<u8>, ImageError> {
         let bytes = self.read_small(&blob_name(digest), limits)?;
         let actual = Digest::of(&bytes);
@@ -131,7 +131,7 @@ fn is_image_file(name: &str) -> bool {
             || name.split('/').count() <= 2)
 }
 
-/// The target of a symlink in the archive. `..` never leads out of the archive.
+/// The target of a symlink in the archive. `..` never escapes the archive.
 fn resolve_link_target(name: &str, target: &str) -> String {
     let mut parts: Vec<&str> = name.split('/').collect();
     parts.pop();

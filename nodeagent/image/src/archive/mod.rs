@@ -293,7 +293,7 @@ fn add_image(images: &mut Vec<PlannedImage>, mut image: PlannedImage, entry: &De
     Ok(())
 }
 
-/// Whether two entries of index.json are variants with one name, of which `one` fits the architecture better.
+/// Whether two entries of index.json are variants with the same name, of which `one` fits the architecture better.
 fn is_better_variant(one: &Descriptor, other: &Descriptor, architecture: &str) -> bool {
     let name = |entry| image_names(entry).ok().filter(|names| !names.is_empty());
     let is_better =
@@ -305,13 +305,13 @@ fn is_better_variant(one: &Descriptor, other: &Descriptor, architecture: &str) -
 /// of the CPU variant to break ties. `None`: the entry is for another platform.
 fn platform_rank<'a>(entry: &'a Descriptor, architecture: &str) -> Option<(u8, &'a str)> {
     match &entry.platform {
-        // The entry names no platform. Only the image's config will show whether the image fits.
+        // The entry specifies no platform. Only the image's config will show whether the image fits.
         None => Some((1, "")),
         Some(platform) if platform.os != "linux" || platform.architecture != architecture => None,
         Some(platform) => Some(match platform.variant.as_str() {
-            // The baseline variants: every amd64 processor runs `v1`, and every arm64 processor runs `v8`.
+            // The baseline variants: every amd64 CPU runs `v1`, and every arm64 CPU runs `v8`.
             "" | "v1" | "v8" => (0, ""),
-            // A higher variant may need a newer processor.
+            // A higher variant may need a newer CPU.
             newer => (2, newer),
         }),
     }
@@ -410,7 +410,7 @@ fn oci_image(
 /// The parts of an image's config that minipod uses.
 pub(super) struct Config {
     config: ImageConfig,
-    /// Empty if the image names none.
+    /// Empty if the image specifies none.
     architecture: String,
     /// The lowest layer comes first.
     pub(super) diff_ids: Vec<Digest>,
@@ -418,8 +418,8 @@ pub(super) struct Config {
 
 /// Reads an image's config.
 ///
-/// With `required`, an image for another architecture than that one is an error. Callers pass it when they chose the
-/// manifest from an index entry without a platform. Only the config can then reveal a wrong choice.
+/// With `required`, an image for any other architecture is an error. Callers pass it when they chose the manifest from
+/// an index entry without a platform. Only the config can then reveal a wrong choice.
 ///
 /// Otherwise any architecture is accepted: some builders write the architecture of their own machine, and the kernel
 /// may be able to run binaries of other architectures (binfmt_misc).

@@ -89,7 +89,7 @@ fn complete_image(
     }
 }
 
-/// This node's architecture, and those of the manifests for Linux that the archive has.
+/// This node's architecture, and those of the Linux manifests in the archive.
 fn architectures(archive: &Archive, index: &Index, limits: &Limits) -> Result<BTreeSet<String>, ImageError> {
     let mut found = BTreeSet::from([architecture().to_owned()]);
     let mut seen = HashSet::new();

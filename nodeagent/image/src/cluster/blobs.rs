@@ -23,7 +23,7 @@ use crate::error::{io_error, too_big};
 use crate::unpack::Hashing;
 use crate::{Digest, ImageError, archive};
 
-/// The prefix of files that are not complete.
+/// The name prefix of incomplete files.
 const PART_PREFIX: &str = ".part-";
 
 /// The blobs on this node. All methods block.
@@ -38,9 +38,10 @@ pub struct BlobStore {
     /// and this may be the last copy. The lock is also held while a file is renamed or removed, and while a blob is
     /// looked up and pinned.
     unreadable: Mutex<HashSet<String>>,
-    /// Never held during disk I/O, because the task that serves the agent's API server session takes this lock.
+    /// Never held during disk I/O, because the task that serves the node agent's control stream to the API server takes
+    /// this lock.
     pub(super) retention: Mutex<BlobRetention>,
-    /// Notified when blobs are added or lost, or when the table of cluster images changes.
+    /// Notified when blobs are added or lost, or when the API server's list of cluster images changes.
     pub(super) changed: Notify,
 }
 
@@ -67,7 +68,7 @@ pub(super) fn check_content(expected: &ImageBlob, actual: &ImageBlob) -> Result<
 }
 
 impl BlobStore {
-    /// Removes the incomplete files of an earlier run.
+    /// Removes the incomplete files left by an earlier agent process.
     pub(super) fn open(dir: PathBuf, durable: bool, max_bytes: u64) -> Result<Self, ImageError> {
         let (next_part, unreadable, retention, changed) = Default::default();
         let store = Self { dir, durable, max_bytes, next_part, unreadable, retention, changed };
@@ -99,8 +100,8 @@ impl BlobStore {
         self.path(&blob.digest).is_ok_and(|path| path.metadata().is_ok_and(|file| file.len() == blob.bytes))
     }
 
-    /// The blobs that are not on this node. The others are pinned for an hour, which gives the API server time to make
-    /// this node their replica holder.
+    /// The blobs that are not on this node. The others are pinned (protected from deletion) for an hour, which gives
+    /// the API server time to make this node their replica holder.
     #[must_use]
     pub fn missing(&self, blobs: &[ImageBlob]) -> Vec<ImageBlob> {
         let unreadable = lock(&self.unreadable);
@@ -179,7 +180,7 @@ impl BlobStore {
         blobs.iter().try_for_each(|blob| self.send_one(&blob.digest, out))
     }
 
-    /// Reads a blob and compares it with its digest. The errors are those of [`Self::send`].
+    /// Reads a blob and verifies it against its digest. The errors are those of [`Self::send`].
     pub(super) fn verify(&self, blob: &ImageBlob) -> Result<(), ImageError> {
         self.send(std::slice::from_ref(blob), &mut io::sink())
     }

@@ -2,7 +2,7 @@
 //! describes its images to the API server.
 //!
 //! The replica holder (the node that stores the blobs) unpacks each new layer once. A bad archive therefore fails just
-//! as it would on a single node, and the diff ids in the table of cluster images are verified.
+//! as it would on a single node, and the diff ids in the cluster's image list are verified.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -19,7 +19,8 @@ use crate::error::{io_error, too_big};
 use crate::layout::Layout;
 use crate::{Digest, ImageError, LoadOptions, unpack};
 
-/// How long the unpacked layers are kept, so that the `provide` request that follows need not unpack them again.
+/// How long the unpacked layers are kept, so that the subsequent `provide` request, which adds the image to the node's
+/// image store, need not unpack them again.
 const KEEP_LAYERS: Duration = Duration::from_secs(60);
 
 /// The files of an archive as blobs of this node, by their paths.

@@ -31,7 +31,7 @@ use crate::{Digest, ImageError, ImageRecord, Reference};
 
 /// A read that is interrupted or fails the digest check is retried. The API server then uses the other replica holder.
 const READS_PER_BLOB: usize = 3;
-/// The longest wait for the next bytes. The API server may try several replica holders in this time.
+/// The timeout for the next chunk. The API server may try several replica holders in this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many chunks may be queued for the disk writer: 2 MiB in total.
 const QUEUED_CHUNKS: usize = 8;
@@ -60,7 +60,8 @@ impl ClusterImageStore {
         self.fetch_and_load(wanted, false, source, progress).boxed()
     }
 
-    /// Unpacks a version at the end of a load into the cluster. A current version takes the name from any other image.
+    /// Unpacks a version at the end of `minictl image load`. The current version takes over the image name from any
+    /// other image.
     ///
     /// # Errors
     /// [`ImageError::WouldNotRun`] if it is for another architecture, and the other image runs here. Otherwise as
@@ -154,7 +155,7 @@ impl ClusterImageStore {
         run_blocking(|| diff_ids.filter(|diff_id| !is_reused(diff_id)).collect())
     }
 
-    /// Collects verified blobs in the layout.
+    /// Collects verified blobs in the temporary directory (an OCI layout).
     async fn collect(
         self: &Arc<Self>,
         layout: &Layout,

@@ -1,5 +1,6 @@
-//! Background maintenance of cluster images (see `mod.rs`) on a node: reconciles the files on disk with the image
-//! table, and *scrubs* the stored blobs, slowly re-reading them to detect corruption.
+//! Background maintenance of cluster images (those uploaded with `minictl image load`) on a node: reconciles the files
+//! on disk with the *table*, the API server's list of these images and of the nodes that store them, and *scrubs* the
+//! stored blobs, slowly re-reading them to detect corruption.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::ClusterImageStore;
 use crate::ImageError;
 use crate::error::io_error;
 
-/// The first scrub begins this long after the agent starts, when its pods are up.
+/// The first scrub begins this long after the node agent starts, when its pods are up.
 pub(super) const FIRST_SCRUB_MS: u64 = 3_600_000;
 /// The interval between the starts of two scrubs.
 const SCRUB_EVERY_MS: u64 = 7 * 24 * 3_600_000;
@@ -50,7 +51,7 @@ impl ClusterImageStore {
     }
 
     /// Removes expired blobs, saves the table, and updates the names of the unpacked images to match it. The next call
-    /// retries a failed step. `now_ms` is on the boot clock. Blocks.
+    /// retries a failed step. `now_ms` is the time since boot. Blocks.
     pub fn reconcile(&self, now_ms: u64) -> MaintenanceOutcome {
         // The removal comes first, because the other steps may need the disk space.
         let has_blobs = logged(self.blobs.remove_expired(now_ms));
@@ -81,8 +82,8 @@ impl ClusterImageStore {
         Ok(has_renamed)
     }
 
-    /// Verifies the next blob, if a scrub is due. This detects corruption while the other replica holder still has a
-    /// good copy. Blocks.
+    /// Verifies the next blob, if a scrub is due. This detects corruption while the other node that stores the blob
+    /// still has a good copy. Blocks.
     pub fn scrub(&self, now_ms: u64) {
         let mut state = lock(&self.maintenance);
         if state.unchecked.is_empty() && now_ms >= state.next_scrub_ms {

@@ -1,7 +1,8 @@
 //! The node's side of *cluster images*: images that are uploaded with `minictl image load` and distributed by the
 //! cluster, without a registry. See docs/design/images.md.
 //!
-//! The API server sends a *table* of these images over the agent's session (its long-lived stream). Each image name has
+//! The API server sends a *table* of these images over the node agent's session (its long-lived stream). Each image
+//! name has
 //! *versions*, and each version has *replica holders*: the nodes that store its blobs. This file maintains the table
 //! and decides which version a pod gets.
 
@@ -41,7 +42,7 @@ pub struct ClusterImageStore {
     /// A table whose last message has not arrived yet, and whether it is a full snapshot rather than an incremental
     /// update.
     incoming_table: Mutex<Option<(ImageTable, bool)>>,
-    /// By the ids of the images and layers that are being fetched.
+    /// Per-fetch locks, keyed by image or layer id.
     fetch_locks: Mutex<HashMap<String, fetch::WeakFetchLock>>,
     maintenance: Mutex<maintenance::MaintenanceState>,
 }
@@ -56,10 +57,10 @@ pub struct NamedVersion {
 }
 
 impl ClusterImageStore {
-    /// Reads the table that an earlier run has saved. Creates no file.
+    /// Reads the table that an earlier agent process has saved. Creates no file.
     ///
     /// # Errors
-    /// When the directory of the blobs cannot be used.
+    /// When the blob directory cannot be used.
     pub fn open(store: Arc<ImageStore>, node: String) -> Result<Arc<Self>, ImageError> {
         let dir = store.records_dir();
         let blobs = BlobStore::open(dir.join("blobs"), store.is_durable(), store.limits().archive_bytes)?;

@@ -1,14 +1,17 @@
-//! Decides when a node deletes a blob of a cluster image (see `mod.rs`). Does no I/O. All times are on the boot clock,
-//! and none is persisted.
+//! Decides when a node deletes a blob of a cluster image (one uploaded with `minictl image load`). Does no I/O. All
+//! times are measured since boot, and none is persisted.
 //!
-//! Only an *incremental update* of the image table removes a blob at once. A full snapshot that omits a blob may come
-//! from a restored or stale datastore, and the blob may be the last copy, so the operator gets a day to notice.
+//! The API server sends a *table* of these images and of their replica holders, the nodes that store them, over the
+//! node's *session* (its control stream). Only an *incremental update* of the table removes a blob at once. A full
+//! snapshot that omits a blob may come from a restored or stale datastore, and the blob may be the last copy, so the
+//! operator gets a day to notice.
 
 use std::collections::{HashMap, HashSet};
 
 use minipod_cluster_images::ImageTable;
 
-/// How long a blob stays pinned for the load or repair that uploaded or found it.
+/// How long a blob stays pinned (protected from deletion) for the image load or replica repair that uploaded or found
+/// it.
 pub(super) const PIN_MS: u64 = 3_600_000;
 /// How long a blob is retained if the table does not mention it.
 pub(super) const UNREFERENCED_MS: u64 = 24 * PIN_MS;

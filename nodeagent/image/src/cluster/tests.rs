@@ -1,5 +1,6 @@
-//! Tests of cluster images: loads archives into a replica holder (the node that stores the blobs), and fetches the
-//! images to other nodes. The tests act as the API server.
+//! Tests of cluster images (those uploaded with `minictl image load`): loads archives into a replica holder (the node
+//! that stores the blobs), and fetches the images to other nodes. The tests act as the API server, which sends each
+//! node a *table* of these images over its *session* (control stream).
 
 use std::fs;
 use std::io::Read as _;
@@ -30,7 +31,7 @@ const NAME: &str = "minipod.local/x:1";
 struct TestNode {
     dir: tempfile::TempDir,
     cluster: Arc<ClusterImageStore>,
-    /// The blobs that other nodes have asked for.
+    /// The blobs that other nodes have requested.
     reads: Mutex<Vec<Digest>>,
     /// How many of the next reads return a corrupted byte.
     bad_reads: Mutex<usize>,
@@ -70,7 +71,7 @@ impl TestNode {
         self.cluster.describe(listing, options).await
     }
 
-    /// Stores the layers on this node, and returns their version with the load number `load`.
+    /// Stores the layers on this node, and returns their image version, with `load` as the upload's sequence number.
     async fn keep_layers(&self, layers: &[Vec<u8>], load: u64) -> ImageVersion {
         let version = self.describe(&files_of(&oci(layers, no_change)), "").await.expect("describe").remove(0).version;
         ImageVersion { load, current: true, nodes: vec!["keeper".into()], ..version }

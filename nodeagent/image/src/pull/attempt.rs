@@ -16,11 +16,10 @@ use crate::registries::Credentials;
 use crate::registry::{Registry, RegistryError, Retries, is_transient};
 use crate::{Digest, ImageError, Reference};
 
-/// The lowest average speed at which a registry may send a blob. Without such a limit a registry could send one byte
-/// now and then for years.
+/// The minimum average download speed for a blob. Without it, a registry could trickle bytes for years.
 const MIN_BYTES_PER_S: u64 = 16 << 10;
-/// If a response is interrupted after at least this many bytes, the agent requests the rest at once. After fewer bytes
-/// it backs off first, and gives up after several such responses.
+/// If a response is interrupted after at least this many bytes, the node agent requests the rest at once. After fewer
+/// bytes it backs off first, and gives up after several such responses.
 const MIN_PROGRESS_BYTES: u64 = 64 << 10;
 
 /// A registry or mirror, and the credentials that the agent sends to it.
@@ -34,7 +33,7 @@ pub(super) struct PullAttempt<'a> {
     pub(super) credentials: Option<Credentials>,
     /// Set if `credentials` belong to the pod and not to the node.
     pub(super) pod_credentials: Option<PodCredentials>,
-    /// The credential helper that stores the credentials for the image, if docker's config.json names one.
+    /// The credential helper that stores the credentials for the image, if docker's config.json specifies one.
     pub(super) helper: Option<String>,
 }
 
@@ -54,7 +53,7 @@ impl PullAttempt<'_> {
         move |error| self.error(&operation, error)
     }
 
-    /// The digest or tag by which the agent asks for the manifest.
+    /// The digest or tag by which the manifest is requested.
     pub(super) fn manifest_reference(&self) -> String {
         let tag = || self.image.tag.clone().unwrap_or_else(|| "latest".to_owned());
         self.image.digest.as_ref().map_or_else(tag, Digest::to_string)
@@ -119,8 +118,8 @@ impl PullAttempt<'_> {
         fetched
     }
 
-    /// Fetches the rest of a blob's content and compares it with the digest. Limits the blob's size and the download's
-    /// duration. `path` is the file's path for errors. `on_progress` gets the number of bytes that have arrived.
+    /// Fetches the rest of a blob's content and verifies it against the digest. Limits the blob's size and the
+    /// download's duration. `path` is the file's path for errors. `on_progress` gets the number of bytes received.
     async fn download(
         &self,
         blob: &Descriptor,
@@ -131,8 +130,8 @@ impl PullAttempt<'_> {
         let time_limit = self.idle_timeout * 4 + Duration::from_secs(blob.size / MIN_BYTES_PER_S);
         let fetching = async {
             let mut retries = Retries::default();
-            // The digest decides whether the blob is complete: some connections end with an error after the last byte,
-            // and some manifests promise more bytes than the blob has.
+            // The digest decides whether the blob is complete: some connections close with an error after the last
+            // byte, and some manifests declare more bytes than the blob has.
             while partial.bytes < blob.size && partial.digest() != blob.digest {
                 let before = partial.bytes;
                 let end = self.request_remainder(blob, partial, &mut retries, (path, &on_progress)).await?;

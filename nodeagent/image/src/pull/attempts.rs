@@ -24,7 +24,7 @@ impl<'a> PullAttempts<'a> {
         self.remaining.pop_front()
     }
 
-    /// Records a failed attempt. If the registry refused the credentials or did not find the image, other credentials
+    /// Records a failed attempt. If the registry rejected the credentials or did not find the image, other credentials
     /// may still succeed. After any other error, other credentials would not help, so the registry's remaining attempts
     /// are dropped.
     pub(super) fn failed(&mut self, attempt: &PullAttempt<'_>, error: PullError) {

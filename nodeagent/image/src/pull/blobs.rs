@@ -21,12 +21,12 @@ use crate::layout::run_blocking;
 use crate::registries::Credentials;
 use crate::{Digest, ImageError, ImageStore};
 
-/// How long the blobs of a failed pull are kept. A pod repeats a failed pull after at most five minutes, so its next
+/// How long the blobs of a failed pull are kept. A pod retries a failed pull after at most five minutes, so its next
 /// attempt still finds them.
 const KEEP_TIME: Duration = Duration::from_secs(600);
 
 /// Identifies a blob. The digest alone is not enough: a pull from a fast registry must not wait for a slow one, and a
-/// registry decides by credentials who may have a blob.
+/// registry authorizes access to a blob by credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     pub(super) registry: String,
@@ -54,7 +54,7 @@ pub(super) struct Blob {
     pub(super) fetched: OnceCell<()>,
     /// The part that has been downloaded so far, while the blob is incomplete.
     pub(super) partial: tokio::sync::Mutex<Option<PartialBlob<File>>>,
-    /// Bytes that have arrived.
+    /// Bytes received so far.
     pub(super) received_bytes: Arc<AtomicU64>,
 }
 
@@ -149,12 +149,12 @@ impl Blobs {
         });
     }
 
-    /// Stops keeping these blobs, because the store has their layers.
+    /// Releases these blobs, because the image store has their layers.
     pub(super) fn release(&self, blobs: &[Arc<Blob>]) {
         drop(self.take_retained(|blob, _| blobs.iter().any(|used| Arc::ptr_eq(used, blob))));
     }
 
-    /// Drops all kept blobs. Returns whether there were any.
+    /// Drops all retained blobs. Returns whether there were any.
     pub(super) fn drop_retained(&self) -> bool {
         !self.take_retained(|_, _| true).is_empty()
     }

@@ -8,7 +8,7 @@ use crate::registry::RegistryError;
 /// Why a pull failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
-    /// The text is not an image reference.
+    /// The string is not a valid image reference.
     #[error(transparent)]
     Reference(ImageError),
     /// The registry has no such image.
@@ -27,7 +27,7 @@ pub enum PullError {
         registry: String,
         /// The image's reference.
         image: String,
-        /// The credential helper that stores the credentials for this registry, if docker's config.json names one.
+        /// The credential helper that stores the credentials for this registry, if docker's config.json specifies one.
         helper: Option<String>,
     },
     /// The registry cannot be reached, dropped the connection, or violated the protocol.
@@ -52,13 +52,13 @@ pub enum PullError {
     /// The HTTP client cannot be set up.
     #[error("set up HTTP: {0}")]
     Http(String),
-    /// The image is malformed or too large, or the store cannot write it.
+    /// The image is malformed or too large, or the image store cannot write it.
     #[error(transparent)]
     Image(#[from] ImageError),
 }
 
 impl PullError {
-    /// The reason for the container's state `waiting`, as in Kubernetes.
+    /// The reason for the container's `waiting` state, as in Kubernetes.
     #[must_use]
     pub fn waiting_reason(&self) -> &'static str {
         match self {

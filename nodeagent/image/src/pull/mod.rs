@@ -2,11 +2,11 @@
 //!
 //! The steps of a pull: fetch the manifest and the config, find out which layers are missing on the node, fetch these
 //! into a temporary directory (the *layout*, in OCI's format for archives), and load the layout into the image store.
-//! So every image enters the store in the same way. A *blob* is a file of the registry, named by its digest. A blob
+//! So every image enters the store in the same way. A *blob* is a file in the registry, named by its digest. A blob
 //! that several pulls need at the same time is fetched once.
 //!
-//! For each image the agent tries the registry's mirrors first and then the registry itself, each with all credentials
-//! that match, see `PullAttempts`.
+//! For each image the node agent tries the registry's mirrors first and then the registry itself, each with all
+//! credentials that match, see `PullAttempts`.
 
 mod attempt;
 mod attempts;
@@ -68,7 +68,7 @@ struct Manifest {
     config: Descriptor,
     layers: Vec<Descriptor>,
     artifact_type: Option<String>,
-    /// Whether the config has to name this node's architecture, because the index does not say which platform the
+    /// Whether the config has to specify this node's architecture, because the index does not say which platform the
     /// manifest is for.
     requires_native_arch: bool,
 }
@@ -87,8 +87,8 @@ impl Puller {
     /// `keys` are tried before the node's own.
     ///
     /// # Errors
-    /// See [`PullError`]. The store then has no part of the image. The fetched blobs are kept for some minutes, for the
-    /// next attempt.
+    /// See [`PullError`]. The store then has no part of the image. The fetched blobs are kept for a few minutes, for
+    /// the next attempt.
     pub async fn pull(&self, reference: &str, keys: &Keyring, progress: &Progress) -> Result<ImageRecord, PullError> {
         let image = Reference::parse(reference).map_err(PullError::Reference)?;
         let mut attempts = self.attempts(&image, keys)?;
@@ -101,8 +101,8 @@ impl Puller {
         Err(attempts.error())
     }
 
-    /// The digest that the registry has for a tag now. The caller can tell from the digest whether a pull would change
-    /// anything. For a reference that contains a digest, returns that digest without a request.
+    /// The digest that a tag currently resolves to in the registry. The caller can tell from the digest whether a pull
+    /// would change anything. For a reference that contains a digest, returns that digest without a request.
     ///
     /// # Errors
     /// As [`Puller::pull`].
@@ -116,8 +116,8 @@ impl Puller {
 
     /// Asks the registry whether `reference` still resolves to the image `local_image`, and whether it accepts the
     /// credentials for that image. If so, records that pods with the accepted credentials may use the image, and
-    /// returns true. A reference with a digest cannot change its meaning, so the agent asks the registry about such a
-    /// reference only if `must_ask` is set.
+    /// returns true. A reference with a digest is immutable, so the agent asks the registry about such a reference only
+    /// if `must_ask` is set.
     ///
     /// # Errors
     /// As [`Puller::pull`].

@@ -26,7 +26,7 @@ impl Address {
         Self { host: host.to_owned(), tls: None, api: String::new(), prefix: String::new() }
     }
 
-    /// Reads a mirror's address.
+    /// Parses a mirror's address.
     ///
     /// # Errors
     /// A description of the problem.
@@ -57,7 +57,7 @@ impl Address {
         Ok(Self { host: host.to_owned(), tls, api: api.join("/"), prefix: prefix.join("/") })
     }
 
-    /// Reads a mirror's address in all its possible meanings, in the order in which the agent tries them.
+    /// Parses a mirror's address into all its possible interpretations, in the order in which the agent tries them.
     ///
     /// A path without `v2` is ambiguous. For `host/cache` the agent first tries `host/v2/cache/NAME`. Then it tries
     /// `host/cache/v2/NAME`, which was the meaning in minipod 0.1.0.
@@ -79,7 +79,7 @@ impl Address {
         }
     }
 
-    /// Reads the address of a registry, which has no path: `host[:port]`, with or without a scheme.
+    /// Parses the address of a registry, which has no path: `host[:port]`, with or without a scheme.
     ///
     /// # Errors
     /// A description of the problem.

@@ -26,7 +26,7 @@ struct Entry {
     identitytoken: Option<String>,
 }
 
-/// Reads credentials. Entries without credentials are left out: docker writes them for a registry whose credentials are
+/// Reads credentials. Entries without credentials are skipped: docker writes them for a registry whose credentials are
 /// in a credential helper.
 ///
 /// # Errors
@@ -58,13 +58,13 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
                     .and_then(|text| text.split_once(':').map(|(user, word)| (user.to_owned(), word.to_owned())));
                 Some(pair.ok_or_else(|| incomplete(&registry))?)
             }
-            // An entry with a token needs no complete pair of user and password.
+            // An entry with a token does not need both a user and a password.
             _ if token.is_some() => None,
             _ => return Err(incomplete(&registry)),
         };
 
-        // An entry with a token may also have a password. The agent tries that password after the token, unless the
-        // password is empty.
+        // An entry with a token may also have a password. The node agent tries that password after the token, unless
+        // the password is empty.
         let pair = pair.filter(|(_, password)| token.is_none() || !password.is_empty());
         found.extend(token.map(|token| (registry.clone(), Credentials::of_identity_token(token))));
         found.extend(pair.map(|(user, password)| (registry, Credentials { user, password })));
@@ -78,7 +78,7 @@ fn incomplete(registry: &str) -> String {
     format!("auths[{registry:?}]: want username and password, or auth: base64 of user:password")
 }
 
-/// Adds the padding of base64. Some tools leave it out, and the kubelet accepts that.
+/// Adds base64 padding. Some tools omit it, and the kubelet accepts that.
 fn padded(mut text: String) -> String {
     let digits = text.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')).count();
     text.extend(std::iter::repeat_n('=', digits.next_multiple_of(4) - digits));

@@ -1,4 +1,4 @@
-//! The node's configuration for registries: mirrors, TLS and credentials.
+//! The node agent's registry configuration: mirrors, TLS and credentials.
 
 mod address;
 mod docker_config;
@@ -11,7 +11,7 @@ use std::time::Duration;
 pub use self::address::Address;
 use super::keyring::Keyring;
 
-/// After this time without data a registry counts as hanging.
+/// A registry that sends no data for this long is considered stalled.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The user name that marks an identity token. docker's credential helpers write it in the same way.
 const TOKEN_USER: &str = "<token>";
@@ -26,7 +26,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Credentials from an identity token, which a registry gave out in place of a password. The agent exchanges it for
+    /// Credentials from an identity token, which a registry issued in place of a password. The agent exchanges it for
     /// short-lived tokens.
     #[must_use]
     pub fn of_identity_token(token: String) -> Self {
@@ -58,8 +58,8 @@ pub struct Registries {
     pub mirrors: BTreeMap<String, Vec<Address>>,
     /// The node's own credentials.
     pub credentials: Keyring,
-    /// The file with the node's own credentials. The agent reads the file again for each pull, because tokens of some
-    /// registries are valid for half a day only.
+    /// The file with the node's own credentials. The agent reads the file again for each pull, because some registries'
+    /// tokens expire after half a day.
     pub credentials_file: Option<PathBuf>,
     /// How long a connection to a registry may stay idle.
     pub idle_timeout: Duration,
@@ -67,7 +67,7 @@ pub struct Registries {
     pub certs_dir: PathBuf,
 }
 
-/// The default directory for certificates of registries.
+/// The default directory for registry certificates.
 pub const DEFAULT_CERTS_DIR: &str = "/etc/minipod/certs.d";
 
 impl Default for Registries {
@@ -94,7 +94,7 @@ impl Registries {
         }
     }
 
-    /// Reads a file of credentials.
+    /// Reads a credentials file.
     ///
     /// # Errors
     /// The file's path, and why it cannot be used.

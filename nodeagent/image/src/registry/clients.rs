@@ -1,5 +1,5 @@
-//! The HTTP clients that all pulls share. They differ in the addresses that they may reach and the certificates that
-//! they trust.
+//! The HTTP clients that all image pulls share. They differ in the addresses that they may reach and the certificates
+//! that they trust.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -65,8 +65,8 @@ fn client_builder(idle_timeout: Duration) -> ClientBuilder {
         .user_agent(concat!("minipod/", env!("CARGO_PKG_VERSION")))
 }
 
-/// Resolves host names, but leaves out the addresses for which [`is_local_address`] is true, so that a registry cannot
-/// redirect the agent to them.
+/// Resolves host names, but filters out the addresses for which [`is_local_address`] is true, so that a registry cannot
+/// redirect the node agent to them.
 #[derive(Debug)]
 struct RemoteOnlyResolver;
 
@@ -83,7 +83,7 @@ impl Resolve for RemoteOnlyResolver {
     }
 }
 
-/// Whether an address is loopback, unspecified, broadcast or link-local (like the metadata address of a cloud).
+/// Whether an address is loopback, unspecified, broadcast or link-local (like a cloud's metadata address).
 pub(super) fn is_local_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => v4.is_loopback() || v4.is_unspecified() || v4.is_link_local() || v4.is_broadcast(),

@@ -22,7 +22,7 @@ pub enum RegistryError {
     /// The registry cannot be reached, or dropped the connection.
     #[error(transparent)]
     Http(#[from] reqwest::Error),
-    /// The agent does not trust the registry's TLS certificate.
+    /// The node agent does not trust the registry's TLS certificate.
     #[error(transparent)]
     Untrusted(Box<UntrustedCertError>),
     /// The registry responds without TLS.
@@ -49,7 +49,7 @@ pub enum RegistryError {
     Truncated {
         /// Bytes that the agent has received.
         bytes: u64,
-        /// Bytes that the manifest promises.
+        /// The size in bytes that the manifest declares.
         of_bytes: u64,
     },
     /// The response is larger than the limit.

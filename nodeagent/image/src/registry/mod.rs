@@ -1,10 +1,10 @@
 //! The HTTP client for one registry: requests, credentials and tokens (OCI distribution specification 1.1, and Docker's
 //! token authentication).
 //!
-//! A pod can name any registry, so the agent trusts none of them. Every response except a layer has a limit in bytes
-//! and in time. A registry may ask for credentials once per request. The agent checks the target of each redirect: the
-//! target must speak TLS, and must not have a loopback or link-local address, such as that of a cloud's metadata
-//! service. Hosts that the node's operator has configured are exempt from this check.
+//! A pod can specify any registry, so the node agent trusts none of them. Every response except a layer has a size
+//! limit and a timeout. A registry may ask for credentials once per request. The agent checks the target of each
+//! redirect: the target must speak TLS, and must not have a loopback or link-local address, such as that of a cloud's
+//! metadata service. Hosts that the node's operator has configured are exempt from this check.
 //!
 //! The *idle timeout* is how long a registry may send nothing. The other time limits are derived from it.
 
@@ -68,7 +68,7 @@ pub(super) struct RequestedImage<'a> {
 /// must not serve another pod (KEP-2535).
 pub(super) struct Registry {
     clients: Arc<Clients>,
-    /// The base URL of the registry's API, with a slash at its end.
+    /// The base URL of the registry's API, with a trailing slash.
     base: Url,
     /// `host[:port]` as in image names.
     host: String,
@@ -111,7 +111,7 @@ impl Registry {
         let base = base.map_err(|_| RegistryError::Malformed("its name is no host"))?;
 
         // The fallback to HTTP needs an explicit port. Otherwise it would move from port 443 to port 80, where another
-        // program may listen.
+        // server may be listening.
         let may_use_http = registries.plain_http_on_loopback
             && image.mirror_of.is_none()
             && address.is_loopback()
@@ -149,7 +149,7 @@ impl Registry {
         }
     }
 
-    /// Asks for the digest of a tag. `None` if the registry does not send it.
+    /// Requests the digest of a tag. `None` if the registry does not send it.
     ///
     /// # Errors
     /// See [`RegistryError`].
@@ -159,8 +159,8 @@ impl Registry {
         Ok(digest.and_then(|digest| digest.to_str().ok()).map(str::to_owned))
     }
 
-    /// Starts to fetch a blob's content from the byte `from` on. The caller limits the time for the content. Also
-    /// returns how many bytes the caller has to skip, because some registries always send the whole blob.
+    /// Starts fetching a blob at byte offset `from`. The caller enforces the timeout for the body. Also returns how
+    /// many bytes the caller has to skip, because some registries always send the whole blob.
     ///
     /// # Errors
     /// See [`RegistryError`].
@@ -175,7 +175,7 @@ impl Registry {
         Ok((response, bytes_to_skip))
     }
 
-    /// Waits before the request that failed with `error` is repeated.
+    /// Backs off before the request that failed with `error` is retried.
     ///
     /// # Errors
     /// The same error, when a retry would not help.
@@ -196,8 +196,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Limits the time for a complete response. The idle timeout is not enough: a registry could send one byte now and
-    /// then.
+    /// Applies a timeout to a whole response. The idle timeout is not enough, because a registry could trickle bytes.
     async fn with_timeout<T>(
         &self,
         response: impl Future<Output = Result<T, RegistryError>>,
@@ -206,7 +205,7 @@ impl Registry {
         tokio::time::timeout(time_limit, response).await.unwrap_or(Err(RegistryError::TimedOut(time_limit)))
     }
 
-    /// Sends a request for the content from the byte `from` on, and repeats it while a retry can help.
+    /// Requests the content from byte offset `from`, and retries on transient errors.
     async fn request(
         &self,
         method: Method,
@@ -227,14 +226,14 @@ impl Registry {
     }
 
     /// Sends a request. If the registry asks for credentials, sends the request once more with credentials. Fails if
-    /// the registry refuses the second request too.
+    /// the registry rejects the second request too.
     async fn request_once(&self, method: &Method, resource: &str, from: u64) -> Result<Response, RegistryError> {
         let url = self.url(resource)?;
         let cached = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut response = self.send(method, url.clone(), cached, from).await?;
 
         // Only the registry itself may ask for credentials. A server that it redirected to must not get them, nor
-        // choose the server for tokens (CVE-2020-15157).
+        // choose the token server (CVE-2020-15157).
         if response.status() == StatusCode::UNAUTHORIZED && self.is_own_host(response.url()) {
             let authorization = self.authorize(response.headers()).await?;
             *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorization.clone());
@@ -269,7 +268,7 @@ impl Registry {
         base
     }
 
-    /// Switches to plain HTTP after `host` has answered without TLS, if `may_use_http` allows it. Returns whether it
+    /// Switches to plain HTTP after `host` has responded without TLS, if `may_use_http` allows it. Returns whether it
     /// has switched. `host` must be the registry itself, and the operator must have no certificates for it.
     fn fall_back_to_http(&self, host: &str) -> bool {
         let is_allowed =
@@ -390,7 +389,7 @@ impl Registry {
     }
 
     /// Responds to the registry's `WWW-Authenticate` headers: with the credentials themselves (Basic), or with a token
-    /// from the server that the header names (Bearer).
+    /// from the server that the header specifies (Bearer).
     async fn authorize(&self, headers: &HeaderMap) -> Result<Authorization, RegistryError> {
         let texts = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|text| text.to_str().ok());
         let challenges: Vec<Challenge<'_>> = texts.filter_map(Challenge::read).collect();
@@ -472,11 +471,11 @@ fn host_of(url: &Url) -> String {
     url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// The URL as text without its query and password, which can be secret.
+/// The URL as a string without its query and password, which can be secret.
 fn without_secrets(url: &Url) -> String {
     let mut url = url.clone();
     url.set_query(None);
-    // An error means that this URL can contain no password.
+    // An error means that this URL cannot have a password.
     let _ = url.set_password(None);
     url.to_string()
 }

@@ -10,7 +10,7 @@ use super::error::RegistryError;
 /// Maximum number of bytes that are read from the body of an error response. Registries send a few hundred bytes of
 /// JSON.
 const MAX_ERROR_BODY_BYTES: usize = 4 << 10;
-/// Maximum number of characters of an error's text that are shown.
+/// Maximum number of characters shown of an error message.
 const MAX_SHOWN_CHARS: usize = 200;
 
 /// The whole body of a response; an error if it has more than `limit` bytes.

@@ -11,10 +11,10 @@ use rustls_platform_verifier::Verifier;
 
 use crate::certs::Certs;
 
-/// The TLS configuration for a registry with these certificates of the operator.
+/// The TLS configuration for a registry with these operator-installed certificates.
 ///
 /// # Errors
-/// When the node's own certificate and its key do not belong together.
+/// When the node's client certificate does not match its key.
 pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder();
     let provider = config.crypto_provider().clone();
@@ -23,7 +23,7 @@ pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
             let verifier = WithPinned { authorities: Arc::new(authorities), pinned: certs.trusted };
             config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         }
-        // Neither the system nor the operator has a certificate authority (Debian without ca-certificates), so the
+        // Neither the system nor the operator has a certificate authority (Debian without ca-certificates), so the node
         // agent trusts no registry.
         Err(_) => config.with_root_certificates(RootCertStore::empty()),
     };
@@ -37,7 +37,7 @@ pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
 
 /// Accepts a certificate that one of the `authorities` has signed, or that is one of the operator's (`pinned`). The
 /// second case is for self-signed certificates: openssl marks them as CA certificates (`CA:TRUE`), and the usual
-/// verification refuses a server with such a certificate.
+/// verification rejects a server with such a certificate.
 #[derive(Debug)]
 struct WithPinned {
     authorities: Arc<dyn ServerCertVerifier>,

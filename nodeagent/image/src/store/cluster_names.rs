@@ -1,7 +1,7 @@
 //! Tags and untags unpacked images with the names of *cluster images* (those uploaded with `minictl image load`).
 //!
-//! A pod's image reference is looked up in the table of cluster images first, so pods never depend on these names. They
-//! exist for `image ls`, `image save`, `image rm` and the node's status.
+//! A pod's image reference is looked up in the API server's list (*table*) of cluster images first, so pods never
+//! depend on these names. They exist for `image ls`, `image save`, `image rm` and the node's status.
 
 use minipod_cluster_images::{ImageTable, ImageVersion};
 use minipod_component_base::lock;

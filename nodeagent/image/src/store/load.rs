@@ -1,9 +1,9 @@
-//! Adds images to the store. The steps of a load: read the archive's structure, unpack the layers that the node lacks,
-//! flush them to disk, and write the images' records. Only the last step makes the images visible. A layer that is
-//! already on the node is not unpacked again if the image may use it (see `can_reuse`).
+//! Adds images to the image store. The steps of a load: read the archive's structure, unpack the layers that the node
+//! lacks, flush them to disk, and write the images' records. Only the last step makes the images visible. A layer that
+//! is already on the node is not unpacked again if the image may use it (see `can_reuse`).
 //!
 //! A pull ends with a load too: its archive is the directory of downloaded files. A layer has two digests: that of its
-//! *blob*, the file as it arrives, and the *diff id* of its uncompressed tar. The store names layers by diff id.
+//! *blob*, the file as it arrives, and the *diff id* of its uncompressed tar. The store identifies layers by diff id.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::Permissions;
@@ -32,7 +32,7 @@ use crate::{Digest, ImageError, ImageRecord, implied};
 enum BlobTrust {
     /// The archive states them, and they are unverified.
     Claimed,
-    /// The node has compared each blob with its digest.
+    /// The node has verified each blob against its digest.
     Checked,
     /// As `Checked`, and the load has to verify that each blob unpacks to its layer.
     VerifyUnpack,
@@ -44,10 +44,10 @@ struct Load<'a, 'l> {
     work_dir: &'a Path,
     source: &'a Archive,
     budget: Budget<'l>,
-    /// Layers that this load has pinned: the store does not remove them before the load ends.
+    /// Layers that this load has pinned: the store does not remove them before the load finishes.
     pinned: &'a mut Vec<Digest>,
     options: &'a LoadOptions,
-    /// Layers that the archive's images may use without a check of permissions: this load has unpacked them from the
+    /// Layers that the archive's images may use without a permission check: this load has unpacked them from the
     /// archive, or the pull has checked them already.
     usable_layers: HashSet<Digest>,
     trust: BlobTrust,
@@ -80,7 +80,7 @@ fn record_origin(record: &mut ImageRecord, options: &LoadOptions) {
 }
 
 impl ImageStore {
-    /// Loads an archive: a tar with an oci-layout, a docker-archive or a plain root file system, perhaps compressed
+    /// Loads an archive: a tar with an oci-layout, a docker-archive or a plain root file system, optionally compressed
     /// with gzip or zstd; or a directory with an oci-layout. Blocks. If the store already has the image, the image only
     /// gets additional names and permissions.
     ///
@@ -93,7 +93,7 @@ impl ImageStore {
         let loaded = self.load_in(&work_dir, archive, options, &mut pinned);
         self.layers.unpin(&pinned);
 
-        // Removes the layers of an archive that was refused, and of images that were removed during the load.
+        // Removes the layers of an archive that was rejected, and of images that were removed during the load.
         let removed = self.move_out(&pinned, &work_dir).map(drop);
         if let Err(error) =
             removed.and_then(|()| minipod_fs::remove::tree(&work_dir).map_err(io_error("remove", &work_dir)))
@@ -125,15 +125,15 @@ impl ImageStore {
         // An error is impossible, because this semaphore is never closed.
         let permit = self.load_slots.clone().acquire_owned().await;
         let working = tokio::task::spawn_blocking(move || {
-            // The slot becomes free when the work ends, even if the caller no longer waits for the result.
+            // The slot becomes free when the work finishes, even if the caller no longer waits for the result.
             let _permit = permit;
             work()
         });
         working.await.unwrap_or_else(|error| Err(io_error("load an image into", &self.root)(io::Error::other(error))))
     }
 
-    /// Loads a version of a cluster image. `layout` has the verified blobs of all layers that it has not reused.
-    /// Blocks.
+    /// Loads a version of a cluster image (one that the cluster stores and distributes without a registry). `layout`
+    /// has the verified blobs of all layers that it has not reused. Blocks.
     pub(crate) fn load_version(
         &self,
         layout: &mut Layout,
@@ -203,7 +203,7 @@ impl ImageStore {
             loaded.push(record);
         }
 
-        // A record must never name a layer that a power cut could still damage.
+        // A record must never refer to a layer that a power failure could still corrupt.
         self.layers.flush(load.pinned)?;
 
         // Only now do the images become visible: all images of the archive, or only some of them if the agent crashes
@@ -216,7 +216,7 @@ impl ImageStore {
         loaded.into_iter().map(|record| self.publish(record)).collect()
     }
 
-    /// Refuses an image for another architecture if it would take the name of an image that runs on this node. By
+    /// Rejects an image for another architecture if it would take over the name of an image that runs on this node. By
     /// default, `minictl image load` sends an archive to the nodes of all architectures.
     fn check_platform(&self, record: &ImageRecord) -> Result<(), ImageError> {
         let Some(warning) = record.platform_warning() else { return Ok(()) };
@@ -227,7 +227,7 @@ impl ImageStore {
         }
     }
 
-    /// Unpacks the image's layers and makes its record. Until the record is published, the layers belong to no image,
+    /// Unpacks the image's layers and builds its record. Until the record is published, the layers belong to no image,
     /// but other loads may already use them.
     fn load_image(&self, load: &mut Load<'_, '_>, image: PlannedImage) -> Result<ImageRecord, ImageError> {
         let mut layers: Vec<Digest> = Vec::new();
@@ -299,14 +299,14 @@ impl ImageStore {
     }
 
     /// Whether the image may use a layer that is on the node, although this load does not unpack it from the archive.
-    /// The diff id in the image's config is not enough for that: a config can name any diff id, even that of a layer
+    /// The diff id in the image's config is not enough for that: a config can list any diff id, even that of a layer
     /// which this image's users may not read.
     fn can_reuse(&self, load: &Load<'_, '_>, layer: &PlannedLayer, diff: &Digest, blobs: &HashSet<Digest>) -> bool {
         let LoadOptions { pulled, pod_credentials, .. } = load.options;
         let repository = pulled.as_ref().map_or("", |reference| reference.repository.as_str());
 
         // If an earlier load has unpacked a blob with the same digest into this layer, unpacking the blob again would
-        // give the same layer. A blob without compression is its own proof.
+        // give the same layer. For an uncompressed blob, the digest is the diff id itself.
         let is_proven = layer.blob.as_ref().is_some_and(|blob| blob == diff || blobs.contains(blob));
         if load.trust == BlobTrust::VerifyUnpack {
             return is_proven;
@@ -393,7 +393,7 @@ impl ImageStore {
     /// is complete.
     ///
     /// # Errors
-    /// See [`ImageError`]. An error of the stream becomes [`ImageError::Archive`].
+    /// See [`ImageError`]. A stream error becomes [`ImageError::Archive`].
     pub async fn load_stream<S>(
         self: &Arc<Self>,
         mut chunks: S,

@@ -33,11 +33,11 @@ const LOADS_AT_A_TIME: usize = 4;
 /// Limits for loading an archive. They protect against decompression bombs. Each field is a maximum.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Bytes of the archive as it arrives.
+    /// The archive's size in bytes, as received.
     pub archive_bytes: u64,
-    /// Bytes of all layers of an archive together, unpacked.
+    /// The total unpacked size of an archive's layers in bytes.
     pub unpacked_bytes: u64,
-    /// Entries of all layers of an archive together. Directories that a path only implies count too.
+    /// The total number of entries in an archive's layers, including implicitly created parent directories.
     pub entries: u64,
     /// Unpacked bytes per compressed byte of an archive's layers. Checked only after `ratio_free_bytes` unpacked bytes.
     pub ratio: u64,
@@ -45,19 +45,19 @@ pub struct Limits {
     /// legitimate images contain large files of zeros: the login logs lastlog and faillog grow with the largest user
     /// id.
     pub ratio_free_bytes: u64,
-    /// Bytes of one manifest, config or index, and of all headers of one tar entry.
+    /// The size in bytes of one manifest, config or index, and of all headers of one tar entry.
     pub metadata_bytes: u64,
-    /// Bytes of memory for the paths and times of a layer's directories. The agent keeps these paths and times until
-    /// the layer is completely unpacked.
+    /// Bytes of memory for the paths and mtimes of a layer's directories, which are held until the layer is completely
+    /// unpacked.
     pub directory_bytes: usize,
-    /// Layers of an image. overlayfs allows 500, but only about 200 paths fit into the options of a mount.
+    /// Layers per image. overlayfs allows 500, but only about 200 paths fit into the mount options.
     pub layers: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            // The largest images in common use (PyTorch for ROCm) have about 32 GiB.
+            // The largest images in common use (PyTorch for ROCm) are about 32 GiB.
             archive_bytes: 64 << 30,
             unpacked_bytes: 128 << 30,
             entries: 2_000_000,
@@ -75,7 +75,7 @@ impl Default for Limits {
 pub struct StoreOptions {
     /// Limits for each load.
     pub limits: Limits,
-    /// Whether a load is flushed to disk before it is acknowledged, so that a power cut leaves no incomplete layer.
+    /// Whether a load is flushed to disk before it is acknowledged, so that a power failure leaves no incomplete layer.
     /// Tests turn this off.
     pub durable: bool,
 }
@@ -114,16 +114,17 @@ pub struct LoadOptions {
     pub name: Option<String>,
     /// The reference that the image was pulled by, with its digest if it has one. Used instead of `name`.
     pub pulled: Option<Reference>,
-    /// The pod's credentials that the registry accepted. `None` if the registry accepted the node's own or wanted none.
+    /// The pod's credentials that the registry accepted. `None` if the registry accepted the node's own or required
+    /// none.
     pub pod_credentials: Option<PodCredentials>,
     /// The layers that the pull did not fetch.
     pub reused_layers: ReusedLayers,
     /// `ENTRYPOINT` for a plain root file system.
     pub entrypoint: Vec<String>,
-    /// Environment for a plain root file system, `NAME=value`. Empty: only a usual PATH.
+    /// Environment for a plain root file system, `NAME=value`. Empty: only a default PATH.
     pub env: Vec<String>,
-    /// The table of cluster images. A locally loaded image overrides the cluster image of the same name until that one
-    /// changes.
+    /// The list of cluster images, which the cluster stores and distributes without a registry. A locally loaded image
+    /// overrides the cluster image of the same name until that one changes.
     pub cluster_images: Arc<ImageTable>,
 }
 
@@ -140,13 +141,13 @@ pub struct ImageStore {
     /// removal of images from a full disk.
     records_lock: Mutex<()>,
     load_slots: Arc<Semaphore>,
-    /// By image id: the last time when a pod asked for the image or the image was loaded, on the clock of
+    /// By image id: when a pod last requested the image or the image was loaded, on the clock of
     /// [`ImageStore::now_ms`]. These times are not written to disk.
     last_used: Mutex<HashMap<Digest, u64>>,
     /// The last result of [`ImageStore::resolve_user`]. Containers that start together often have the same image.
     last_user: Mutex<Option<LastUser>>,
-    /// The time when the store was opened, on the wall clock and on the boot clock. The store does not know when images
-    /// were used before that time.
+    /// The time when the store was opened, on the wall clock and on the boot clock (`CLOCK_BOOTTIME`). The store does
+    /// not know when images were used before that time.
     opened_wall_ms: u64,
     opened_boot_ms: u64,
     /// The lock on the directory, held as long as the store is open.
@@ -293,15 +294,14 @@ impl ImageStore {
         Some(found)
     }
 
-    /// The current time, milliseconds since the epoch: the wall clock at the opening of the store, plus the time since
-    /// then on the boot clock. So a change of the wall clock does not change how long an image seems to have been
-    /// unused.
+    /// The current Unix time in milliseconds: the wall clock when the store was opened, plus the time since then on the
+    /// boot clock. So a change of the wall clock does not change how long an image seems to have been unused.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.opened_wall_ms.saturating_add(boot_ms().saturating_sub(self.opened_boot_ms))
     }
 
-    /// The time when the store was opened, milliseconds since the epoch. The store does not know when images were used
+    /// The time when the store was opened, as Unix time in milliseconds. The store does not know when images were used
     /// before that time.
     #[must_use]
     pub fn opened_wall_ms(&self) -> u64 {
@@ -313,8 +313,8 @@ impl ImageStore {
     #[must_use]
     pub fn last_used_ms(&self, image: &ImageRecord) -> u64 {
         let last_used = lock(&self.last_used);
-        // An image without an entry in `last_used` was loaded before the store was opened. Its record may have a later
-        // time than the opening, if the wall clock was ahead then.
+        // An image without an entry in `last_used` was loaded before the store was opened. Its record may have a
+        // timestamp after that, if the wall clock was ahead then.
         last_used.get(&image.id).copied().unwrap_or(image.loaded_wall_ms.min(self.opened_wall_ms))
     }
 
@@ -439,8 +439,8 @@ impl ImageStore {
         &self.layers
     }
 
-    /// Decides whether a pull from `repository` with `pod_credentials` may reuse a layer of this node. Returns which
-    /// pods may use the layer in the pulled image. If several images have the layer, the widest permission counts.
+    /// Decides whether a pull from `repository` with `pod_credentials` may reuse a layer on this node. Returns which
+    /// pods may use the layer in the pulled image. If several images have the layer, the widest permission applies.
     /// `None`: the pull has to fetch the layer.
     pub(super) fn layer_access(
         &self,
@@ -522,7 +522,7 @@ fn lock_dir(data_dir: &Path) -> Result<File, ImageError> {
     }
 }
 
-/// Reads the records. Logs and skips a record that cannot be parsed. Logs and deletes a record that names a missing
+/// Reads the records. Logs and skips a record that cannot be parsed. Logs and deletes a record that refers to a missing
 /// layer.
 fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageError> {
     let mut out = BTreeMap::new();

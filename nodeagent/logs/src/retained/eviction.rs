@@ -1,4 +1,4 @@
-//! Decides which retained logs of deleted pods a node evicts when it exceeds a limit.
+//! A node retains the log tails of deleted pods. This module decides which to evict when they exceed a limit.
 //!
 //! Failed pods form one group and healthy pods another, and each group is guaranteed half of the limit. Within a group,
 //! eviction picks the largest namespace, then its largest workload, then that workload's oldest pod. A flood of pods
@@ -64,7 +64,7 @@ fn take_one(group: &mut Group<Namespaces>, pods: &[PodUsage]) -> Option<usize> {
     Some(position)
 }
 
-/// Of equal groups, the one with the oldest pod counts as the larger.
+/// Ties go to the group with the oldest pod.
 fn largest<'g, T>(
     groups: &'g mut Groups<'_, T>,
     oldest_of: impl Fn(&Group<T>) -> Option<usize>,

@@ -1,4 +1,6 @@
-//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted.
+//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted. A *run* (`KeptRun`)
+//! is one execution of a container. Its `run_name` is the container's name on the node, which is versioned for an
+//! injected sidecar.
 //!
 //! | file | content |
 //! |---|---|
@@ -45,7 +47,7 @@ pub(super) fn write_checkpoint(pod_logs: &Path, pod: &GonePod) -> io::Result<()>
     replace_by_exchange(&pod_logs.join(CHECKPOINT), &pod_logs.join(".pod.spare"), &pod.encode_to_vec())
 }
 
-/// `None` if the copy was interrupted, or a power cut has damaged it.
+/// `None` if the copy was interrupted, or a power failure has corrupted it.
 pub(super) fn read_record(dir: &Path) -> Option<GonePod> {
     read(&dir.join(RECORD)).filter(|pod| dir.ends_with(&pod.uid) && pod.removed_at.is_some())
 }

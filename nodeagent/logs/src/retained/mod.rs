@@ -40,7 +40,7 @@ const PRUNE_GRACE_SECONDS: i64 = 3_600;
 pub struct RetentionLimits {
     /// The retention period after a pod's deletion. 0 disables retention.
     pub seconds: i64,
-    /// Disk space of all pods together.
+    /// Total disk space for all pods.
     pub bytes: u64,
     /// Number of pods.
     pub pods: u64,
@@ -53,7 +53,8 @@ pub struct RetentionLimits {
 pub struct RetainedLogs {
     dir: PathBuf,
     limits: RetentionLimits,
-    /// Never held during file I/O, because the task that serves the agent's API server session takes this lock.
+    /// Never held during file I/O, because the task that serves the node agent's control stream to the API server takes
+    /// this lock.
     state: Mutex<RetentionState>,
     /// Held while a checkpoint is written, because the agent works on a pod's containers concurrently.
     checkpoint_lock: Mutex<()>,
@@ -263,7 +264,7 @@ impl RetainedLogs {
         }
     }
 
-    /// Deletes expired logs, and those of deleted namespaces.
+    /// Deletes expired logs, and those of deleted namespaces. `timers` is the current wall clock reading.
     pub fn prune(&self, timers: Timers) {
         self.load(timers);
         self.change(|state| {
@@ -352,7 +353,7 @@ impl RetainedLogs {
             }
 
             *lock(&self.copied_early) = None;
-            // A time in the future comes from a clock that was ahead, and counts as the oldest.
+            // A timestamp in the future comes from a clock that was ahead, and counts as the oldest.
             earlier.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms()), pod.removed_ms()));
             self.change(|state| {
                 state.pods.splice(..0, earlier);

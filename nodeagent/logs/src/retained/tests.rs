@@ -1,4 +1,6 @@
-//! Tests of the log tails that a node retains for deleted pods.
+//! Tests of the log tails that a node retains for deleted pods (`GonePod`). A *run* (`KeptRun`) is one execution of a
+//! container. A pod's *origin* is its namespace's uid and its owning workload. Its *checkpoint* is a record saved
+//! beside its logs, in case it is deleted while the node is down.
 
 use std::io::Read;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -14,7 +16,7 @@ const START_MS: i64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 const LIMITS: RetentionLimits = RetentionLimits { seconds: 86_400, bytes: 1 << 20, pods: 10, run_bytes: 1_000 };
 
-/// The directories of a node, its agent's retained logs, and a clock that the test moves.
+/// The directories of a node, its agent's retained logs, and a clock that the test advances.
 struct TestNode {
     dir: tempfile::TempDir,
     retained: RetainedLogs,
@@ -133,7 +135,7 @@ async fn the_tail_of_each_run_is_retained_across_a_rotation_unnoticed_by_collect
     node.keep(GonePod { containers, ..pod("p", 0) });
     fs::remove_dir_all(node.logs_of("p")).expect("the teardown");
 
-    // A line has 50 bytes.
+    // Each line is 50 bytes.
     assert_eq!(node.read("p", "", false).await, Ok((90..110).map(|n| format!("line {n:04}\n")).collect()));
     for (container, previous, expected) in [
         ("app", true, Ok("panic\n")),
@@ -247,7 +249,7 @@ fn a_wrong_clock_neither_deletes_logs_at_once_nor_keeps_them_for_ever() {
 
 #[test]
 fn a_flood_of_pods_stays_within_the_limits_and_does_not_evict_an_earlier_crash() {
-    // A pod takes three blocks.
+    // Each pod uses three disk blocks.
     for limits in [RetentionLimits { pods: 3, ..LIMITS }, RetentionLimits { bytes: 9 << 12, ..LIMITS }] {
         let mut node = TestNode::new(limits);
         node.run_and_delete("crash", "ns", 1);
@@ -321,7 +323,7 @@ async fn an_interrupted_agent_leaves_whole_logs_or_none() {
         fs::remove_file(node.retained.dir.join(uid).join("record")).expect("remove");
     }
     node.restart(LIMITS, START_MS);
-    // The agent had removed a part of this pod's logs already.
+    // The agent had already removed some of this pod's logs.
     node.start("whole", "ns");
     node.write("whole", "app/0.log", "");
     node.keep(pod("whole", 1));

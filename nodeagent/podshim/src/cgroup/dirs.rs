@@ -1,4 +1,4 @@
-//! Creates and removes the directories of cgroups, enables their controllers, thaws them, and lists their processes.
+//! Creates and removes cgroup directories, enables their controllers, thaws them, and lists their processes.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Finds out which cgroup hierarchies the machine has, and which of them minipod uses.
+//! Detects which cgroup hierarchies the machine has, and which of them minipod uses.
 
 use std::fs;
 use std::io::{self, BufRead};
@@ -13,7 +13,7 @@ use super::CgroupHandle;
 /// The v1 controllers that minipod can use.
 pub(super) const V1_CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "memory", "pids", "freezer", "cpuset"];
 
-/// The size of one read of the list of mounts. The kernel prints only as many lines as a read asks for.
+/// The read size for the mount table. The kernel formats only as many lines as fit in the read buffer.
 const READ_BYTES: usize = 1024;
 
 /// The cgroup hierarchies of this machine.
@@ -29,9 +29,9 @@ impl Cgroups {
     /// Makes the cgroup mount show only this process's cgroup namespace, if it shows the machine's whole hierarchy.
     /// Call this before creating cgroups. Child processes see the new mount too.
     ///
-    /// An agent in a Docker container with `-v /sys/fs/cgroup:/sys/fs/cgroup` needs this. Without the new mount, the
-    /// agent would create the pods' cgroups outside its cgroup namespace, and no pod could start there: the kernel lets
-    /// no process leave the namespace (the mount option nsdelegate, which systemd sets).
+    /// A node agent in a Docker container with `-v /sys/fs/cgroup:/sys/fs/cgroup` needs this. Without the new mount,
+    /// the agent would create the pods' cgroups outside its cgroup namespace, and no pod could start there: the kernel
+    /// does not let processes leave the namespace (the `nsdelegate` mount option, which systemd sets).
     ///
     /// # Errors
     /// If the hierarchy cannot be mounted.
@@ -56,8 +56,8 @@ impl Cgroups {
         Self::from_mounts(mounts, controllers).map_err(file_error("find cgroups in", path))
     }
 
-    /// Stops reading as soon as the result is certain. The kernel lists mounts by their age, so the volumes of pods
-    /// come after the hierarchies.
+    /// Stops reading as soon as the result is certain. The kernel lists mounts oldest first, so pod volumes come after
+    /// the hierarchies.
     fn from_mounts(mounts: impl BufRead, v2_controllers: impl Fn(&Path) -> String) -> io::Result<Self> {
         let mut v1: Vec<(&'static str, PathBuf)> = Vec::new();
         let mut v2_error = None;
@@ -130,7 +130,7 @@ fn check_controllers(point: &Path, controllers: &str) -> Result<(), String> {
 /// The mount point of the cgroup v2 hierarchy, if the root of that mount is outside this process's cgroup namespace.
 /// The kernel shows such a root as `/..` (cgroup_namespaces(7)).
 fn hierarchy_outside_namespace(mounts: &[u8]) -> Option<PathBuf> {
-    // The last mount covers the earlier ones.
+    // The last mount shadows the earlier ones.
     let last = mountinfo::parse(mounts).rfind(|mount| mount.file_system == b"cgroup2")?;
     last.root().starts_with("/..").then(|| last.point())
 }

@@ -1,4 +1,4 @@
-//! Converts limits to the files of a cgroup and their values, and fills in the cpuset files of cgroup v1.
+//! Translates resource limits to cgroup files and values, and initialises the cpuset files of cgroup v1.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::protocol::Limits;
 
 const DEFAULT_PERIOD_US: u64 = 100_000;
 
-/// A value for a file of a cgroup.
+/// A value to write to a cgroup file.
 pub(super) struct Setting {
     pub(super) file: &'static str,
     pub(super) value: String,
@@ -58,8 +58,8 @@ pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Se
         }
         (false, "memory") => {
             set("memory.limit_in_bytes", number(limits.memory_limit_bytes), false);
-            // The limit of memory and swap together equals the memory limit, so the cgroup cannot use swap. The file
-            // exists only if the kernel counts swap.
+            // The memory+swap limit equals the memory limit, so the cgroup cannot use swap. The file exists only if
+            // swap accounting is enabled.
             set("memory.memsw.limit_in_bytes", number(limits.memory_limit_bytes), true);
         }
         (false, "pids") => set("pids.max", number(limits.pids_limit), false),
@@ -88,7 +88,7 @@ pub(super) fn removals(controller: &str, v2: bool, limits: &Limits) -> Vec<Setti
     out
 }
 
-/// Whether the limits restrict the processors or memory nodes.
+/// Whether the limits restrict the CPUs or NUMA memory nodes.
 pub(super) fn has_cpuset(limits: &Limits) -> bool {
     !limits.cpuset_cpus.is_empty() || !limits.cpuset_mems.is_empty()
 }

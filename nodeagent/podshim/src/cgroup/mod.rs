@@ -1,14 +1,14 @@
 //! The cgroups of a pod, in every hierarchy that minipod uses. `<root>/<uid>/<container>.<attempt>` is for one run of a
-//! container, and `<root>/<uid>/pause` for the process that holds the pod's namespaces. The pod's supervisor, which
-//! starts these processes, stays in its parent's cgroup.
+//! container, and `<root>/<uid>/pause` for the process that holds the pod's namespaces. The pod supervisor (shim),
+//! which starts these processes, stays in its parent's cgroup.
 //!
-//! minipod uses cgroup v2 if it has the controllers memory and pids. Otherwise it uses cgroup v1, with the
-//! controllers cpu, cpuacct, memory, pids and cpuset, if they are mounted. Java reads its limits only if it finds cpu,
-//! cpuacct, memory and cpuset. So a container gets cgroups for these controllers even if they limit nothing.
+//! minipod uses cgroup v2 if it has the memory and pids controllers. Otherwise it uses cgroup v1, with the controllers
+//! cpu, cpuacct, memory, pids and cpuset, if they are mounted. Java reads its limits only if it finds cpu, cpuacct,
+//! memory and cpuset. So a container gets cgroups for these controllers even if they limit nothing.
 //!
-//! While a container is killed, either the controller pids or the controller freezer must keep it from creating new
-//! processes. minipod uses freezer only if pids is missing, because each hierarchy costs time: creating, joining and
-//! removing a cgroup take machine-wide kernel locks.
+//! While a container is being killed, either the pids or the freezer controller must keep it from forking. minipod uses
+//! freezer only if pids is missing, because each hierarchy costs time: creating, joining and removing a cgroup take
+//! machine-wide kernel locks.
 
 mod dirs;
 mod hierarchies;
@@ -33,8 +33,8 @@ use self::limits::{fill_cpuset, has_cpuset, removals, settings_of};
 use crate::process::Pidfd;
 use crate::protocol::Limits;
 
-/// The longest time that killed processes may take to leave their cgroup. They leave it when they exit, so only a
-/// process that hangs in the kernel takes longer.
+/// How long killed processes may take to leave their cgroup. They leave it when they exit, so only a process that hangs
+/// in the kernel takes longer.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Open files that a new process needs to join a cgroup before it runs anything else.
@@ -42,8 +42,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct JoinFiles {
     /// Cgroup v2: the cgroup's directory, for clone3.
     pub into: Option<OwnedFd>,
-    /// Cgroup v1: the file `tasks` of each hierarchy, to which the process writes `0`. The process must have only one
-    /// thread. `cgroup.procs` would be slower by some 10 ms: it takes a lock that all forks and exits of the machine
+    /// Cgroup v1: the `tasks` file of each hierarchy, to which the process writes `0`. The process must have only one
+    /// thread. `cgroup.procs` would be slower by some 10 ms: it takes a lock that all forks and exits on the machine
     /// share, after waiting for an RCU grace period. A thread that moves only itself needs neither the lock nor the
     /// wait.
     pub tasks: Vec<OwnedFd>,
@@ -119,7 +119,7 @@ impl CgroupHandle {
                     return Err(error);
                 }
                 // No process can join a cgroup with an empty cpuset, so remove the cgroup. Removal fails if a process
-                // joined the cgroup while its cpuset still had processors.
+                // joined the cgroup while its cpuset still had CPUs.
                 let _ = fs::remove_dir(dir);
             }
         }
@@ -140,8 +140,8 @@ impl CgroupHandle {
             settings.extend(of_controller.map(|setting| (dir, setting)));
         }
 
-        // Cgroup v1: the limit of memory and swap together may never be below the memory limit. So when the limits
-        // increase, the combined limit must be set first.
+        // Cgroup v1: the memory+swap limit may never be below the memory limit. So when the limits increase, the
+        // combined limit must be set first.
         let is_increase = match (limits.memory_limit_bytes, self.memory_limit_bytes()) {
             (None, _) => true,
             (Some(new), Some(old)) => new > old,
@@ -166,8 +166,8 @@ impl CgroupHandle {
         }
     }
 
-    /// The memory in use, without file pages that have not been used recently: the kernel can free these at once. The
-    /// kubelet counts the same way.
+    /// Memory usage minus inactive file pages, which the kernel can reclaim immediately. The kubelet uses the same
+    /// definition.
     #[must_use]
     pub fn working_set_bytes(&self) -> u64 {
         let (usage, inactive) = if self.v2 {
@@ -184,7 +184,7 @@ impl CgroupHandle {
     }
 
     /// The CPU time that the processes have used, in microseconds. `None` if the cgroup is gone, or no controller
-    /// counts its CPU time.
+    /// accounts for its CPU time.
     #[must_use]
     pub fn cpu_used_us(&self) -> Option<u64> {
         if self.v2 {
@@ -266,8 +266,7 @@ impl CgroupHandle {
         Ok(JoinFiles { into: Some(File::open(&dir).map_err(file_error("open", &dir))?.into()), ..JoinFiles::default() })
     }
 
-    /// The number of processes in this cgroup that the kernel has killed because memory was short. Cgroups below it do
-    /// not count.
+    /// The number of OOM kills in this cgroup, excluding its descendants.
     #[must_use]
     pub fn oom_kills(&self) -> u64 {
         let file = if self.v2 { "memory.events" } else { "memory.oom_control" };
@@ -275,10 +274,10 @@ impl CgroupHandle {
         text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok()).unwrap_or(0)
     }
 
-    /// The processes in the cgroup and below it, as process ids in this process's PID namespace.
+    /// The processes in the cgroup and below it, as PIDs in this process's PID namespace.
     #[must_use]
     pub fn processes(&self) -> Vec<u32> {
-        // Processes join the first hierarchy first, so that hierarchy lists every process.
+        // A new process joins the hierarchies in order, so the first one lists every process.
         self.dirs.first().map(|(_, dir)| pids(dir)).unwrap_or_default()
     }
 
@@ -307,8 +306,8 @@ impl CgroupHandle {
             let processes: Vec<(u32, Pidfd)> =
                 pids(dir).into_iter().filter_map(|pid| Some((pid, Pidfd::open(pid).ok()?))).collect();
 
-            // List the processes again: a process id may have been reused by a process outside the cgroup before its
-            // pidfd was opened.
+            // List the processes again: a PID may have been reused by a process outside the cgroup before its pidfd was
+            // opened.
             let members: HashSet<u32> = pids(dir).into_iter().collect();
             for (_, process) in processes.iter().filter(|(pid, _)| members.contains(pid)) {
                 let _ = process.signal(libc::SIGKILL);

@@ -1,5 +1,8 @@
-//! Creates a container's `/dev`: six devices of the node, the container's own terminals, and symbolic links. A
-//! privileged container also gets the node's other devices.
+//! Creates a container's `/dev`: six standard host devices, the container's own terminals, and symbolic links. A
+//! privileged container also gets the host's other devices.
+//!
+//! A `Tree` is a mount file descriptor. `or_node_error` labels a failed step and blames the node rather than the
+//! container.
 
 use std::ffi::{CStr, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -29,11 +32,11 @@ const DEV_LINKS: [(&str, &str); 6] = [
     ("pts/ptmx", "ptmx"),
     ("/proc/kcore", "core"),
 ];
-/// The group `tty`. Terminals belong to it, so that its members can write to them.
+/// The `tty` group. Terminals belong to it, so that its members can write to them.
 pub const TERMINALS_GROUP: u32 = 5;
 
-/// Creates a `/dev` in advance, for any container without a user namespace. Assembles it at `mount_point` in this
-/// process's mount namespace, and returns a detached copy.
+/// Creates a `/dev` in advance (a spare), for any container without a user namespace. Assembles it at `mount_point` in
+/// this process's mount namespace, and returns a detached copy.
 pub fn spare_dev(mount_point: OwnedFd) -> SetupResult<Tree> {
     let dev = make_dev(mount_point, TERMINALS_GROUP)?;
     let tree = sys::open_tree(dev.as_fd(), c"", true).or_node_error("copy", "/dev")?;
@@ -41,7 +44,7 @@ pub fn spare_dev(mount_point: OwnedFd) -> SetupResult<Tree> {
     Ok(tree)
 }
 
-/// Mounts a new `/dev` at `mount_point`. Terminals get the group `tty_gid`, an id of the node.
+/// Mounts a new `/dev` at `mount_point`. Terminals get the group `tty_gid`, a host GID.
 pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> SetupResult<Tree> {
     let options = file_system_options("mode=755,size=64k")?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC | MOUNT_ATTR_NODEV;
@@ -68,7 +71,7 @@ pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> SetupResult<Tree> {
     Ok(dev)
 }
 
-/// Adds all other devices of the node to a new `/dev`, except other containers' terminals and the console.
+/// Adds all other host devices to a new `/dev`, except other containers' terminals and the console.
 pub fn attach_node_devices(dev: &OwnedFd) -> SetupResult<()> {
     let mut dirs = vec![PathBuf::new()];
     while let Some(dir) = dirs.pop() {
@@ -119,8 +122,8 @@ pub fn is_common_device(file: &FileStat) -> bool {
     kind_of(file) == SFlag::S_IFCHR && DEVICES.iter().any(|(_, major, minor)| file.st_rdev == makedev(*major, *minor))
 }
 
-/// Returns a detached bind mount of a device of the node. Fails unless the file is the character device with these
-/// major and minor numbers.
+/// Returns a detached bind mount of a host device. Fails unless the file is the character device with these major and
+/// minor numbers.
 pub fn open_device(dev: BorrowedFd<'_>, name: &CStr, want_major: u64, want_minor: u64) -> SetupResult<Tree> {
     let object = Path::new("/dev").join(OsStr::from_bytes(name.to_bytes()));
     let tree = sys::open_tree(dev, name, false).or_node_error("open device", &object)?;

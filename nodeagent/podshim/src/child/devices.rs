@@ -3,8 +3,11 @@
 //! Each device gets a new device file, so that `chmod` in the container does not change the node's file. That file
 //! becomes a mount of its own, which allows devices. This needs no cgroup, so it is the same for both cgroup versions.
 //!
-//! A read-only mount does not stop writes to a device. But the kernel lets nobody, not even root, open a file for
-//! writing if the mount has no id for the file's owner. So a read-only device is on an idmapped mount without that id.
+//! A read-only mount does not stop writes to a device. But the kernel does not let even root open a file for writing if
+//! the mount has no mapping for the file's owner. So a read-only device is on an idmapped mount that leaves its owner
+//! unmapped.
+//!
+//! A `Tree` is a mount file descriptor. `or_node_error` blames a failed step on the node rather than the container.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -28,9 +31,9 @@ use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::users::node_id;
 use crate::sys::{self, Tree};
 
-/// The argument with which this binary only runs [`send_user_namespace`].
+/// The flag that makes this binary run only [`send_user_namespace`].
 pub const USER_NAMESPACE_FLAG: &str = "--send-user-namespace";
-/// The owner of read-only devices. The namespace of [`send_user_namespace`] has no id for it.
+/// The owner of read-only devices. It is unmapped in the namespace that [`send_user_namespace`] creates.
 const NOBODY: u32 = 65_534;
 
 /// Creates a detached mount for each device. The device nodes are created in the directory on which the root file
@@ -52,7 +55,7 @@ pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> S
         if let Some(users) = only_root.as_ref().filter(|_| !device.is_writable()) {
             let hint = "the agent's data directory needs idmapped mounts, which ext4, xfs and btrfs have";
             sys::set_idmap(&tree, false, users.as_fd())
-                // Otherwise root could give the file another owner.
+                // Otherwise root could chown the file.
                 .and_then(|()| sys::set_attributes(&tree, false, libc::MOUNT_ATTR_RDONLY, 0))
                 .map_err(|errno| SetupError::node("make read-only", &device.host_path, errno).because(hint))?;
         }
@@ -86,7 +89,7 @@ fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> SetupResul
         (0o444, NOBODY, NOBODY)
     };
 
-    // A failed start of the same run may have left the file.
+    // An earlier failed start of this container may have left the file behind.
     let _ = fs::remove_file(file);
     mknod(file, kind, Mode::empty(), number).or_node_error("make a device file for", source)?;
     chown(file, Some(uid), Some(gid)).or_node_error("set the owner of", file)?;
@@ -97,7 +100,7 @@ fn identity(file: FileStat) -> (SFlag, u64) {
     (kind_of(&file), file.st_rdev)
 }
 
-/// Mounts a device of [`open_all`] in the container.
+/// Mounts a device returned by [`open_all`] in the container.
 pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) -> SetupResult<()> {
     let target = &device.container_path;
     // A privileged container may share its /dev with the node, where a mount would outlive it.

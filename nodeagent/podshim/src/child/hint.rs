@@ -1,5 +1,5 @@
 //! Explains why the kernel cannot execute a container's command. The errno alone is often unclear: for a script without
-//! an interpreter line, users only see "Exec format error".
+//! a shebang line, users only see "Exec format error".
 
 use std::ffi::{CStr, CString, OsStr};
 use std::io::Read as _;
@@ -10,23 +10,24 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, SysconfVar, access, sysconf};
 
-/// The explanation if a program exists, but its loader or interpreter does not. The kernel reports a missing file then.
+/// The hint for an executable that exists while its loader or interpreter does not. The kernel reports that as a
+/// missing file.
 const NO_INTERPRETER: &str = "the file is there, but not its loader, or not the interpreter that its first line names \
                               (a carriage return at the end belongs to the name)";
 /// The maximum size of an argument or environment variable, in pages (`MAX_ARG_STRLEN` of execve(2)).
 const MAX_TEXT_PAGES: usize = 32;
-/// Processor types: the number in ELF files (elf.h), and the name that `uname -m` prints.
+/// CPU architectures: the machine number in ELF files (elf.h), and the name that `uname -m` prints.
 const MACHINES: [(u16, &str); 7] =
     [(3, "i686"), (21, "ppc64le"), (22, "s390x"), (40, "arm"), (62, "x86_64"), (183, "aarch64"), (243, "riscv64")];
 
-/// An explanation why `file` could not be executed, if there is one.
+/// Explains why `file` could not be executed, if the cause is known.
 pub fn explain(errno: Errno, file: &CStr, (argv, env): (&[CString], &[CString])) -> Option<String> {
     let path = Path::new(OsStr::from_bytes(file.to_bytes()));
     match errno {
         Errno::ENOENT if exists(file) => Some(NO_INTERPRETER.to_owned()),
         Errno::ENOEXEC => {
             let mut head = Vec::new();
-            // Reading fails if this process may execute the program but not read it.
+            // Reading fails if this process may execute the file but not read it.
             std::fs::File::open(path).ok()?.take(20).read_to_end(&mut head).ok()?;
             not_a_program(&head, std::env::consts::ARCH)
         }
@@ -53,7 +54,7 @@ pub fn exists(file: &CStr) -> bool {
     access(file, AccessFlags::F_OK).is_ok()
 }
 
-/// An explanation based on the file's first bytes and the node's processor type.
+/// An explanation based on the file's first bytes and the node's CPU architecture.
 fn not_a_program(head: &[u8], node_machine: &str) -> Option<String> {
     let script = "a script's first line names its interpreter, as in #!/bin/sh";
     match head {
@@ -71,8 +72,8 @@ fn not_a_program(head: &[u8], node_machine: &str) -> Option<String> {
     }
 }
 
-/// Explains E2BIG: names the argument or environment variable that is longer than `max_bytes`, with its size. If none
-/// is that long, gives the total size of all arguments and variables.
+/// Explains E2BIG: reports the argument or environment variable that is longer than `max_bytes`, with its size. If none
+/// is that long, reports the total size of all arguments and variables.
 fn too_long(argv: &[CString], env: &[CString], max_bytes: usize) -> String {
     let bytes = |text: &CString| text.as_bytes_with_nul().len();
     let limit = format!("the kernel takes at most {} KiB for one", max_bytes >> 10);

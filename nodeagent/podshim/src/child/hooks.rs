@@ -13,13 +13,14 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::report::{Context as _, SetupError, SetupResult};
 
-/// The total timeout for all hooks of a container. The agent's start request times out after 30 s.
+/// The total timeout for all hooks of a container. The node agent's request to start the container times out after 30
+/// s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(2);
 /// How many trailing bytes of a failed hook's output are included in the error.
 const SHOWN_BYTES: usize = 512;
 
-/// Runs the hooks in their order, until one fails.
+/// Runs the hooks in order, until one fails.
 pub fn run_all(hooks: &[Hook]) -> SetupResult<()> {
     let began = Instant::now();
     for hook in hooks {
@@ -32,7 +33,7 @@ pub fn run_all(hooks: &[Hook]) -> SetupResult<()> {
     Ok(())
 }
 
-/// Runs a hook. Returns a description if it has started and failed.
+/// Runs a hook. Returns an error message if it started but failed.
 fn run(hook: &Hook, timeout: Duration) -> io::Result<Option<String>> {
     // Files never block, unlike pipes.
     let input = File::from(memfd_create(c"input", MFdFlags::MFD_CLOEXEC)?);

@@ -1,6 +1,7 @@
 //! Drops the privileges of a container's new process before exec: sets rlimits, user, capabilities and seccomp filter.
 //! The process starts with the privileges of its parent, the pod supervisor (shim). The order matters, because later
-//! steps remove privileges that earlier ones need.
+//! steps remove privileges that earlier ones need. `or_node_error` blames a failed step on the node rather than the
+//! container.
 
 use minipod_podshim::protocol::{Capabilities, ContainerSpec, Rlimit};
 use nix::errno::Errno;
@@ -10,7 +11,7 @@ use crate::sys;
 
 /// The highest possible capability number. The loops stop earlier, at the first number that the kernel does not know.
 const MAX_CAPABILITY: u32 = 63;
-/// The names of resource limits, for messages. The index is the kernel's number of the limit.
+/// Resource limit names for messages, indexed by `RLIMIT_*` number.
 const RLIMITS: [&str; 16] = [
     "CPU",
     "FSIZE",

@@ -2,7 +2,7 @@
 //!
 //! The process starts as a copy of the *supervisor*, the parent of all processes of a pod, with one thread. If a step
 //! fails, the process reports the step and the error to the supervisor. The process ends with exec or `_exit` and never
-//! returns to the supervisor's loop. `.or_node_error(…)` and `.or_container_error(…)` name the step, and say whether
+//! returns to the supervisor's loop. `.or_node_error(…)` and `.or_container_error(…)` label the step, and say whether
 //! the node or the container's spec is to blame.
 //!
 //! There are three kinds of children. [`pause`] becomes the *infra container*, which holds the namespaces that the
@@ -64,29 +64,29 @@ pub struct ChildContext {
     pub cgroup_files: JoinFiles,
     /// The standard streams.
     pub stdio: Stdio,
-    /// The pipe for the child's reports to the supervisor. It closes at exec.
+    /// The pipe for the child's warnings and errors to the supervisor. It closes at exec.
     pub reporter: Reporter,
 }
 
 /// The tmpfs that the containers of a sandbox share as `/dev/shm`.
 #[derive(Debug)]
 pub enum SharedMemory {
-    /// There is none.
+    /// The sandbox has no shared memory.
     None,
     /// A tmpfs that is not mounted yet. The infra container has a new mount namespace for it.
     Unmounted(Tree),
-    /// An existing mount namespace that contains only this memory.
+    /// An existing mount namespace that contains only this tmpfs.
     Namespace(OwnedFd),
 }
 
 /// The settings of an infra container.
 #[derive(Debug)]
 pub struct PauseChild<'a> {
-    /// The description of the sandbox.
+    /// The sandbox's spec.
     pub spec: &'a SandboxSpec,
     /// The open `minipod-pause` binary.
     pub program: &'a OwnedFd,
-    /// The memory that the sandbox's containers share.
+    /// The sandbox's `/dev/shm`.
     pub shared_memory: SharedMemory,
     /// Set if the infra container has its own user namespace.
     pub userns_setup: Option<UserNamespaceSetup>,
@@ -97,15 +97,15 @@ pub struct PauseChild<'a> {
 pub struct UserNamespaceSetup {
     /// The supervisor sends a byte through this pipe when it has written the namespace's `uid_map` and `gid_map`.
     pub gate: OwnedFd,
-    /// A procfs through which the infra container sets the kernel parameters. Root of the user namespace could not
-    /// mount one itself.
+    /// A procfs through which the infra container sets the sysctls. Root of the user namespace could not mount one
+    /// itself.
     pub proc: OwnedFd,
 }
 
 /// The settings of a container's main process.
 #[derive(Debug)]
 pub struct ContainerChild<'a> {
-    /// The description of the container.
+    /// The container's spec.
     pub spec: &'a ContainerSpec,
     /// The pidfd of the infra container.
     pub pause: BorrowedFd<'a>,
@@ -117,16 +117,16 @@ pub struct ContainerChild<'a> {
     pub cgroups: Vec<(String, PathBuf)>,
     /// The socket on which to send the terminal to the supervisor. `None` if the container has no terminal.
     pub console: Option<UnixStream>,
-    /// A `/dev` that was made in advance, if there is one.
+    /// A pre-created `/dev` mount, if there is one.
     pub dev: Option<Tree>,
 }
 
 /// The settings of a command that runs in an existing container (exec).
 #[derive(Debug)]
 pub struct ExecChild<'a> {
-    /// The description of the container.
+    /// The container's spec.
     pub spec: &'a ContainerSpec,
-    /// The program and its arguments.
+    /// The command and its arguments.
     pub argv: &'a [String],
     /// Environment variables to add to those of the container.
     pub env: &'a [String],
@@ -190,9 +190,9 @@ pub fn pause(child: &PauseChild<'_>, common: &mut ChildContext) -> SetupResult<I
     Err(SetupError::node("run the infra container's program", "", errno))
 }
 
-/// Sets kernel parameters through the node's procfs, which shows the namespaces of the calling process. This procfs may
-/// be read-only (in a container) or covered by another mount. In that case the function mounts a new procfs, which
-/// takes some time for each pod.
+/// Sets sysctls through the node's procfs, which shows the namespaces of the calling process. This procfs may be
+/// read-only (in a container) or covered by another mount. In that case the function mounts a new procfs, which adds
+/// latency to each pod start.
 fn set_sysctls(sysctls: &[Sysctl]) -> SetupResult<()> {
     let node = rootfs::open_dir("/proc")?;
     let mut refused = sysctls.iter().filter(|sysctl| set_sysctl(&node, sysctl).is_err()).peekable();
@@ -203,9 +203,9 @@ fn set_sysctls(sysctls: &[Sysctl]) -> SetupResult<()> {
     refused.try_for_each(|sysctl| set_sysctl(&proc, sysctl))
 }
 
-/// Sets the kernel parameters and becomes root of the user namespace. Some parameters need the uid of the node's root,
-/// which this process still has. Others need the namespace's root (IPC parameters since Linux 6.9). So a refused
-/// parameter is tried again after the change of user.
+/// Sets the sysctls and becomes root of the user namespace. Some sysctls require the host's root UID, which this
+/// process still has. Others require the namespace's root (IPC sysctls since Linux 6.9), so a rejected sysctl is
+/// retried after switching users.
 fn set_sysctls_and_become_root(proc: &OwnedFd, sysctls: &[Sysctl]) -> SetupResult<()> {
     let mut to_retry = Vec::new();
     for sysctl in sysctls {
@@ -358,7 +358,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
         let Err(errno) = execve(&candidate, argv, env);
         match errno {
             Errno::ENOENT | Errno::ENOTDIR if error_to_report.is_some() || !hint::exists(&candidate) => {}
-            // Another directory of PATH may have a file that can be executed. If not, the error is about this file.
+            // A later PATH entry may have an executable file. If none does, report the error for this one.
             Errno::ENOENT | Errno::ENOTDIR | Errno::EACCES => {
                 if error_to_report.as_ref().is_none_or(|(_, error_to_report)| *error_to_report != Errno::EACCES) {
                     error_to_report = Some((candidate, errno));

@@ -1,5 +1,5 @@
 //! Mounts the container's root file system, from the image's layers and a writable directory, or from a single
-//! directory.
+//! directory. `or_node_error` blames a failed step on the node rather than the container.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -16,7 +16,7 @@ use super::rootfs::open_dir;
 use super::users::UserNamespace;
 use crate::sys;
 
-/// mount(2) accepts one page of options, including the final zero, and silently cuts off the rest.
+/// mount(2) accepts one page of options, including the terminating NUL, and silently truncates the rest.
 const MAX_OPTIONS_BYTES: usize = 4095;
 
 /// The directory that becomes the root directly, without an overlay.
@@ -109,8 +109,8 @@ fn mount_overlay(root: &Rootfs) -> SetupResult<()> {
         |options: &str| mount(Some("overlay"), root.target.as_str(), Some("overlay"), flags, Some(options));
     let mut result = Err(Errno::EINVAL);
     if upper_and_work.is_some() {
-        // With `volatile`, overlayfs flushes nothing to disk. That is safe: after a crash of the machine the writable
-        // layer is discarded. Kernels without the option return EINVAL.
+        // With `volatile`, overlayfs flushes nothing to disk. That is safe: after a machine crash the writable layer is
+        // discarded. Kernels without the option return EINVAL.
         result = mount_with(&format!("{options},volatile"));
     }
 
@@ -125,14 +125,14 @@ fn open_upper(root: &Rootfs) -> SetupResult<Option<(OwnedFd, OwnedFd)>> {
     if root.upper.is_empty() {
         return Ok(None);
     }
-    // An earlier start that failed may have mounted this layer with the option `volatile`. overlayfs then leaves a
+    // An earlier start that failed may have mounted this layer with the `volatile` option. overlayfs then leaves a
     // marker and refuses to mount the layer again, so remove the marker.
     let marker = Path::new(&root.work).join("work/incompat");
     minipod_fs::ignore_absence(std::fs::remove_dir_all(&marker)).or_node_error("remove", &marker)?;
     Ok(Some((open_dir(&root.upper)?, open_dir(&root.work)?)))
 }
 
-/// A short path of an open directory. The full paths of many layers would not fit into a page, and could contain
+/// A short path to an open directory. The full paths of many layers would not fit into a page, and could contain
 /// overlayfs's separators.
 fn fd_path(dir: &OwnedFd) -> String {
     format!("/proc/self/fd/{}", dir.as_raw_fd())
@@ -144,7 +144,8 @@ mod tests {
 
     use super::*;
 
-    /// The image store accepts 128 layers and may add one. The layers' full paths alone would be longer than two pages.
+    /// The image store accepts 128 layers and may add a generated one. The layers' full paths alone would be longer
+    /// than two pages.
     #[test]
     fn an_image_of_very_many_layers_becomes_a_root() {
         let dir = tempfile::tempdir().expect("tempdir");

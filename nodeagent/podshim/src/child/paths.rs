@@ -1,5 +1,5 @@
-//! Finds paths in a container's root or in a volume, and creates missing parts. The kernel resolves every path within
-//! an open directory.
+//! Resolves paths in a container's root or in a volume, and creates missing components. The kernel confines every
+//! lookup to an open directory.
 
 use std::ffi::OsStr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -26,8 +26,8 @@ fn resolve(root: impl AsFd, path: &Path, within: ResolveFlag) -> Result<OwnedFd,
     open_within(root, path, how)
 }
 
-/// As [`open_in_root`], but creates the missing parts of the path. The last part is a directory if `ends_in_dir` is
-/// true, and otherwise an empty file. If the last part exists, it must already have that type.
+/// As [`open_in_root`], but creates missing path components. The last component is a directory if `ends_in_dir` is
+/// true, and otherwise an empty file. If the last component exists, it must already have that type.
 pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> SetupResult<OwnedFd> {
     let failure = |errno| SetupError::container("make mount point", path, errno);
     if !path.starts_with('/') {
@@ -45,18 +45,18 @@ pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> SetupR
     }
 }
 
-/// How to create missing parts of a path.
+/// How to create missing path components.
 #[derive(Clone, Copy)]
 pub struct MissingParts {
     /// The permissions of new directories.
     pub dir_mode: u32,
-    /// Whether the last part is a directory. Otherwise it is an empty file.
+    /// Whether the last component is a directory. Otherwise it is an empty file.
     pub ends_in_dir: bool,
 }
 
-/// Opens a path below `root` and creates missing parts. The kernel resolves each part from `root` again, and a missing
-/// part is created in the directory that was found. So an attacker gains nothing by replacing a directory with a
-/// symbolic link while this function runs.
+/// Opens a path below `root` and creates missing components. The kernel resolves each component from `root` again, and
+/// a missing component is created in the directory that was found. So an attacker gains nothing by replacing a
+/// directory with a symbolic link while this function runs.
 pub fn open_or_make(root: &OwnedFd, path: &Path, within: ResolveFlag, missing: MissingParts) -> Result<OwnedFd, Errno> {
     let mut path = path.to_owned();
     for _ in 0..MAX_BROKEN_LINKS {
@@ -109,9 +109,9 @@ fn open_or_make_until_link(
                 };
 
                 match result {
-                    // The name exists but does not resolve, so it is a dangling symbolic link. Images of whole systems
-                    // have such links, for example /etc/resolv.conf, so create the link's target. In a volume, a
-                    // dangling link is an error.
+                    // The name exists but does not resolve, so it is a dangling symbolic link. Full OS images have such
+                    // links, for example /etc/resolv.conf, so create the link's target. In a volume, a dangling link is
+                    // an error.
                     Err(Errno::EEXIST) if within == ResolveFlag::RESOLVE_IN_ROOT => {
                         let target = readlinkat(&current, *name).map_err(|_| Errno::EEXIST)?;
                         let rest: PathBuf = names[index + 1..].iter().collect();

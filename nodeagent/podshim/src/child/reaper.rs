@@ -3,6 +3,8 @@
 //! Normally the container's main process adopts orphans, but most applications never reap them. Each process that a
 //! probe leaves behind would stay a zombie forever and count against the pod's PID limit. The subreaper adopts the
 //! probe's orphans instead, and exits together with the probe.
+//!
+//! `or_node_error` blames a failed step on the node rather than the container.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -16,18 +18,19 @@ use crate::sys::{self, CloneSide};
 
 /// The name of this process in the container's process list.
 const NAME: &str = "probe";
-/// The maximum number of times that this process checks whether the probe's killed processes have exited, with
-/// [`CHECK_INTERVAL`] between the checks. The limit is for daemons: they leave the process group and survive the kill.
-/// The container's main process then adopts them.
+/// How many times to check whether the probe's killed processes have exited, with [`CHECK_INTERVAL`] between the
+/// checks. The limit is for daemons: they leave the process group and survive the kill. The container's main process
+/// then adopts them.
 const MAX_CHECKS: u32 = 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
-/// The exit code of this process if it cannot learn the program's exit code.
+/// The exit code to use if the probe's own cannot be determined.
 const UNKNOWN_EXIT_CODE: i32 = 125;
 
 /// Replaces the inherited command line in the process list with [`NAME`]. This needs the node's procfs, so it must
 /// happen before the process enters the container's mount namespace.
 pub fn set_process_name() {
-    // An error only leaves the wrong name in the list of processes.
+    // The `spare` module (pre-started shims) rewrites its command line in the same way. A failure only leaves the wrong
+    // name in `ps`.
     let _ = crate::spare::set_command_line(&[NAME.to_owned()]);
 }
 

@@ -1,4 +1,5 @@
-//! Reports from a new process to its parent, the pod's supervisor. Between clone3 and exec the process goes through
+//! Reports from a new process to its parent, the pod supervisor (shim). Between clone3 and exec the process goes
+//! through
 //! *steps*, such as mounting its root. It sends warnings and the failed step through a pipe that closes at exec.
 
 use std::ffi::CString;
@@ -19,13 +20,13 @@ pub struct ChildReport {
     /// A setting that the node could not apply. The start continues.
     #[prost(string, tag = "2")]
     pub warning: String,
-    /// Whether the host name and the kernel parameters are set, so that containers can start. Only the process that
-    /// holds the pod's namespaces sets this field.
+    /// Whether the host name and the sysctls are set, so that containers can start. Only the process that holds the
+    /// pod's namespaces sets this field.
     #[prost(bool, tag = "3")]
     pub has_hostname: bool,
 }
 
-/// A failed step of a process's setup. It wraps the error response for the agent.
+/// A failed setup step. Wraps `Refused`, the error response for the node agent.
 #[derive(Debug)]
 pub struct SetupError(pub Refused);
 
@@ -62,9 +63,9 @@ impl SetupError {
 
 /// Adds the failed step to a system call's error.
 pub trait Context<T> {
-    /// Names the failed step and its object, and blames the node.
+    /// Records the failed step and what it operated on, and blames the node.
     fn or_node_error(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
-    /// Names the failed step and its object, and blames the container's spec or image.
+    /// Records the failed step and what it operated on, and blames the container's spec or image.
     fn or_container_error(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
 }
 
@@ -78,12 +79,12 @@ impl<T, E: Into<std::io::Error>> Context<T> for Result<T, E> {
     }
 }
 
-/// The error number of a system error, or `EIO` if the error has no number.
+/// The errno of an I/O error, or `EIO` if it has none.
 pub fn errno_of(error: &std::io::Error) -> Errno {
     Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO))
 }
 
-/// Converts a string of the spec to a C string. `field` names the spec's field in the error.
+/// Converts a string from the spec to a C string. `field` identifies it in the error.
 pub fn c_string(field: &str, text: &str) -> SetupResult<CString> {
     let nul = |_| SetupError::container("read", field, Errno::EINVAL).because("it has a NUL character");
     CString::new(text).map_err(nul)

@@ -1,9 +1,9 @@
-//! Sets up the container's file system. All mounts are attached by file descriptor. The kernel resolves each path of
+//! Sets up the container's file system. All mounts are attached by file descriptor. The kernel resolves each path in
 //! the image once, within the container's root (`RESOLVE_IN_ROOT`), and the mount is attached to exactly that result.
 //!
 //! No mount of a container allows opening device files, except those of its individually assigned devices. So a
 //! container that can create device files gains nothing, with or without a devices cgroup. There are two exceptions:
-//! privileged containers, and containers with the capability SYS_ADMIN. With SYS_ADMIN, a container can make a new
+//! privileged containers, and containers with the SYS_ADMIN capability. With SYS_ADMIN, a container can create a new
 //! mount that allows device files. This capability is as powerful as all others together.
 //!
 //! A [`Tree`] is the descriptor of a mount. `.or_node_error(…)` and `.or_container_error(…)` add the failed step to an
@@ -43,7 +43,7 @@ pub struct MountResources<'a> {
     pub memory: Option<Tree>,
     /// The pod's user namespace, if it has one.
     pub users: Option<&'a UserNamespace<'a>>,
-    /// A `/dev` that was made in advance. The first `/dev` mount that does not need all devices of the node takes it.
+    /// A pre-created (spare) `/dev`. It is consumed by the first `/dev` mount that does not need all host devices.
     pub dev: RefCell<Option<Tree>>,
 }
 
@@ -89,7 +89,7 @@ pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> SetupResult
     Ok(root)
 }
 
-/// Creates the directory of a volume from the image's config. In a read-only root, the directory is also mounted on
+/// Creates the directory for a `VOLUME` in the image's config. In a read-only root, the directory is also mounted on
 /// itself: this separate mount stays writable.
 fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> SetupResult<()> {
     // If the image has a file at this path, ignore the volume: the image's config is wrong.
@@ -101,7 +101,7 @@ fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> SetupResult<()>
     sys::attach(tree, target_fd).or_node_error("mount on", path)
 }
 
-/// Stops sharing new mounts between this namespace and the node.
+/// Stops mount propagation between this namespace and the host.
 pub fn make_mounts_private() -> SetupResult<()> {
     let all = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     mount(None::<&str>, "/", None::<&str>, all, None::<&str>).or_node_error("make mounts private", "/")
@@ -346,9 +346,9 @@ fn make_readonly(root: &OwnedFd, path: &str) -> SetupResult<()> {
     sys::attach(tree, target_fd).or_node_error("mount on", path)
 }
 
-/// Hides paths. The same empty directory covers all directories, and the null device covers all files. Each additional
-/// mask is a copy of the first mask of its kind, made after that first mask is attached: kernels before 6.15 cannot
-/// copy an unattached mount.
+/// Masks paths. The same empty directory covers all directories, and `/dev/null` covers all files. Each additional mask
+/// is a copy of the first mask of its kind, made after that first mask is attached: kernels before 6.15 cannot copy a
+/// detached mount.
 fn mask(root: &OwnedFd, paths: &[String]) -> SetupResult<()> {
     let (mut empty, mut null): (Option<Tree>, Option<Tree>) = (None, None);
     for path in paths {
@@ -371,8 +371,8 @@ fn mask(root: &OwnedFd, paths: &[String]) -> SetupResult<()> {
     Ok(())
 }
 
-/// Checks that the working directory is inside the root. It would be outside if a descriptor of the node had leaked
-/// into the container.
+/// Checks that the working directory is inside the root. It would be outside if a host file descriptor had leaked into
+/// the container.
 pub fn check_cwd() -> SetupResult<()> {
     let cwd = nix::unistd::getcwd().or_node_error("ask for", "the working directory")?;
     if cwd.as_os_str().as_bytes().starts_with(b"/") {

@@ -5,6 +5,8 @@
 //!
 //! Since Linux 6.15, a detached mount, which belongs to no mount namespace, would be enough. Older kernels cannot copy
 //! such a mount.
+//!
+//! A `Tree` is a mount file descriptor. `or_node_error` blames a failed step on the node rather than the container.
 
 use std::os::fd::{AsFd, BorrowedFd};
 

@@ -3,6 +3,8 @@
 //! A container's new process prepares its mounts as the node's root, who may mount everything. But it creates files
 //! with the id of the pod's root, so that the container owns them. As the last step, the process enters the pod's user
 //! namespace. After that it has no privileges on the node.
+//!
+//! `or_node_error` blames a failed step on the node rather than the container.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
@@ -22,7 +24,7 @@ use crate::sys;
 pub struct UserNamespace<'a> {
     /// The descriptor of the namespace.
     pub namespace: BorrowedFd<'a>,
-    /// The node's ids for the namespace's users.
+    /// The host IDs that the namespace maps to.
     pub range: IdRange,
 }
 
@@ -32,7 +34,7 @@ impl UserNamespace<'_> {
         sys::set_fs_ids(self.range.first).or_node_error("make files as the user", self.range.first.to_string())
     }
 
-    /// Makes a mount show the owners of its files as ids of the namespace. The mount must not be attached yet.
+    /// Turns a detached mount into an idmapped mount for this namespace.
     pub fn idmap(&self, tree: impl AsFd, recursive: bool, object: impl AsRef<Path>) -> SetupResult<()> {
         let hint = "its file system has no idmapped mounts: ext4, xfs and btrfs have them, tmpfs from Linux 6.3 on";
         sys::set_idmap(tree, recursive, self.namespace).map_err(|errno| {
@@ -52,7 +54,7 @@ impl UserNamespace<'_> {
     }
 }
 
-/// The node's id for an id in the spec.
+/// Maps a UID or GID from the container's spec to the host's.
 pub fn node_id(range: Option<&IdRange>, id: u32) -> SetupResult<u32> {
     let Some(range) = range else { return Ok(id) };
     let hint = format!("the pod's users have the ids 0 to {}", range.count.saturating_sub(1));
@@ -60,7 +62,7 @@ pub fn node_id(range: Option<&IdRange>, id: u32) -> SetupResult<u32> {
 }
 
 /// Makes the container's user the owner of those standard streams that are pipes. Otherwise the user could not open
-/// them again through paths such as `/dev/stdout`. `owner` is an id of the node.
+/// them again through paths such as `/dev/stdout`. `owner` is a host UID.
 pub fn chown_streams(stdio: &Stdio, owner: u32) -> SetupResult<()> {
     for stream in [&stdio.stdin, &stdio.stdout, &stdio.stderr] {
         let mode = fstat(stream).or_node_error("look at", "a stream")?.st_mode;

@@ -16,7 +16,7 @@ use nix::sys::stat::Mode;
 
 /// The maximum length of the text in one log line. Longer lines are split, as other runtimes do.
 pub(super) const MAX_LINE_BYTES: usize = 16 << 10;
-/// The largest number of bytes to write at once.
+/// The maximum number of bytes to write at once.
 pub(super) const WRITE_BYTES: usize = 128 << 10;
 /// The longest prefix of a line: the time, the stream's name and a tag.
 const HEAD_BYTES: usize = 48;
@@ -146,8 +146,8 @@ impl LogFiles {
     /// cannot be created, the old one continues to grow.
     fn rotate(&mut self) {
         let Some(newest) = self.names.first() else { return };
-        // No file has the current name if the last rotation could not create a new file. Renaming the rotated files
-        // again would only lose the oldest of them.
+        // The current file is missing if the last rotation could not create it. Renaming the rotated files again would
+        // only lose the oldest of them.
         let exists = nix::sys::stat::lstat(newest.as_c_str()).is_ok();
         line_count::set(&self.file, line_count::AFTER, self.lines);
 
@@ -175,7 +175,7 @@ pub(super) fn open_log(name: &CString) -> nix::Result<File> {
     Ok(open(name.as_c_str(), flags, Mode::from_bits_truncate(0o640))?.into())
 }
 
-/// The current time as text. All lines from one read of a container's output get the same time.
+/// The formatted current time. All lines from one read of a container's output get the same timestamp.
 pub(super) struct Clock {
     second: u64,
     /// The text, such as `2026-01-02T03:04:05.123456789Z `.
@@ -258,7 +258,7 @@ pub(super) mod tests {
         LogTask::open(1, &LogSpec { path, max_bytes, max_files }, Some([a, b])).expect("open").sink
     }
 
-    /// The lines of a log without their times.
+    /// The lines of a log without their timestamps.
     pub fn read(dir: &std::path::Path, name: &str) -> Vec<String> {
         let text = std::fs::read_to_string(dir.join(name)).unwrap_or_default();
         text.lines().map(|line| line.split_once(' ').expect("a time").1.to_owned()).collect()

@@ -1,13 +1,13 @@
 //! Writes the containers' output to their log files, in the format of Kubernetes' Container Runtime Interface (CRI).
 //!
-//! A separate thread writes the logs. If the disk hangs, only the containers that write output must wait, while the
-//! main thread continues to supervise the pod.
+//! A separate thread of the pod supervisor (shim) writes the logs. If the disk hangs, only containers that write output
+//! block, while the main thread continues to supervise the pod.
 //!
-//! The log thread allocates and frees no memory after its start. The reason: the main thread creates processes with
-//! clone3, and the new processes use malloc. If the log thread held malloc's lock at that moment, the new process would
-//! hang. So the main thread allocates a [`LogTask`] with everything that one container's log needs, and sends the
-//! pointer through a pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees
-//! the task.
+//! The log thread allocates and frees no memory after startup, because the main thread creates processes with clone3,
+//! and the new processes use malloc. If the log thread held malloc's lock at that moment, the new process would hang.
+//! So the main thread allocates a [`LogTask`] with everything that one container's log needs, and sends the pointer
+//! through a pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees the
+//! task.
 //!
 //! Users who are attached to a container get a copy of its output through their own pipes (*taps*). A slow reader
 //! delays the container by [`TAP_TIMEOUT_MS`] at most. After that the reader loses output until it has read everything
@@ -37,15 +37,15 @@ use crate::tap::{self, FirstClient, Tap};
 
 /// The number of bytes to read at once. This is the default capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
-/// The largest number of open logs in a pod. A pod has at most a few dozen.
+/// The maximum number of open logs in a pod. A pod has at most a few dozen.
 pub const MAX_TASKS: usize = 256;
-/// The largest number of files per log, even if the spec asks for more.
+/// The maximum number of files per log, even if the spec asks for more.
 const MAX_FILES: u32 = 100;
 /// After this time without output, the buffers' memory is released.
 const IDLE_MS: u16 = 1_000;
 /// The epoll token of the pipe on which the main thread sends new tasks and taps.
 const MESSAGE_TOKEN: u64 = u64::MAX;
-/// The largest number of users who are attached to a container at the same time.
+/// The maximum number of users attached to a container at once.
 pub const MAX_TAPS: usize = 8;
 /// How long one chunk of output may block on attached clients, in total.
 const TAP_TIMEOUT_MS: u64 = 200;
@@ -127,7 +127,7 @@ impl LogTask {
     }
 
     /// Makes the log thread copy all output, from the first byte on, to these pipes, for a client that attaches later.
-    /// With `blocks_when_full`, the container waits when a pipe is full.
+    /// With `blocks_when_full`, the container blocks when a pipe is full.
     pub fn keep_for_first_client(&mut self, pipes: [Option<OwnedFd>; 2], blocks_when_full: bool) {
         self.progress.first_client.start_keeping(blocks_when_full);
 
@@ -197,7 +197,7 @@ impl Logger {
         Ok(Self { messages: message_writer.into(), done })
     }
 
-    /// Gives a task to the thread. At most [`MAX_TASKS`] may be open.
+    /// Hands a task to the thread. At most [`MAX_TASKS`] may be open.
     ///
     /// # Errors
     /// If the thread has exited.
@@ -400,7 +400,7 @@ impl LogThread {
         }
 
         match read {
-            // Another process may have read the data.
+            // The container may have opened the pipe itself and read the data first.
             Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {}
             Ok(count) if count > 0 => {
                 let bytes = self.input.get(..count).unwrap_or(&[]);
@@ -408,7 +408,7 @@ impl LogThread {
                 progress.bytes.fetch_add(count as u64, Ordering::Relaxed);
                 tap::copy_to_all(&mut stream.taps, bytes, TAP_TIMEOUT_MS, &progress.first_client);
             }
-            // The end of the stream. A terminal reports it as an error.
+            // EOF. A terminal reports it as an error.
             _ => {
                 self.lines.finish(stream.name, &mut stream.carry, sink);
                 let _ = self.epoll.delete(pipe);

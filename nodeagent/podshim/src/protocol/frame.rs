@@ -1,4 +1,4 @@
-//! Framing of the protocol between the node agent and the pod supervisor. `mod.rs` describes the format.
+//! Framing of the protocol between the node agent and the pod supervisor (shim). `mod.rs` describes the format.
 
 use prost::Message;
 
@@ -9,7 +9,7 @@ const MAGIC: [u8; 2] = *b"mp";
 /// The received bytes are not a valid frame. The rest of the connection cannot be read either.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes do not start like a frame.
+    /// The bytes do not start with the frame magic.
     #[error("frame begins with {0:02x?} instead of \"mp\"")]
     Magic([u8; 2]),
     /// The sender is newer than this build.

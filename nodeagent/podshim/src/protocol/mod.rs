@@ -1,4 +1,4 @@
-//! The protocol on the socket `shim.sock`, between the node's agent and a pod's *supervisor*: the process that runs the
+//! The protocol on the socket `shim.sock`, between the node agent and a pod's *supervisor*: the process that runs the
 //! pod's containers.
 //!
 //! Both sides send frames. A frame starts with 8 bytes: `"mp"`, the version as u16 and the length as u32, both little
@@ -39,7 +39,8 @@ pub const VERSION: u16 = 1;
 /// - 9: [`RequestKind::Forget`]
 /// - 10: [`ContainerSpec::devices`], [`ContainerSpec::hooks`]
 pub const FEATURE_LEVEL: u32 = 10;
-/// The largest message in bytes. It is several times as large as the spec of a container with the largest environment.
+/// The maximum message size in bytes. It is several times as large as the spec of a container with the largest
+/// environment.
 pub const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// The largest chunk of output or input in one message, in bytes.
 pub const MAX_DATA_BYTES: usize = 64 << 10;
@@ -55,7 +56,7 @@ pub mod files {
     pub const LOCK: &str = "shim.lock";
     /// The supervisor's [`super::State`]. It is replaced through [`NEW_STATE`], see [`minipod_fs::replace`].
     pub const STATE: &str = "shim.state";
-    /// A temporary name of the state file. If [`STATE`] is missing, this file has the state. A supervisor with a
+    /// The temporary name of the state file. If [`STATE`] is missing, this file has the state. A supervisor with a
     /// [`super::FEATURE_LEVEL`] below 7 can leave the files like that.
     pub const NEW_STATE: &str = "shim.state.new";
     /// The supervisor's [`super::Event`]s as frames. It writes each event here before it sends it. When the file is

@@ -1,4 +1,4 @@
-//! Messages from the agent to a pod's *supervisor*, the process that runs the pod's containers.
+//! Messages from the node agent to a pod's *supervisor*, the process that runs the pod's containers.
 //!
 //! The *sandbox* is the set of namespaces that the containers share. A *run* is one execution of a container. Each
 //! restart is a new run with the next number (`attempt`).
@@ -80,7 +80,7 @@ pub struct ResizeContainer {
     /// The container's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run. Other runs of the container do not change.
+    /// The run number. Other runs of the container do not change.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The new limits. An absent CPU quota or memory limit removes the run's current quota or limit.
@@ -92,20 +92,20 @@ pub struct ResizeContainer {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Empty {}
 
-/// Terminates a run: sends the signal now, and KILL to the whole container after the grace period.
+/// Terminates a run: sends the signal now, and SIGKILL to the whole container after the grace period.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Kill {
     /// The container's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run. Other runs of the container are not affected.
+    /// The run number. Other runs of the container are not affected.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The signal for the container's main process. Only the first request sends it, so that the process's handler runs
     /// once.
     #[prost(int32, tag = "3")]
     pub signal: i32,
-    /// The grace period in milliseconds. 0 means that KILL is sent at once. A later request can only shorten the
+    /// The grace period in milliseconds. 0 means that SIGKILL is sent at once. A later request can only shorten the
     /// period.
     #[prost(uint64, tag = "4")]
     pub grace_ms: u64,
@@ -117,13 +117,13 @@ pub struct Exec {
     /// The container's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run.
+    /// The run number.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The command and its arguments.
     #[prost(string, repeated, tag = "3")]
     pub argv: Vec<String>,
-    /// Whether the agent will send `ExecInput`. Otherwise the process's stdin is the null device.
+    /// Whether the agent will send `ExecInput`. Otherwise the process's stdin is `/dev/null`.
     #[prost(bool, tag = "4")]
     pub stdin: bool,
     /// Environment variables to add to those of the container, as `NAME=value`.
@@ -145,7 +145,7 @@ pub struct Attach {
     /// The container's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run.
+    /// The run number.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// Whether the agent will send `ExecInput`. The supervisor discards the input if the container was started without
@@ -174,7 +174,7 @@ pub enum Input {
     /// Data for stdin, at most [`super::MAX_DATA_BYTES`].
     #[prost(bytes = "vec", tag = "1")]
     Stdin(Vec<u8>),
-    /// The end of stdin. If an attached container's stdin stays open, the supervisor responds with `Done` when it has
+    /// EOF on stdin. If an attached container's stdin stays open, the supervisor responds with `Done` when it has
     /// written all input. Supervisors of version 0.1.1 do not respond.
     #[prost(message, tag = "2")]
     StdinClosed(Empty),

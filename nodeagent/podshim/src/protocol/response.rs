@@ -1,4 +1,4 @@
-//! Messages from the supervisor to the agent, and the supervisor's state.
+//! Messages from the supervisor to the node agent, and the supervisor's state.
 //!
 //! The *supervisor* is the process that runs the containers of one pod. The *sandbox* is the set of namespaces that
 //! these containers share, and the *infra container* (`pause`) is the process that holds them. A *run* is one execution
@@ -53,7 +53,7 @@ pub enum Fault {
     Node = 0,
     /// The container: its spec, image or process.
     Container = 1,
-    /// The request. It does not fit the current state, for example because there is no such run or sandbox.
+    /// The request. It is invalid in the current state, for example because there is no such run or sandbox.
     Request = 2,
 }
 
@@ -63,10 +63,10 @@ pub struct Refused {
     /// The step that failed, such as `mount overlay`, `enter the working directory`, `run the process`.
     #[prost(string, tag = "1")]
     pub step: String,
-    /// The object of that step, such as a path. It may be empty.
+    /// What that step operated on, such as a path. May be empty.
     #[prost(string, tag = "2")]
     pub object: String,
-    /// The system's error number, or 0.
+    /// The errno, or 0.
     #[prost(int32, tag = "3")]
     pub errno: i32,
     /// An additional explanation for users. It may be empty.
@@ -80,10 +80,10 @@ pub struct Refused {
 /// The period during which the supervisor worked on a request. The agent records it as a span in the pod's trace.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Timing {
-    /// The beginning in microseconds since 1970.
+    /// The start, as Unix time in microseconds.
     #[prost(uint64, tag = "1")]
     pub began_wall_us: u64,
-    /// The end in microseconds since 1970.
+    /// The end, as Unix time in microseconds.
     #[prost(uint64, tag = "2")]
     pub ended_wall_us: u64,
 }
@@ -91,7 +91,7 @@ pub struct Timing {
 /// The sandbox's namespaces exist.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SandboxStarted {
-    /// The process id of the infra container in the node's PID namespace.
+    /// The infra container's PID in the host's PID namespace.
     #[prost(uint32, tag = "1")]
     pub pause_pid: u32,
     /// When the supervisor began and finished creating the sandbox. Older supervisors do not report it.
@@ -105,19 +105,19 @@ pub struct Started {
     /// The container's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run.
+    /// The run number.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The number of its sandbox.
     #[prost(uint32, tag = "3")]
     pub sandbox: u32,
-    /// The main process's id in the node's PID namespace.
+    /// The main process's PID in the host's PID namespace.
     #[prost(uint32, tag = "4")]
     pub pid: u32,
-    /// The start time in milliseconds since 1970.
+    /// When the run started, as Unix time in milliseconds.
     #[prost(uint64, tag = "5")]
     pub started_wall_ms: u64,
-    /// Settings that the node could not apply. The agent reports them as events of the pod.
+    /// Settings that the node could not apply. The agent reports them as pod Events.
     #[prost(string, repeated, tag = "6")]
     pub warnings: Vec<String>,
     /// The period from the creation of the run's cgroup to the start of its process. Older supervisors do not report
@@ -132,7 +132,7 @@ pub struct Ended {
     /// The container's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run.
+    /// The run number.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The number of its sandbox.
@@ -148,13 +148,14 @@ pub struct Ended {
     /// run. The victim may be a child process, so this explains the run's exit only if the exit code is 137 (SIGKILL).
     #[prost(bool, tag = "6")]
     pub oom: bool,
-    /// The start time in milliseconds since 1970.
+    /// When the run started, as Unix time in milliseconds.
     #[prost(uint64, tag = "7")]
     pub started_wall_ms: u64,
-    /// The end time in milliseconds since 1970.
+    /// When the run exited, as Unix time in milliseconds.
     #[prost(uint64, tag = "8")]
     pub finished_wall_ms: u64,
     /// Whether the supervisor was already terminating the pod, because its [`crate::deadline::Deadline`] had passed.
+    /// That is the fencing deadline, by which a pod on a cut-off node must stop so that it can fail over.
     #[prost(bool, tag = "30")]
     pub by_deadline: bool,
 }
@@ -199,7 +200,7 @@ pub enum EventKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum SandboxPhase {
-    /// There was no sandbox since the supervisor's start.
+    /// The supervisor has not created a sandbox yet.
     None = 0,
     /// The infra container is running.
     Up = 1,
@@ -210,7 +211,7 @@ pub enum SandboxPhase {
 /// A run of a container.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Run {
-    /// The start of the run.
+    /// How and when the run started.
     #[prost(message, optional, tag = "1")]
     pub started: Option<Started>,
     /// The exit status, if the run has exited.
@@ -220,8 +221,8 @@ pub struct Run {
     /// boot id together identify a process.
     #[prost(uint64, tag = "3")]
     pub start_ticks: u64,
-    /// Set between the exit of the main process and the event [`Ended`], which waits for the last output. If the
-    /// supervisor dies in this time, the agent still finds the exit code here.
+    /// Set between the exit of the main process and the [`Ended`] event, which waits for the last output. If the
+    /// supervisor dies in this window, the agent still finds the exit code here.
     #[prost(message, optional, tag = "4")]
     pub unreported_end: Option<Ended>,
     /// The user and groups of the main process at its start.

@@ -1,8 +1,8 @@
 //! Specs of a sandbox and of a container, with its mounts, limits and privileges.
 //!
-//! The agent sends them to the pod's *supervisor*, which starts the processes. The *sandbox* is the set of namespaces
-//! that a pod's containers share, and the *infra container* is the idle process that holds them. A *run* is one
-//! execution of a container.
+//! The node agent sends them to the pod's *supervisor*, which starts the processes. The *sandbox* is the set of
+//! namespaces that a pod's containers share, and the *infra container* is the idle process that holds them. A *run* is
+//! one execution of a container.
 
 use prost::Message;
 
@@ -11,7 +11,7 @@ use super::devices::{Device, Hook};
 /// Describes a pod's sandbox: the infra container and the namespaces that it holds.
 #[derive(Clone, PartialEq, Message)]
 pub struct SandboxSpec {
-    /// The number of the sandbox, from 1.
+    /// The sandbox number, starting at 1.
     #[prost(uint32, tag = "1")]
     pub attempt: u32,
     /// The host name.
@@ -29,7 +29,7 @@ pub struct SandboxSpec {
     /// Whether all containers share one PID namespace, whose first process is the infra container.
     #[prost(bool, tag = "6")]
     pub share_pid: bool,
-    /// Kernel parameters to set in the sandbox's namespaces.
+    /// Sysctls to set in the sandbox's namespaces.
     #[prost(message, repeated, tag = "7")]
     pub sysctls: Vec<Sysctl>,
     /// Limits of the whole pod.
@@ -39,23 +39,24 @@ pub struct SandboxSpec {
     /// it has inherited.
     #[prost(sint32, tag = "9")]
     pub oom_score_adj: i32,
-    /// The user ids of a new user namespace, to which all other namespaces of the sandbox belong. If absent, the pod
+    /// The ID range of a new user namespace, to which all other namespaces of the sandbox belong. If absent, the pod
     /// uses the node's user namespace.
     #[prost(message, optional, tag = "10")]
     pub users: Option<IdRange>,
-    /// Mount options of the memory that the containers share through [`MountKind::SharedMemory`], such as
+    /// Mount options of the tmpfs that the containers share through [`MountKind::SharedMemory`], such as
     /// `size=65536k,mode=1777`. If empty, the sandbox has no shared memory.
     #[prost(string, tag = "11")]
     pub shared_memory: String,
-    /// Whether the sandbox is terminated at the pod's [`crate::deadline::Deadline`].
+    /// Whether the sandbox is terminated at the pod's [`crate::deadline::Deadline`], the fencing deadline by which a
+    /// pod on a cut-off node must stop so that it can fail over.
     #[prost(bool, tag = "30")]
     pub has_deadline: bool,
 }
 
-/// A range of the node's ids, for users and groups, that a user namespace shows as 0, 1, 2 and so on.
+/// A range of host UIDs and GIDs that a user namespace maps to 0, 1, 2 and so on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Message)]
 pub struct IdRange {
-    /// The node's id for id 0 in the namespace.
+    /// The host ID that maps to ID 0 in the namespace.
     #[prost(uint32, tag = "1")]
     pub first: u32,
     /// The number of ids.
@@ -64,13 +65,13 @@ pub struct IdRange {
 }
 
 impl IdRange {
-    /// The node's id for an id of the namespace. `None` if the id is outside the range.
+    /// Maps an ID in the namespace to the host ID. `None` if it is out of range.
     #[must_use]
     pub fn outside(&self, id: u32) -> Option<u32> {
         if id < self.count { self.first.checked_add(id) } else { None }
     }
 
-    /// The namespace's id for an id of the node. `None` if the id is outside the range.
+    /// Maps a host ID to the ID in the namespace. `None` if it is out of range.
     #[must_use]
     pub fn inside(&self, id: u32) -> Option<u32> {
         id.checked_sub(self.first).filter(|id| *id < self.count)
@@ -106,7 +107,7 @@ pub struct Limits {
     /// Hard memory limit.
     #[prost(uint64, optional, tag = "5")]
     pub memory_limit_bytes: Option<u64>,
-    /// The largest number of processes and threads.
+    /// The maximum number of processes and threads.
     #[prost(uint64, optional, tag = "6")]
     pub pids_limit: Option<u64>,
     /// The value of `cpuset.cpus`. If empty, the parent cgroup's value applies.
@@ -126,7 +127,7 @@ pub struct ContainerSpec {
     /// The container's name, unique within the pod. It must be a DNS label, because it is part of a cgroup's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run: 0, 1, 2 and so on during the pod's lifetime.
+    /// The run number: 0, 1, 2 and so on during the pod's lifetime.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The command and its arguments. If the command contains no slash, it is searched for in the environment's PATH.
@@ -159,8 +160,7 @@ pub struct ContainerSpec {
     /// The mounts, in this order. Each target is below the root.
     #[prost(message, repeated, tag = "12")]
     pub mounts: Vec<Mount>,
-    /// Paths to hide if they exist. Directories are covered by an empty read-only directory, and files by the null
-    /// device.
+    /// Paths to hide if they exist. Directories are covered by an empty read-only directory, and files by `/dev/null`.
     #[prost(string, repeated, tag = "13")]
     pub masked_paths: Vec<String>,
     /// Paths to make read-only if they exist.
@@ -175,7 +175,7 @@ pub struct ContainerSpec {
     /// A seccomp filter in classic BPF, as an array of the kernel's `struct sock_filter`. If empty, there is no filter.
     #[prost(bytes = "vec", tag = "17")]
     pub seccomp_filter: Vec<u8>,
-    /// Whether stdin is an open pipe instead of the null device. [`super::RequestKind::Attach`] writes to it.
+    /// Whether stdin is an open pipe instead of `/dev/null`. [`super::RequestKind::Attach`] writes to it.
     #[prost(bool, tag = "18")]
     pub stdin: bool,
     /// If set, all three streams are a terminal of this initial size instead of pipes. The log then contains only
@@ -189,14 +189,14 @@ pub struct ContainerSpec {
     /// PID namespace. The field has no effect if all containers share a PID namespace.
     #[prost(string, tag = "21")]
     pub pid_of: String,
-    /// The AppArmor profile of all programs in the container. If empty, they inherit the supervisor's profile.
+    /// The AppArmor profile of all processes in the container. If empty, they inherit the supervisor's profile.
     #[prost(string, tag = "22")]
     pub apparmor_profile: String,
     /// Directories of the root that stay writable even with [`Rootfs::readonly`]. They are created if they are missing,
     /// and are mounted before `mounts`.
     #[prost(string, repeated, tag = "23")]
     pub volumes: Vec<String>,
-    /// Devices of the node, which are mounted after `mounts`.
+    /// Host devices, which are mounted after `mounts`.
     #[prost(message, repeated, tag = "24")]
     pub devices: Vec<Device>,
     /// Hooks that run in this order after all mounts, while the root is still writable.
@@ -204,7 +204,7 @@ pub struct ContainerSpec {
     pub hooks: Vec<Hook>,
 }
 
-/// The user and groups of a process, as numbers.
+/// The numeric user and groups of a process.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct User {
     /// User id.
@@ -213,7 +213,7 @@ pub struct User {
     /// Primary group id.
     #[prost(uint32, tag = "2")]
     pub gid: u32,
-    /// Additional group ids.
+    /// Supplementary group ids.
     #[prost(uint32, repeated, tag = "3")]
     pub groups: Vec<u32>,
 }
@@ -241,7 +241,7 @@ pub struct Capabilities {
 /// A resource limit.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Rlimit {
-    /// The kernel's number of the limit (RLIMIT_*).
+    /// The `RLIMIT_*` number.
     #[prost(uint32, tag = "1")]
     pub resource: u32,
     /// The soft limit. `u64::MAX` means unlimited.
@@ -280,7 +280,7 @@ pub struct Rootfs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum MountKind {
-    /// The file or directory `source` of the node.
+    /// A bind mount of the host file or directory `source`.
     Bind = 0,
     /// A tmpfs with `options` such as `size=65536k,mode=1777`.
     Tmpfs = 1,
@@ -298,13 +298,13 @@ pub enum MountKind {
     SharedMemory = 7,
 }
 
-/// Whether a bind mount shows mounts that are made below its source or target later.
+/// Mount propagation: whether a bind mount shows mounts that are later created below its source or target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Propagation {
     /// Neither the node nor the container sees the other's new mounts.
     None = 0,
-    /// The container sees new mounts of the node.
+    /// The container sees new mounts on the node.
     HostToContainer = 1,
     /// Both see each other's new mounts.
     Bidirectional = 2,
@@ -336,7 +336,7 @@ pub struct Mount {
     /// Whether to forbid opening device files. The supervisor ignores this field: only `devices` decides.
     #[prost(bool, tag = "7")]
     pub nodev: bool,
-    /// Whether to forbid executing programs.
+    /// Whether to forbid executing files.
     #[prost(bool, tag = "8")]
     pub noexec: bool,
     /// Options of the file system, separated by commas, such as `size=…` and `mode=…`.
@@ -346,18 +346,18 @@ pub struct Mount {
     #[prost(enumeration = "Propagation", tag = "10")]
     pub propagation: i32,
     /// For binds: a path below the directory `source`, to mount only this part; if empty, all of `source`. Missing
-    /// directories are created with the mode of `source`. Symbolic links may not lead out of `source`.
+    /// directories are created with the mode of `source`. Symbolic links may not escape `source`.
     #[prost(string, tag = "11")]
     pub sub_path: String,
     /// For recursive binds: whether `readonly` applies only to the mount itself and not to those below it.
     #[prost(bool, tag = "12")]
     pub shallow_readonly: bool,
-    /// For binds and tmpfs: whether device files can be opened. For [`MountKind::Dev`]: whether it has all devices of
-    /// the node.
+    /// For binds and tmpfs: whether device files can be opened. For [`MountKind::Dev`]: whether it has all host
+    /// devices.
     #[prost(bool, tag = "13")]
     pub devices: bool,
-    /// For binds in a pod with a user namespace. True: the owners on disk are ids of the pod (0 is the pod's root), and
-    /// an idmapped mount translates them. False: the owners on disk are ids of the node.
+    /// For binds in a pod with a user namespace. True: the owners on disk are the pod's IDs (0 is the pod's root), and
+    /// an idmapped mount translates them. False: the owners on disk are host IDs.
     #[prost(bool, tag = "14")]
     pub idmapped: bool,
 }
@@ -379,10 +379,10 @@ pub struct LogSpec {
 /// The size of a terminal in characters. The kernel stores 16 bits of each number.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Window {
-    /// The number of lines.
+    /// The number of rows.
     #[prost(uint32, tag = "1")]
     pub rows: u32,
-    /// The number of characters in a line.
+    /// The number of columns.
     #[prost(uint32, tag = "2")]
     pub columns: u32,
 }

@@ -1,11 +1,12 @@
-//! Implements attach in the pod supervisor: connects users to the streams of a container's main process. Each user has
-//! a connection.
+//! Implements attach in the pod supervisor (shim): connects users to the streams of a container's main process. Each
+//! user has a connection.
 //!
-//! The log thread writes a copy of the output to each user's pipes. Input goes directly to the container's stdin pipe
-//! or terminal. In all other respects, the connection works like an exec session, and closes when the container exits.
+//! The log thread writes a copy of the output to each user's pipes (*taps*). Input goes directly to the container's
+//! stdin pipe or terminal. In all other respects, the connection works like an exec session, and closes when the
+//! container exits.
 //!
 //! Users can attach only after the container has started, and would miss its first lines. So for containers with open
-//! stdin, pipes keep the output from the first byte on (the *early output*). The first client gets it if it attaches
+//! stdin, pipes buffer the output from the first byte on (the *early output*). The first client gets it if it attaches
 //! within [`FIRST_CLIENT_MS`]. A container with `stdin_once` exists for one client: if it exits early, the supervisor
 //! waits a moment for that client before it reports the exit.
 
@@ -22,14 +23,14 @@ use crate::client::{Client, ExecSession};
 use crate::logs::{LogTask, MAX_TAPS};
 use crate::terminal;
 
-/// How long the early output is kept for a client. Clients usually attach some milliseconds after the start, but a slow
-/// network or a busy machine can take longer.
+/// How long the early output is kept for a client. Clients usually attach a few milliseconds after the start, but a
+/// slow network or a busy machine can take longer.
 const FIRST_CLIENT_MS: u64 = 10_000;
 
 /// Pipes with all output since the container's start.
 #[derive(Debug)]
 pub struct EarlyOutput {
-    /// The reading ends for stdout and stderr. A terminal has no stderr.
+    /// The read ends for stdout and stderr. A terminal has no stderr.
     pub outputs: [Option<OwnedFd>; 2],
     /// The time until which the output is kept.
     pub until_ms: u64,
@@ -38,7 +39,7 @@ pub struct EarlyOutput {
 impl EarlyOutput {
     /// Makes the container's log `task` copy the output to new pipes. Returns `None` if the container has no open stdin
     /// or the pipes cannot be created. `task` must not have started yet. If the pipes become full, a container with
-    /// `stdin_once` waits. Any other container continues, and the kept output is lost.
+    /// `stdin_once` blocks. Any other container continues, and the buffered output is lost.
     pub fn keep(task: &mut LogTask, spec: &ContainerSpec) -> Option<Self> {
         if !spec.stdin {
             return None;
@@ -131,7 +132,7 @@ impl Supervisor {
             && container.spec.terminal.is_some()
             && let Some(master) = &container.stdin
         {
-            // An error means that the terminal has just been closed. Then it needs no size.
+            // An error means that the terminal has just been closed, so its size does not matter.
             let _ = terminal::resize(master.as_fd(), window);
         }
     }
@@ -144,8 +145,8 @@ impl Supervisor {
         };
         let Some(input) = (if container.spec.terminal.is_some() { None } else { container.stdin.take() }) else {
             if let Some(master) = container.stdin.as_ref().filter(|_| !has_sent_eof) {
-                // A terminal cannot be closed for input; it needs the character that a user would type. If the
-                // terminal's buffer is full, the character is lost, but the container still has input to read.
+                // A terminal cannot be half-closed, so send Ctrl-D. If the terminal's buffer is full, the character is
+                // lost, but the container still has input to read.
                 let _ = nix::unistd::write(master, &[END_OF_TRANSMISSION]);
             }
             return;

@@ -1,6 +1,6 @@
 //! Creates the supervisor's child processes, reads their reports, and reaps them.
 //!
-//! The supervisor is the parent of a pod's processes. Until its exec, a child sends a *report* through a pipe:
+//! The supervisor (shim) is the parent of a pod's processes. Until its exec, a child sends a *report* through a pipe:
 //! warnings, and the step of its setup that failed, if any.
 
 use std::fs::File;
@@ -48,8 +48,8 @@ struct Report {
 }
 
 impl Supervisor {
-    /// Creates a child in new `namespaces` that runs `steps`, and returns its process id. `report` is the reading end
-    /// of the child's report pipe.
+    /// Creates a child in new `namespaces` that runs `steps`, and returns its PID. `report` is the read end of the
+    /// child's report pipe.
     pub(super) fn fork(
         &mut self,
         role: Role,

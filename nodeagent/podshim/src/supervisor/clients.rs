@@ -1,6 +1,6 @@
 //! Handles the supervisor's connections: reads requests, and sends responses and events.
 //!
-//! The supervisor runs the containers of one pod, and its clients are connections of the node's agent. A connection
+//! The supervisor runs the containers of one pod, and its clients are connections from the node agent. A connection
 //! *has capacity* while its queue of unsent responses is below a limit. While a connection has no capacity, the
 //! supervisor does not handle its requests (backpressure).
 
@@ -11,8 +11,8 @@ use super::sandbox::Explain as _;
 use super::{RequestId, Supervisor, Token, process_tree, refused};
 use crate::client::Client;
 
-/// The largest number of connections: the agent's main one, and one for each exec or attach. The supervisor closes
-/// additional connections at once.
+/// The maximum number of connections: the agent's main one, and one for each exec or attach session. The supervisor
+/// closes additional connections at once.
 const MAX_CLIENTS: usize = 128;
 
 impl Supervisor {
@@ -41,8 +41,7 @@ impl Supervisor {
         } else if events.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR)
             && let Some(client) = self.clients.get_mut(&number)
         {
-            // The client has disconnected while its input waits for a process that does not read. There is no reason to
-            // keep the input.
+            // The client disconnected while its input was queued for a process that is not reading. Discard the input.
             client.broken = true;
         }
 
@@ -117,7 +116,7 @@ impl Supervisor {
         self.respond(request_id, ResponseKind::Refused(refused));
     }
 
-    /// Sends waiting data, closes finished connections, and tells epoll what to watch.
+    /// Sends queued data, closes finished connections, and tells epoll what to watch.
     pub(super) fn update_clients(&mut self) {
         let numbers: Vec<u64> = self.clients.keys().copied().collect();
         for number in numbers {
@@ -188,7 +187,7 @@ impl Supervisor {
                 process_tree::kill(exec.pid, cgroup);
             }
             if !exec.started {
-                // A new process may not have created its session yet, so `process_tree::kill` may miss it.
+                // A new process may not have called setsid yet, so `process_tree::kill` may miss it.
                 let _ = child.pidfd.signal(libc::SIGKILL);
             }
         }

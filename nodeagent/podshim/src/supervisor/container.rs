@@ -1,10 +1,14 @@
-//! The pod supervisor's container lifecycle: starts and kills containers, and reports their exits to the agent.
+//! The container lifecycle in the pod supervisor (shim): starts and kills containers, and reports their exits to the
+//! node agent.
 //!
 //! A *run* is one execution of a container, and goes through the [`Phase`]s. The *sandbox* is the set of namespaces
 //! that the containers share, and the *infra container* (`pause`) is the process that holds them.
 //!
 //! For a container with open stdin, the output since its start (the *early output*) is kept for the first client that
 //! attaches, see `attach.rs`.
+//!
+//! `Refused` is the error response to the agent. `or_node_error` blames a failed step on the node rather than the
+//! container.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -67,8 +71,8 @@ pub struct Container {
     pub log: Option<u64>,
     /// The progress of the log thread with this log.
     progress: Option<Arc<LogProgress>>,
-    /// The writing end of stdin. It stays open, so that a container that reads stdin waits and does not see the end of
-    /// its input. For a container with a terminal, this is the terminal's master side.
+    /// The write end of stdin. It stays open, so that a container that reads stdin blocks instead of seeing EOF. For a
+    /// container with a terminal, this is the terminal's master side.
     pub stdin: Option<OwnedFd>,
     /// The output since the start, which is kept for the first client.
     pub early_output: Option<EarlyOutput>,
@@ -150,7 +154,7 @@ impl Container {
         }
     }
 
-    /// The number of the run.
+    /// The run number.
     pub fn attempt(&self) -> u32 {
         self.spec.attempt
     }
@@ -160,7 +164,7 @@ impl Container {
         &self.cgroup
     }
 
-    /// The main process's id in the node's PID namespace.
+    /// The main process's PID in the host's PID namespace.
     pub fn pid(&self) -> u32 {
         self.started.pid
     }
@@ -316,7 +320,8 @@ impl Supervisor {
         let began_wall_us = wall_us();
         let cgroup = self.pod_cgroup.child(&format!("{}.{}", spec.name, spec.attempt));
 
-        // An earlier start with the same number may have failed and left this cgroup. It now belongs to the new start.
+        // An earlier start with the same run number may have failed and left this cgroup. It now belongs to the new
+        // start.
         self.leftovers.retain(|leftover| leftover.cgroup != cgroup);
 
         let cgroup_files = cgroup
@@ -416,8 +421,7 @@ impl Supervisor {
             .zip(self.sandbox.id_range())
             .map(|(namespace, range)| UserNamespace { namespace: namespace.as_fd(), range });
 
-        // Prepared /dev trees have terminals that belong to a group of the node. They do not fit a pod with its own
-        // user ids.
+        // The terminals in a pre-created /dev belong to a host group, so a pod with a user namespace cannot use it.
         let dev = if user_namespace.is_none() { self.prepared.devs.pop() } else { None };
 
         let common = ChildContext { cgroup_files, stdio, reporter: Reporter(reporter.into()) };
@@ -534,7 +538,7 @@ impl Supervisor {
             && self.containers.get(name).is_some_and(|container| container.pid() == pid)
             && let Err(SetupError(refused)) = self.take_console(name)
         {
-            // The process is already running, so go on without its output.
+            // The process is already running, so continue without its output.
             log_error!("{} {}: errno {}", refused.step, refused.object, refused.errno);
             if let Some(container) = self.containers.get_mut(name) {
                 container.log = None;

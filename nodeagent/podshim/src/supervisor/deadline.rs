@@ -69,8 +69,8 @@ impl Supervisor {
         }
     }
 
-    /// Sets the timer. The deadline must also pass while the machine is suspended. A timerfd on the boot clock counts
-    /// that time, and a timeout of epoll would not.
+    /// Sets the timer. The deadline must also pass while the machine is suspended. A timerfd on `CLOCK_BOOTTIME` counts
+    /// that time, whereas an epoll timeout would not.
     fn wake_at(&mut self, at_ms: u64) -> Result<(), Errno> {
         let timer = match &mut self.deadline_timer {
             Some(timer) => timer,

@@ -1,20 +1,19 @@
-//! Decides when the pod supervisor stops waiting for the output of an exited process. It makes no system calls: the
-//! caller passes the observations and the time.
+//! Decides when the pod supervisor (shim) stops waiting for the output of an exited process. It makes no system calls:
+//! the caller passes the observations and the time.
 //!
-//! As long as output arrives, the supervisor waits for all of it, because a slow disk or processor must not cut off the
-//! end of a log. It stops waiting when no output arrives for some time, or when another process keeps the pipe open for
-//! too long.
+//! As long as output arrives, the supervisor waits for all of it, because a slow disk or CPU must not truncate a log.
+//! It stops waiting when no output arrives for some time, or when another process keeps the pipe open for too long.
 
 /// How long to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DrainLimits {
-    /// The longest wait without a new byte.
+    /// The timeout while no output arrives.
     pub idle_ms: u64,
-    /// The longest wait in total while another process keeps the pipe open.
+    /// The total timeout while another process keeps the pipe open.
     pub held_ms: u64,
 }
 
-/// The observed state of an output.
+/// The observed state of a process's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutputState {
     /// The number of bytes that have arrived so far.
@@ -23,7 +22,7 @@ pub struct OutputState {
     pub held_open: bool,
 }
 
-/// The wait for the rest of an output, which starts when its process exits.
+/// Tracks the wait for a process's remaining output, which starts when it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drain {
     limits: DrainLimits,

@@ -1,8 +1,12 @@
-//! Implements exec in the pod supervisor: runs commands in running containers, and copies their input and output.
+//! Implements exec in the pod supervisor (shim): runs commands in running containers, and copies their input and
+//! output.
 //!
-//! Each command has its own connection from the agent, the *client*. An [`ExecSession`] is the state of that
+//! Each command has its own connection from the node agent, the *client*. An [`ExecSession`] is the state of that
 //! connection. A user who is attached to a container's main process has a session too. A client *has capacity* while
 //! its queue of unsent responses is below a limit.
+//!
+//! `Refused` is the error response to the agent. `or_node_error` blames a failed step on the node rather than the
+//! container.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -26,10 +30,10 @@ use crate::child::{self, ChildContext, ExecChild, Stdio};
 use crate::client::{Client, ExecSession};
 use crate::terminal;
 
-/// If a process does not read its input, this many bytes are kept for it. After that, the supervisor reads no more from
-/// the connection.
+/// If a process does not read its input, this many bytes are buffered for it. After that, the supervisor reads no more
+/// from the connection.
 const MAX_WAITING_INPUT_BYTES: usize = 256 << 10;
-/// The character (Ctrl-D) that ends the input on a terminal.
+/// The character (Ctrl-D) that signals EOF on a terminal.
 pub(super) const END_OF_TRANSMISSION: u8 = 4;
 /// How long to wait for the rest of an exited command's output. Its own output is available at once, so only other
 /// processes that keep the pipe open can cause a wait.
@@ -327,7 +331,7 @@ impl Supervisor {
             Some(Input::StdinClosed(_)) if !session.input_ends => {
                 session.input_ends = true;
                 if session.terminal && session.input.is_some() && may_end_input {
-                    // A terminal cannot be closed for input. It needs the character that a user would type.
+                    // A terminal cannot be half-closed, so send Ctrl-D.
                     session.waiting_input.push(END_OF_TRANSMISSION);
                 }
             }
@@ -338,7 +342,7 @@ impl Supervisor {
             }
             Some(Input::Resize(window)) => {
                 if let (true, [Some(master), _]) = (session.terminal, &session.outputs) {
-                    // An error means that the terminal has just been closed. Then it needs no size.
+                    // An error means that the terminal has just been closed, so its size does not matter.
                     let _ = terminal::resize(master.as_fd(), window);
                 }
             }
@@ -367,7 +371,7 @@ impl Supervisor {
                 let _ = self.epoll.delete(input);
             }
 
-            // The process reads no more input. Discard the kept data and ignore later input.
+            // The process reads no more input. Discard the buffered data and ignore later input.
             (session.input, session.input_watched) = (None, false);
             session.waiting_input = Vec::new();
             if let Some(name) = session.attached.clone().filter(|_| session.input_ends && session.exited.is_none()) {

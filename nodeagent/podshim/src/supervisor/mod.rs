@@ -47,7 +47,7 @@ use crate::logs::Logger;
 use crate::prepared::PreparedResources;
 use crate::{Args, Inherited, sys};
 
-/// The largest number of containers in a pod, including exited ones.
+/// The maximum number of containers in a pod, including exited ones.
 const MAX_CONTAINERS: usize = 256;
 /// The initial delay between checks of whether killed processes have left their cgroup.
 const FIRST_CHECK_MS: u64 = 2;
@@ -67,7 +67,8 @@ enum Token {
     Listener,
     Child,
     Logs,
-    /// The timer that terminates the pod when the agent stops renewing its deadline, see `deadline.rs`.
+    /// The timer that terminates the pod when the agent stops renewing its fencing deadline, so that the pod can fail
+    /// over to another node. See `deadline.rs`.
     Deadline,
     /// A connection, by its number.
     Client(u64),
@@ -142,7 +143,7 @@ pub struct Supervisor {
     journal: Journal,
     logger: Option<Logger>,
     sandbox: Sandbox,
-    /// Wakes the loop for the pod's deadline, if the pod has one.
+    /// Wakes the loop for the pod's fencing deadline, if the pod has one.
     deadline_timer: Option<TimerFd>,
     containers: BTreeMap<String, Container>,
     children: BTreeMap<u32, Child>,
@@ -151,7 +152,7 @@ pub struct Supervisor {
     next_number: u64,
     /// Cgroups of exited containers that could not be removed yet.
     leftovers: Vec<LeftoverCgroup>,
-    /// The time for the next check whether a container, the sandbox or the supervisor can finish.
+    /// When to check next whether a container, the sandbox or the supervisor can finish.
     next_check_ms: Option<u64>,
     /// The stop request, while the shutdown is in progress.
     stopping: Option<RequestId>,
@@ -417,12 +418,12 @@ pub fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall-clock time in milliseconds since 1970.
+/// The current Unix time in milliseconds.
 pub fn wall_ms() -> u64 {
     wall_us() / 1000
 }
 
-/// The wall-clock time in microseconds since 1970.
+/// The current Unix time in microseconds.
 pub fn wall_us() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_micros()).unwrap_or(u64::MAX)

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use minipod_podshim::cgroup::CgroupHandle;
 use minipod_podshim::process::{Pidfd, ProcessInfo, same_process};
 
-/// The maximum number of searches for new processes. Normally the second search finds none, unless a process was just
-/// being created.
+/// The maximum number of scans for new processes. Normally the second scan finds none, unless a process was just being
+/// created.
 const MAX_SEARCHES: usize = 16;
 
-/// Kills a command and everything that it has started, within `cgroup`. `leader` is the process id of the
-/// leader of the command's session (setsid(2)), or of the process that adopts the command's orphans.
+/// Kills a command and everything that it has started, within `cgroup`. `leader` is the PID of the command's session
+/// leader (setsid(2)), or of the process that adopts the command's orphans.
 ///
 /// All processes get SIGSTOP before any gets SIGKILL. Otherwise a shell could see one of its children exit and run the
 /// command after `||`.

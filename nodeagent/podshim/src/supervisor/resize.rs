@@ -1,4 +1,5 @@
-//! In-place pod resize: the pod supervisor changes the cgroup limits of a running pod and its containers.
+//! In-place pod resize: the pod supervisor (shim) changes the cgroup limits of a running pod and its containers.
+//! `Refused` is its error response to the node agent.
 
 use minipod_fs::FileError;
 use minipod_podshim::cgroup::CgroupHandle;
@@ -75,7 +76,7 @@ impl Supervisor {
 fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
     for (index, change) in changes.iter().enumerate() {
         let Err(error) = change.cgroup.replace_limits(&change.new) else { continue };
-        // The refused change may have written some of its files.
+        // The rejected change may have written some of its files.
         for begun in changes.iter().take(index + 1).rev() {
             if check_memory("cgroup", begun.cgroup, &begun.old).is_ok() {
                 // The first error is the one that the user needs.
@@ -88,7 +89,7 @@ fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Refuses a memory limit below the memory in use, because the kernel would then kill processes. A limit that is not
+/// Rejects a memory limit below the memory in use, because the kernel would then kill processes. A limit that is not
 /// lower than the current limit is always accepted.
 fn check_memory(subject: &str, cgroup: &CgroupHandle, limits: &Limits) -> Result<(), Refused> {
     let Some(limit) = limits.memory_limit_bytes else { return Ok(()) };
@@ -124,7 +125,7 @@ mod tests {
         let first = pod.child("a.0");
         let second = pod.child("b.0");
 
-        // The kernel refuses a quota below 1 ms.
+        // The kernel rejects a quota below 1 ms.
         let changes = [(&pod, 80_000), (&first, 70_000), (&second, 1)].map(|(cgroup, quota_us)| {
             cgroup.create(&quota(20_000)).expect("create (needs root and a writable /sys/fs/cgroup)");
             LimitChange { cgroup, old: quota(20_000), new: quota(quota_us) }

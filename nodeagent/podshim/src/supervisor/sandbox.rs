@@ -1,8 +1,11 @@
-//! The pod supervisor's sandbox lifecycle: creation and teardown.
+//! The sandbox lifecycle in the pod supervisor (shim): creation and teardown.
 //!
 //! The *sandbox* is the set of namespaces that the pod's containers share. The *infra container* (`pause`) is the idle
-//! process that holds them. When it exits, the supervisor kills all containers. The agent can then request a new
+//! process that holds them. When it exits, the supervisor kills all containers. The node agent can then request a new
 //! sandbox with a higher number (`attempt`).
+//!
+//! `Refused` is the error response to the agent. `or_node_error` blames a failed step on the node rather than the
+//! container.
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -35,7 +38,7 @@ pub struct Sandbox {
     /// The infra container's process id while it is running, or else 0.
     pub pid: u32,
     pub start_ticks: u64,
-    /// Whether the host name and the kernel parameters are set.
+    /// Whether the host name and the sysctls are set.
     pub has_hostname: bool,
     /// Why the sandbox failed to start or terminated.
     pub message: String,
@@ -43,12 +46,12 @@ pub struct Sandbox {
     pub ended_ms: u64,
     /// Whether the exit was reported as an event.
     pub exit_reported: bool,
-    /// The user namespace, if the pod has its own user ids.
+    /// The pod's user namespace, if it has one.
     pub user_namespace: Option<OwnedFd>,
-    /// Requests to start containers that came before the host name was set.
+    /// Container start requests that arrived before the host name was set.
     pub waiting: Vec<(RequestId, ContainerSpec)>,
-    /// Whether the agent has failed to renew the pod's deadline in time (see `deadline.rs`). The sandbox is then
-    /// terminated, even if a renewal still arrives.
+    /// Whether the agent has failed to renew the pod's fencing deadline in time, after which the pod may fail over to
+    /// another node (see `deadline.rs`). The sandbox is then terminated, even if a renewal still arrives.
     pub is_expired: bool,
 }
 
@@ -83,7 +86,7 @@ impl Sandbox {
         self.spec.as_ref().map_or(CloneFlags::empty(), own_namespaces)
     }
 
-    /// The pod's user ids, if it has its own.
+    /// The ID range of the pod's user namespace, if it has one.
     pub fn id_range(&self) -> Option<IdRange> {
         self.spec.as_ref().and_then(|spec| spec.users)
     }
@@ -365,7 +368,7 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Se
     Ok(File::open(&path).or_node_error("open", &path)?.into())
 }
 
-/// Opens the null device.
+/// Opens `/dev/null`.
 pub(super) fn open_dev_null() -> Result<OwnedFd, SetupError> {
     File::options().read(true).write(true).open("/dev/null").map(OwnedFd::from).or_node_error("open", "/dev/null")
 }

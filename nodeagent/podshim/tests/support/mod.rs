@@ -1,5 +1,5 @@
 //! Test harness: a pod on the real kernel. The tests start the compiled supervisor and send it requests over its
-//! socket, like the agent.
+//! socket, as the node agent does.
 //!
 //! The *supervisor* (`minipod-podshim`) runs the containers of one pod. A *spare* is a supervisor that has no pod yet.
 //! The *sandbox* is the set of namespaces that the containers share, and a *run* is one execution of a container.
@@ -73,7 +73,7 @@ impl Agent {
         self.next_id
     }
 
-    /// The next response. `None` at the end of the connection.
+    /// The next response. `None` at EOF.
     pub fn next(&mut self) -> Option<Response> {
         loop {
             if let Some(response) = take_frame(&mut self.bytes).expect("a frame") {
@@ -142,7 +142,7 @@ impl Agent {
     }
 }
 
-/// A root file system with busybox. It is made once, in cargo's directory for test files.
+/// A root file system with busybox. It is created once, in cargo's directory for test files.
 pub fn rootfs() -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("busybox-rootfs");
     if path.exists() {
@@ -164,7 +164,7 @@ pub fn rootfs() -> PathBuf {
     }
 
     fs::write(dir.join("etc/passwd"), "root:x:0:0::/:/bin/sh\n").expect("passwd");
-    // Renaming makes the directory appear complete. If another test was faster, its directory is used.
+    // The rename publishes the directory atomically. If another test won the race, its directory is used.
     if fs::rename(&dir, &path).is_err() {
         let _ = fs::remove_dir_all(&dir);
     }
@@ -360,7 +360,7 @@ impl Pod {
         (ended, self.output(&name, attempt))
     }
 
-    /// The current output of a run, without times, stream names and tags.
+    /// The current output of a run, without the timestamps, stream names and tags of the CRI log format.
     pub fn output(&self, name: &str, attempt: u32) -> String {
         let log = fs::read_to_string(self.data.path().join(format!("{name}.{attempt}.log"))).unwrap_or_default();
         let mut text = String::new();
@@ -442,11 +442,11 @@ impl Pod {
         }
     }
 
-    /// Whether the supervisor uses the processor although it has nothing to do.
+    /// Whether the supervisor burns CPU although it has nothing to do.
     pub fn spins(&self) -> bool {
         let ticks = || -> u64 {
             let stat = fs::read_to_string(format!("/proc/{}/stat", self.shim.id())).expect("stat");
-            // The fields utime and stime, with the numbers 14 and 15 of 52.
+            // utime and stime are fields 14 and 15 of 52.
             stat.rsplit(' ').skip(52 - 15).take(2).map(|ticks| ticks.parse::<u64>().expect("ticks")).sum()
         };
         let before = ticks();
@@ -459,7 +459,7 @@ impl Pod {
         fs::read_to_string(self.dir.path().join("shim.log")).unwrap_or_default()
     }
 
-    /// Checks that no process, mount, cgroup or supervisor's file of the pod remains.
+    /// Checks that the pod has left no process, mount, cgroup or supervisor file behind.
     pub fn check_nothing_left(&self) {
         for name in [files::SOCKET, files::LOCK, files::STATE, files::EVENTS] {
             assert!(!self.dir.path().join(name).exists(), "{name} is left");
@@ -519,7 +519,7 @@ impl Process {
         text
     }
 
-    /// Reads everything until the end: stdout, stderr and the exit code.
+    /// Reads everything until the process exits: stdout, stderr and the exit code.
     pub fn finish(&mut self) -> (Vec<u8>, Vec<u8>, i32) {
         let mut out = Vec::new();
         let mut err = Vec::new();
@@ -534,7 +534,7 @@ impl Process {
     }
 }
 
-/// Starts a supervisor like the agent.
+/// Starts a supervisor as the agent does.
 pub fn spawn_shim(dir: &Path, uid: &str, root: &str) -> Child {
     let socket = dir.join(files::SOCKET);
     let _ = fs::remove_file(&socket);

@@ -1,11 +1,11 @@
 //! Chooses the AppArmor profile of a container.
 //!
-//! The profile for RuntimeDefault is minipod's own, `minipod-default`. When the agent starts, `apparmor_parser`
-//! compiles and loads it. The agent does not contain the compiled profile, because its format depends on the kernel's
+//! The RuntimeDefault profile is minipod's own, `minipod-default`. When the node agent starts, `apparmor_parser`
+//! compiles and loads it. The agent does not embed the compiled profile, because its format depends on the kernel's
 //! features. Every system with AppArmor has the parser, because it compiles the system's own profiles at boot.
 //!
-//! The pod's supervisor (podshim) passes the profile's name to the kernel before it runs the container's command, and
-//! also before each exec command.
+//! The pod supervisor (shim) passes the profile's name to the kernel before it runs the container's command, and also
+//! before each exec command.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -18,11 +18,11 @@ use crate::privileges::is_privileged;
 
 /// The status reason of a pod that the node rejects, the same as the kubelet's.
 pub const REFUSAL_REASON: &str = "AppArmor";
-/// The name of the profile for RuntimeDefault.
+/// The name of the RuntimeDefault profile.
 pub const DEFAULT_PROFILE: &str = "minipod-default";
 const DEFAULT_TEXT: &str = include_str!("minipod-default");
-/// The parser's description of the features of AppArmor 3. Without one, the parser drops the rules for sockets, unless
-/// the distribution has set other features for all profiles. AppArmor 2 has no such file.
+/// The feature ABI file of AppArmor 3. Without one, the parser drops socket rules, unless the distribution has pinned
+/// another feature set for all profiles. AppArmor 2 has no such file.
 const FEATURES: &str = "/etc/apparmor.d/abi/3.0";
 /// Paths where the kernel describes its AppArmor support. The second one exists only if securityfs is mounted.
 const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
@@ -40,7 +40,7 @@ pub enum Support {
     None,
     /// AppArmor can be used.
     Enabled {
-        /// Whether the profile for RuntimeDefault is loaded. If not, the reason.
+        /// Whether the RuntimeDefault profile is loaded. If not, the reason.
         default: Result<(), String>,
     },
 }
@@ -51,15 +51,15 @@ pub enum AppArmorError {
     /// The node does not support AppArmor.
     #[error("appArmorProfile: AppArmor is not enabled on the host")]
     NotEnabled,
-    /// The profile for RuntimeDefault is not loaded.
+    /// The RuntimeDefault profile is not loaded.
     #[error("appArmorProfile: the profile {DEFAULT_PROFILE} of RuntimeDefault is not loaded: {0}")]
     NoDefault(String),
-    /// The kernel does not have the requested profile of the type Localhost.
+    /// The requested Localhost profile is not loaded in the kernel.
     #[error("appArmorProfile.localhostProfile {0:?}: no profile of that name is loaded on the node")]
     NotLoaded(String),
 }
 
-/// The AppArmor profile that the manifest names for a container: the container's own, else the pod's.
+/// The AppArmor profile that the manifest specifies for a container: the container's own, else the pod's.
 #[must_use]
 pub fn requested_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a AppArmorProfile> {
     let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
@@ -68,14 +68,14 @@ pub fn requested_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&
 
 /// The name of a container's AppArmor profile. Empty if the container runs without a profile.
 ///
-/// A privileged container never gets the profile for RuntimeDefault, as in other container runtimes. But it does get a
-/// profile of the type Localhost that its manifest names. `can_set` says whether the pod's supervisor supports AppArmor
+/// A privileged container never gets the RuntimeDefault profile, as in other container runtimes. But it does get a
+/// Localhost profile that its manifest specifies. `can_set` says whether the pod's supervisor supports AppArmor
 /// profiles.
 ///
 /// # Errors
-/// When the manifest requests a profile, but the node has no AppArmor or could not load the profile for RuntimeDefault.
-/// If the manifest requests no profile there is no error: a container that cannot have the profile for RuntimeDefault
-/// starts without a profile. So the containers of a pod whose supervisor is older and cannot set profiles can still be
+/// When the manifest requests a profile, but the node has no AppArmor or could not load the RuntimeDefault profile. If
+/// the manifest requests no profile there is no error: a container that cannot have the RuntimeDefault profile starts
+/// without a profile. So the containers of a pod whose supervisor is older and cannot set profiles can still be
 /// restarted.
 pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) -> Result<String, AppArmorError> {
     let requested = requested_profile(pod, container);
@@ -88,7 +88,7 @@ pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) 
         (Some("Localhost"), _) => {
             Ok(requested.map(|requested| requested.localhost_profile.clone()).unwrap_or_default())
         }
-        // The remaining cases are RuntimeDefault, no type, and an unknown type, perhaps of a newer API server. An
+        // The remaining cases are RuntimeDefault, no type, and an unknown type, perhaps from a newer API server. An
         // unknown type counts as RuntimeDefault, so that the container is still confined.
         (_, _) if privileged => Ok(String::new()),
         (_, Support::Enabled { default: Ok(()) }) => Ok(DEFAULT_PROFILE.to_owned()),
@@ -97,7 +97,7 @@ pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) 
     }
 }
 
-/// The message for a new pod that this node rejects, worded as by the kubelet: the pod needs AppArmor, and the node
+/// The message for a new pod that this node rejects, in the kubelet's wording: the pod needs AppArmor, and the node
 /// does not support it. `None` if the node accepts the pod.
 #[must_use]
 pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
@@ -110,7 +110,7 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
 
-    // An injected sidecar's profile fails only that sidecar's start, not the whole pod.
+    // Skip injected sidecars ("helpers" in the API): their profile fails only their own start, not the whole pod.
     let own = spec.all_containers().filter(|container| spec.helper_run_as(&container.name).is_none());
     let mut of_containers = own.map(|container| requested_profile(pod, container));
     (needs_apparmor(of_pod) || of_containers.any(needs_apparmor))
@@ -118,7 +118,7 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
 }
 
 impl Support {
-    /// Checks the kernel and loads the profile for RuntimeDefault. Blocks until the parser exits, for a fraction of a
+    /// Checks the kernel and loads the RuntimeDefault profile. Blocks until the parser exits, for a fraction of a
     /// second.
     #[must_use]
     pub fn detect() -> Self {
@@ -162,7 +162,7 @@ pub fn unload_default() {
     let _ = file.and_then(|mut file| file.write_all(DEFAULT_PROFILE.as_bytes()));
 }
 
-/// Loads the profile for RuntimeDefault, and replaces an older version of it.
+/// Loads the RuntimeDefault profile, replacing any older version.
 fn load() -> Result<(), String> {
     let program = PARSER_DIRS.iter().map(|dir| Path::new(dir).join(PARSER)).find(|path| path.is_file());
     let program = program.unwrap_or_else(|| PARSER.into());
@@ -225,7 +225,7 @@ mod tests {
 
     /// Each row has the pod's profile, the container's profile, and whether the container is privileged. The last three
     /// columns are the results on a node without AppArmor, on a node with it, and on a node that could not load the
-    /// profile for RuntimeDefault.
+    /// RuntimeDefault profile.
     #[test]
     fn the_most_specific_profile_and_node_support_decide() {
         let enabled = Support::Enabled { default: Ok(()) };
@@ -273,7 +273,7 @@ mod tests {
             ("", "RuntimeDefault", true),
             ("", "Localhost a", true),
             ("Unconfined", "Localhost a", true),
-            // The kubelet refuses this pod too, although AppArmor would not confine any of its containers.
+            // The kubelet rejects this pod too, although AppArmor would not confine any of its containers.
             ("RuntimeDefault", "Unconfined", true),
         ] {
             let pod = pod(of_pod, own, false);

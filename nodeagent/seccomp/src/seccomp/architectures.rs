@@ -4,7 +4,7 @@
 /// The system calls of one instruction set.
 #[derive(Debug)]
 pub struct Architecture {
-    /// The name in profiles.
+    /// The architecture's name in seccomp profiles.
     pub name: &'static str,
     /// `AUDIT_ARCH_…` of linux/audit.h.
     pub audit: u32,
@@ -26,9 +26,9 @@ impl Architecture {
 /// A CPU family that nodes can have.
 #[derive(Debug)]
 pub struct Processor {
-    /// Go's name, which profiles use in `includes` and `excludes`.
+    /// The `GOARCH` name, which profiles use in `includes` and `excludes`.
     pub name: &'static str,
-    /// The node's own architecture, and then that of its 32-bit programs.
+    /// The native architecture, followed by its 32-bit compatibility architecture.
     pub architectures: [Architecture; 2],
 }
 
@@ -46,7 +46,7 @@ macro_rules! architecture {
 
 /// The `syscalls` crate names this system call `fstatat`. arm64 has no other call for `stat`.
 const OF_AARCH64: &[(&str, u32)] = &[("newfstatat", 79)];
-/// An alias, and the private calls of arch/arm/include/uapi/asm/unistd.h. No program starts without `set_tls`.
+/// An alias, and the private calls of arch/arm/include/uapi/asm/unistd.h. No process starts without `set_tls`.
 const OF_ARM: &[(&str, u32)] = &[
     ("sync_file_range2", 341),
     ("breakpoint", 0xf_0001),
@@ -75,10 +75,10 @@ pub static ARM64: Processor = Processor {
     ],
 };
 
-/// This node's processor.
+/// This node's CPU family.
 #[cfg(target_arch = "x86_64")]
 pub static NODE: &Processor = &AMD64;
-/// This node's processor.
+/// This node's CPU family.
 #[cfg(target_arch = "aarch64")]
 pub static NODE: &Processor = &ARM64;
 

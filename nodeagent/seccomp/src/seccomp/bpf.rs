@@ -1,5 +1,5 @@
-//! Compiles rules for system calls to a filter for the kernel: a program in classic BPF that reads a `struct
-//! seccomp_data` (seccomp(2)).
+//! Compiles system call rules to a seccomp filter: a classic BPF program that reads a `struct seccomp_data`
+//! (seccomp(2)).
 //!
 //! System calls are numbers, and most neighbouring numbers have the same rules. So the numbers form ranges, and the
 //! filter is a binary tree of these ranges. It needs about eight comparisons for a call. The linear lists of other
@@ -29,22 +29,22 @@ const NUMBER: u32 = 0;
 const ARCHITECTURE: u32 = 4;
 const ARGUMENTS: u32 = 16;
 
-/// The kernel's reaction to a system call.
+/// What the kernel does with a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// The signal SIGSYS kills the process.
+    /// SIGSYS kills the process.
     KillProcess,
-    /// The signal SIGSYS kills the calling thread.
+    /// SIGSYS kills the calling thread.
     KillThread,
     /// The thread gets SIGSYS, which the process can handle.
     Trap,
-    /// The call is not carried out, and fails with this error number.
+    /// The call is not executed, and fails with this errno.
     Errno(u16),
     /// A tracer decides. Without a tracer the call fails with ENOSYS.
     Trace(u16),
-    /// The call is carried out and logged.
+    /// The call is allowed and logged.
     Log,
-    /// The call is carried out.
+    /// The call is allowed.
     Allow,
 }
 
@@ -62,7 +62,7 @@ impl Action {
     }
 }
 
-/// Comparisons of an argument, as an unsigned number of 64 bits.
+/// Comparisons of an argument, as an unsigned 64-bit integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
     /// Equal to the value.
@@ -84,7 +84,7 @@ pub enum Comparison {
 /// A condition on one argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Condition {
-    /// The number of the argument, 0 to 5.
+    /// The argument index, 0 to 5.
     pub argument: u8,
     /// The comparison.
     pub comparison: Comparison,
@@ -92,7 +92,7 @@ pub struct Condition {
     pub value: u64,
 }
 
-/// An action for system calls whose arguments fulfil all conditions.
+/// An action for system calls whose arguments meet all conditions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
     /// The conditions on the arguments. A rule without conditions always applies.
@@ -106,7 +106,7 @@ pub struct Rule {
 pub struct Table {
     /// The kernel's number of the architecture (`AUDIT_ARCH_…` of linux/audit.h).
     pub architecture: u32,
-    /// The rules for each system call number. The first rule that applies decides.
+    /// The rules for each system call number. The first matching rule wins.
     pub calls: BTreeMap<u32, Vec<Rule>>,
     /// The action if no rule applies.
     pub otherwise: Action,

@@ -1,8 +1,8 @@
 //! The seccomp profile for containers with RuntimeDefault. moby, containerd and podman allow the same system calls.
 //!
-//! The profile lists the allowed system calls. A list of forbidden ones would be outdated with each new kernel.
-//! io_uring and userfaultfd are not allowed, because many security holes were found in them. A forbidden call fails
-//! with EPERM. A call that is newer than this build fails with ENOSYS, so that programs fall back to an older call.
+//! The profile is an allowlist. A denylist would be outdated with each new kernel. io_uring and userfaultfd are not
+//! allowed, because many security holes were found in them. A forbidden call fails with EPERM. A call that is newer
+//! than this build fails with ENOSYS, so that applications fall back to an older call.
 
 use super::profile::{Argument, Entry, Profile, Requirements};
 
@@ -85,19 +85,19 @@ const WITH_CAPABILITY: &[(&str, &[&str])] = &[
 /// The allowed arguments of personality(2): Linux, 32-bit Linux, both of these with an old version number in uname, and
 /// the value that only reads the current personality.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
-/// The flags CLONE_NEW* of clone(2).
+/// The `CLONE_NEW*` flags of clone(2).
 const NEW_NAMESPACES: u64 = 0x7e02_0000;
-/// The socket family for the kernel's cryptography. It is forbidden, because a bug in it let any program write to
-/// cached files that the program may only read (CVE-2026-31431). Hardly any program needs it, because libraries have
-/// the same algorithms. Old 32-bit programs can still reach it with `socketcall`: the arguments of this call are in
-/// memory, where a filter cannot read them.
+/// The socket family for the kernel crypto API. It is forbidden, because a bug in it let any process write to cached
+/// files that it may only read (CVE-2026-31431). Hardly any application needs it, because libraries have the same
+/// algorithms. Old 32-bit binaries can still reach it with `socketcall`: the arguments of this call are in memory,
+/// where a filter cannot read them.
 const AF_ALG: u64 = 38;
 /// The socket family for connections to virtual machines (vsock(7)). It is forbidden, because these connections would
 /// bypass the pod's network.
 const AF_VSOCK: u64 = 40;
 const ENOSYS: u16 = 38;
 
-/// Builds the profile for RuntimeDefault.
+/// Builds the RuntimeDefault profile.
 pub fn profile() -> Profile {
     let allow = |names: &[&str]| Entry {
         names: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -118,8 +118,8 @@ pub fn profile() -> Profile {
     }
 
     for family in [AF_ALG, AF_VSOCK] {
-        // The kernel reads only the lower 32 bits. With a plain comparison, a program could set one of the upper bits
-        // to get past the filter.
+        // The kernel reads only the lower 32 bits. With a plain comparison, a process could set one of the upper bits
+        // to bypass the filter.
         let args = argument("SCMP_CMP_MASKED_EQ", u32::MAX.into(), family);
         syscalls.push(Entry { args, action: "SCMP_ACT_ERRNO".to_owned(), ..allow(&["socket"]) });
     }

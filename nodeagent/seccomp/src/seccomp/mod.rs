@@ -1,8 +1,8 @@
 //! Limits the system calls that a container may make.
 //!
-//! [`default`] has the profile for RuntimeDefault, and [`profile`] reads the profiles of the node's operator
-//! (Localhost). Both produce rules by system call number, and [`bpf`] compiles these rules to a filter for the kernel.
-//! The pod's supervisor (podshim) loads the filter directly before exec.
+//! [`default`] has the RuntimeDefault profile, and [`profile`] reads the Localhost profiles that the node's operator
+//! installs. Both produce rules by system call number, and [`bpf`] compiles these rules to a filter for the kernel. The
+//! pod supervisor (shim) loads the filter just before exec.
 //!
 //! If a container's filter cannot be built, the container does not start. It never runs without its filter.
 
@@ -22,7 +22,7 @@ use crate::privileges::is_privileged;
 use bpf::Action;
 use profile::{Profile, ProfileContext, ProfileError};
 
-/// Size limit for a file with a profile.
+/// Size limit for a profile file.
 const MAX_PROFILE_BYTES: u64 = 1 << 20;
 
 /// The profile that applies to a container.
@@ -30,9 +30,9 @@ const MAX_PROFILE_BYTES: u64 = 1 << 20;
 pub enum ProfileChoice {
     /// No filter.
     Unconfined,
-    /// The profile for RuntimeDefault.
+    /// The RuntimeDefault profile.
     RuntimeDefault,
-    /// A file in the node's directory of profiles.
+    /// A file in the node's profile directory.
     Localhost(String),
 }
 
@@ -50,7 +50,7 @@ pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> ProfileCh
     match requested {
         Some(profile) if profile.r#type == "Unconfined" => ProfileChoice::Unconfined,
         Some(profile) if profile.r#type == "Localhost" => ProfileChoice::Localhost(profile.localhost_profile.clone()),
-        // An unknown type, perhaps of a newer API server, counts as RuntimeDefault, so that the container still has a
+        // An unknown type, perhaps from a newer API server, counts as RuntimeDefault, so that the container still has a
         // filter.
         Some(_) => ProfileChoice::RuntimeDefault,
         None if node_default => ProfileChoice::RuntimeDefault,
@@ -72,7 +72,7 @@ pub enum SeccompError {
     /// The profile's name is not a valid path.
     #[error("seccompProfile.localhostProfile {0:?}: want a relative path without \"..\"")]
     Name(String),
-    /// The profile has an error.
+    /// The profile is invalid.
     #[error("seccompProfile {name:?}")]
     Profile {
         /// The name from the manifest.
@@ -94,7 +94,7 @@ pub struct Profiles {
 }
 
 impl Profiles {
-    /// `dir` is the directory with the profiles of the type Localhost, which the node's operator provides.
+    /// `dir` is the directory with the Localhost profiles, which the node's operator provides.
     #[must_use]
     pub fn new(dir: PathBuf) -> Self {
         Self { dir, kernel: kernel(), defaults: Mutex::default() }

@@ -15,9 +15,9 @@ use crate::privileges::capability_bit;
 pub struct Profile {
     /// The action for system calls without an entry.
     pub default_action: String,
-    /// The error number for `SCMP_ACT_ERRNO`. EPERM if absent.
+    /// The errno for `SCMP_ACT_ERRNO`. EPERM if absent.
     pub default_errno_ret: Option<u16>,
-    /// The name of this error number. Podman writes both.
+    /// The errno's symbolic name. Podman writes both.
     pub default_errno: String,
     /// The architectures that the profile is for, such as `SCMP_ARCH_X86_64`. If empty, all that the node supports.
     #[serde(deserialize_with = "list")]
@@ -28,12 +28,12 @@ pub struct Profile {
     /// Flags for loading the filter.
     #[serde(deserialize_with = "list")]
     pub flags: Vec<String>,
-    /// The entries for system calls. The first one that applies decides.
+    /// The entries for system calls. The first matching one wins.
     #[serde(deserialize_with = "list")]
     pub syscalls: Vec<Entry>,
 }
 
-/// An architecture, and others whose programs it can also run.
+/// An architecture, and others whose binaries it can also run.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Family {
@@ -48,33 +48,33 @@ pub struct Family {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Entry {
-    /// The name of a system call, in the old form of the format.
+    /// The name of a system call, in the legacy format.
     pub name: String,
     /// The names of the system calls. Names that exist only on other architectures have no effect.
     #[serde(deserialize_with = "list")]
     pub names: Vec<String>,
     /// The action.
     pub action: String,
-    /// The error number for `SCMP_ACT_ERRNO`. EPERM if absent.
+    /// The errno for `SCMP_ACT_ERRNO`. EPERM if absent.
     pub errno_ret: Option<u16>,
-    /// The name of this error number. Podman writes both.
+    /// The errno's symbolic name. Podman writes both.
     pub errno: String,
-    /// Conditions for the arguments. All must be fulfilled.
+    /// Conditions on the arguments. All must hold.
     #[serde(deserialize_with = "list")]
     pub args: Vec<Argument>,
-    /// A comment by the profile's author. The agent does not use it.
+    /// A comment by the profile's author. It is ignored.
     pub comment: String,
-    /// The entry applies only if all of these conditions are fulfilled.
+    /// The entry applies only if all of these conditions hold.
     pub includes: Requirements,
-    /// The entry does not apply if one of these conditions is fulfilled.
+    /// The entry does not apply if any of these conditions holds.
     pub excludes: Requirements,
 }
 
-/// A condition for an argument.
+/// A condition on an argument.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Argument {
-    /// The number of the argument, from 0.
+    /// The argument index, from 0.
     pub index: u8,
     /// The value to compare with. For `SCMP_CMP_MASKED_EQ`, the mask.
     pub value: u64,
@@ -84,7 +84,7 @@ pub struct Argument {
     pub op: String,
 }
 
-/// Conditions for the container and the node.
+/// Conditions on the container and the node.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Requirements {
@@ -111,14 +111,14 @@ pub struct ProfileContext {
     pub capabilities: u64,
     /// Major and minor version of the kernel.
     pub kernel: (u32, u32),
-    /// The node's processor.
+    /// The node's CPU family.
     pub processor: &'static Processor,
 }
 
 /// A profile cannot be used. A container with this profile does not start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
-    /// The profile does not have the right format.
+    /// The profile is malformed.
     #[error("{0}")]
     Format(String),
     /// The profile is too long for the kernel.
@@ -143,7 +143,7 @@ impl Profile {
     /// Parses a profile.
     ///
     /// # Errors
-    /// When the format is wrong. The error's text names the line and the column.
+    /// When the profile is malformed. The error message includes the line and column.
     pub fn parse(text: &[u8]) -> Result<Self, ProfileError> {
         serde_json::from_slice(text).map_err(|error| ProfileError::Format(error.to_string()))
     }
@@ -154,7 +154,7 @@ impl Profile {
     /// When the profile has an unknown value. Such a value is never ignored silently.
     pub fn tables(&self, context: ProfileContext) -> Result<Vec<Table>, ProfileError> {
         // Flags change how the filter is loaded. TSYNC makes no difference, because the loading process has a single
-        // thread. The other flags are refused: some of them make programs faster and less safe.
+        // thread. The other flags are rejected: some of them trade safety for speed.
         let is_unsupported = |flag: &&String| !matches!(flag.as_str(), "SECCOMP_FILTER_FLAG_TSYNC");
         if let Some(flag) = self.flags.iter().find(is_unsupported) {
             return Err(invalid("flags", flag, "no flag but SECCOMP_FILTER_FLAG_TSYNC"));
@@ -164,8 +164,8 @@ impl Profile {
         let otherwise = action("defaultAction", &self.default_action, self.default_errno_ret)?;
         let mut tables = Vec::new();
         for known in context.processor.architectures.iter().filter(|known| self.is_for(context.processor, known.name)) {
-            // A system call that is newer than this build fails with ENOSYS. Programs then fall back to an older call,
-            // which they would not do after EPERM.
+            // A system call that is newer than this build fails with ENOSYS. Applications then fall back to an older
+            // call, which they would not do after EPERM.
             let unknown = if let Action::Errno(_) = otherwise { Action::Errno(ENOSYS) } else { otherwise };
             let mut calls: BTreeMap<u32, Vec<Rule>> = BTreeMap::new();
             for entry in &self.syscalls {
@@ -179,8 +179,8 @@ impl Profile {
                 for name in entry.names.iter().chain(Some(&entry.name).filter(|name| !name.is_empty())) {
                     match known.number(name) {
                         Some(number) => calls.entry(number).or_default().push(rule.clone()),
-                        // If the default refuses system calls, an unknown name does no harm. If the default allows
-                        // them, a mistake in a name would allow a call that the profile wants to restrict.
+                        // If the default denies system calls, an unknown name does no harm. If the default allows them,
+                        // a typo in a name would allow a call that the profile wants to restrict.
                         None if must_know_names && !is_system_call(name) => {
                             let wanted = "the name of a system call, the default lets all others through";
                             return Err(invalid("syscalls.names", name, wanted));
@@ -197,7 +197,7 @@ impl Profile {
 
     fn is_for(&self, processor: &Processor, architecture: &str) -> bool {
         let own_name = processor.architectures[0].name;
-        // The node's own architecture always counts, because no program could run without it.
+        // The native architecture is always included, because nothing could run without it.
         if architecture == own_name {
             return true;
         }
@@ -277,8 +277,8 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
     })
 }
 
-/// Refuses an error's name (`EPERM`) without its number. The agent reads only the number, and must not silently use a
-/// different error from the one that the profile names.
+/// Rejects an errno name (`EPERM`) without its number. Only the number is read, and the filter must not silently return
+/// a different error from the one that the profile specifies.
 fn must_have_number(field: &'static str, name: &str, number: Option<u16>) -> Result<(), ProfileError> {
     if name.is_empty() || number.is_some() {
         return Ok(());

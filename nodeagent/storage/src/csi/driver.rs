@@ -18,7 +18,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone)]
 pub(crate) struct Driver {
     pub name: String,
-    /// The host path. Each call has its own connection, so a driver may restart at any time.
+    /// The socket's host path. Each call has its own connection, so a driver may restart at any time.
     pub socket: PathBuf,
 }
 
@@ -73,7 +73,7 @@ impl Driver {
         response.map(Response::into_inner).map_err(|status| MountError::Driver {
             driver: self.name.clone(),
             call,
-            // Only a failure of the connection has a source.
+            // Only transport errors have a `source()`.
             code: if std::error::Error::source(&status).is_some() { Code::Unavailable } else { status.code() },
             message: status.message().to_owned(),
         })

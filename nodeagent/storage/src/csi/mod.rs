@@ -1,4 +1,4 @@
-//! The Container Storage Interface (CSI). A driver runs in a pod, and the agent calls it on a unix socket.
+//! The Container Storage Interface (CSI). A driver runs in a pod, and the node agent calls it on a unix socket.
 //!
 //! A driver *stages* a volume once for a node, and *publishes* it once for each pod.
 

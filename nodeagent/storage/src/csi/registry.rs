@@ -13,7 +13,8 @@ use super::driver::Driver;
 use super::registration::Plugin;
 use crate::MountError;
 
-/// A pod and its driver often start together, as after a reboot. So a mount waits this long before it fails.
+/// A pod and its driver often start together, as after a reboot. So a mount waits this long for the driver to register
+/// before it fails.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A socket in the plugin registration directory. A restarted driver creates a new one at the same path. Older ones
@@ -34,7 +35,7 @@ pub(crate) fn sockets(dir: &Path) -> BTreeSet<Socket> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().filter_map(socket).collect()
 }
 
-/// Why the agent cannot use a plugin; `None` if it can.
+/// Why the node agent cannot use a plugin; `None` if it can.
 pub(crate) fn refusal(plugin: &Plugin) -> Option<String> {
     let is_known = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
     if plugin.kind != "CSIPlugin" {
@@ -72,7 +73,7 @@ impl Registry {
         })
     }
 
-    /// One entry for each driver, in the order of their names.
+    /// One entry per driver, sorted by name.
     pub(crate) fn infos(&self) -> Vec<NodeDriver> {
         let all = self.0.borrow();
         let by_name: BTreeMap<&str, &NodeDriver> = all.values().map(|it| (it.info.name.as_str(), &it.info)).collect();

@@ -1,4 +1,4 @@
-//! Builds the requests that the agent sends to a CSI driver.
+//! Builds the requests that the node agent sends to a CSI driver.
 
 use minipod_proto::claims::{ONE_NODE, ONE_POD};
 use minipod_proto::v1::{DriverVolume, VolumeDescription};

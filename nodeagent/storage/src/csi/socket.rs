@@ -17,7 +17,7 @@ pub(crate) fn channel(socket: &Path) -> Channel {
     Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector)
 }
 
-/// Connects through a file descriptor, because the path may be longer than the 107 bytes of a socket's address.
+/// Connects through a file descriptor, because the path may exceed the 107-byte limit of a socket address.
 async fn connect(socket: PathBuf) -> io::Result<TokioIo<UnixStream>> {
     let connected = async {
         let file = open(&socket, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?;

@@ -1,4 +1,5 @@
-//! Stages, publishes, expands and unmounts CSI volumes.
+//! Stages, publishes, expands and unmounts CSI volumes for the node agent. A `MountRecord` is the on-disk state of one
+//! pod's mount of one volume.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,7 +20,8 @@ use crate::{layout, mount_points};
 
 /// Some drivers read this file beside a mount point, to find their mounts after a restart.
 pub(super) const VOL_DATA_FILE: &str = "vol_data.json";
-/// Well below ten minutes, the shortest lifetime of a ServiceAccount token.
+/// How often to republish a volume if its driver requires that. Well below ten minutes, the shortest lifetime of a
+/// ServiceAccount token.
 const REPUBLISH_EVERY: Duration = Duration::from_secs(60);
 
 /// The content of [`VOL_DATA_FILE`].
@@ -125,7 +127,7 @@ impl Mounter {
         self.confirmed().contains(staging) && mount_points::is_mounted(&(self.on_machine)(staging)).unwrap_or(false)
     }
 
-    /// Whether another pod has the staged volume of this record.
+    /// Whether another pod uses the same staged volume as this record.
     fn shares_stage(&self, record: &MountRecord) -> bool {
         let staging = |record: &MountRecord| record.csi.as_ref().and_then(|csi| csi.staging.clone());
         let shares = |other: &MountRecord| {
@@ -174,7 +176,7 @@ impl Mounter {
     }
 
     pub(super) async fn unmount_by_driver(&self, record: &MountRecord, csi: &CsiRecord) -> Result<(), MountError> {
-        // The lock is held until the record is gone. So of two pods that terminate together, the second unstages the
+        // The lock is held until the record is removed. So if two pods terminate together, the second one unstages the
         // volume.
         let mut _volume = None;
         if record.progress != Progress::Reserved {

@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The volumes that may have to grow.
 #[derive(Default)]
 pub(super) struct PendingExpansions {
-    /// By the pod's uid and the volume's name. So there is at most one entry for each volume of a pod.
+    /// Keyed by pod uid and volume name, so each volume of a pod is queued at most once.
     waiting: Mutex<BTreeMap<(String, String), PodVolumeName>>,
     is_due: Notify,
 }

@@ -1,5 +1,6 @@
-//! Background maintenance of mounts: periodically checks the volumes of running pods, and unmounts those of pods that
-//! were deleted while the node was down.
+//! Background maintenance of mounts in the node agent: periodically checks the volumes of running pods, and unmounts
+//! those of pods that were deleted while the node was down. A `MountRecord` is the on-disk state of one pod's mount of
+//! one volume.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -68,7 +69,8 @@ impl Mounter {
 
     pub(super) fn retry_later(&self, record: &MountRecord, error: &MountError) {
         tracing::warn!(record.pod, record.volume, error = chain(error), "a mounted volume is not up to date");
-        // Without an API server every check fails, and these events would push all others out of the agent's queue.
+        // Without a connection (session) to an API server every check fails, and these events would push all others out
+        // of the agent's queue.
         if self.api.session.borrow().is_some() {
             self.hooks.warn(&record.name(), error);
         }

@@ -1,5 +1,6 @@
 //! Mounts and removes *mirrors*: bind mounts that expose a volume's directory to backup tools, at the path where a
-//! kubelet would have it. No container of the pod uses a mirror, so it needs no mount record. All functions block.
+//! kubelet would have it. No container of the pod uses a mirror, so it is not recorded on disk as other mounts are. All
+//! functions block.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -16,7 +17,7 @@ impl Mounter {
     /// Creates the pod's directory. Velero's agent does not start unless each running pod has one.
     ///
     /// # Errors
-    /// When the directory cannot be made.
+    /// When the directory cannot be created.
     pub fn make_pod_dir(&self, pod_uid: &str) -> Result<(), FileError> {
         mount_points::make(&(self.on_machine)(&layout::volumes(pod_uid)))
     }
@@ -25,7 +26,7 @@ impl Mounter {
     /// it, because a private bind mount needs system calls that only `unsafe` code can make.
     ///
     /// # Errors
-    /// When the mount fails. No empty directory stays then, because a backup would mistake it for the volume.
+    /// When the mount fails. No empty directory is left behind, because a backup would mistake it for the volume.
     pub fn mirror(
         &self,
         pod_uid: &str,
@@ -44,7 +45,7 @@ impl Mounter {
         bind(source, &target).or_else(|error| remove(&target).and(Err(file_error("mount on", &target)(error).into())))
     }
 
-    /// Removes the pod's mirrors, and the directories that are empty then.
+    /// Removes the pod's mirrors, and any directories left empty.
     ///
     /// # Errors
     /// When a mirror cannot be removed.
@@ -65,7 +66,7 @@ impl Mounter {
     }
 }
 
-/// The removal of the mount point also detaches the copies of the mount in containers, which would keep a disk busy.
+/// Removing the mount point also detaches the copies of the mount in containers, which would keep a disk busy.
 fn remove(target: &Path) -> Result<(), MountError> {
     while umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
     mount_points::remove(target)

@@ -30,9 +30,9 @@ use crate::{HostPathMapper, layout, mount_points};
 pub struct MounterConfig {
     /// The node's name.
     pub node: String,
-    /// The id of this boot of the machine.
+    /// The machine's current boot id.
     pub boot_id: String,
-    /// The directory for the records. It must survive a reboot.
+    /// The directory for the mount records, the on-disk state of each pod's mounts. It must survive a reboot.
     pub records_dir: PathBuf,
     /// Maps paths under `/var/lib/kubelet` to host paths.
     pub on_machine: HostPathMapper,
@@ -65,11 +65,11 @@ pub struct MountRequest<'a> {
 /// A volume that is ready for containers.
 #[derive(Debug)]
 pub enum MountedVolume {
-    /// A block device, with its path on the machine.
+    /// A block device, with its host path.
     Device(PathBuf),
     /// A file system.
     Directory {
-        /// The path on the machine.
+        /// The host path.
         path: PathBuf,
         /// Whether the caller has to change the files' group to the pod's `fsGroup`.
         takes_group: bool,
@@ -78,7 +78,7 @@ pub enum MountedVolume {
     HostPath(HostPathVolumeSource),
 }
 
-/// The mounts and the drivers of a node.
+/// Manages a node's volume mounts and CSI drivers.
 pub struct Mounter {
     api: Api,
     hooks: Arc<dyn PodVolumeHooks>,
@@ -91,11 +91,12 @@ pub struct Mounter {
     /// The paths at which this process has seen a driver stage or publish a volume. After a restart the agent calls the
     /// driver again, because the machine may have restarted too.
     confirmed: Mutex<BTreeSet<PathBuf>>,
-    /// Held during a report, so that an older list never replaces a newer one.
+    /// Held while reporting the node's drivers and volumes to the API server, so that an older list never replaces a
+    /// newer one.
     reporting: tokio::sync::Mutex<()>,
     report_due: Notify,
     expansions: local_expansion::PendingExpansions,
-    /// Whether the drivers that ran at the agent's start have had the time to register.
+    /// Whether the drivers that were running at agent startup have had time to register.
     knows_drivers: watch::Sender<bool>,
 }
 
@@ -145,7 +146,8 @@ impl Mounter {
         tokio::join!(self.run_reporting(), self.run_local_expansion(&is_deleted), in_use);
     }
 
-    /// Mounts a volume, unless it is mounted. After a failure, the pod needs [`Mounter::unmount`] too.
+    /// Mounts a volume, unless it is already mounted. After a failure, [`Mounter::unmount`] must still be called for
+    /// the pod.
     ///
     /// # Errors
     /// See [`MountError`].
@@ -223,7 +225,7 @@ impl Mounter {
         Ok(MountedVolume::Directory { path, takes_group: takes_group && users.len() == 1 })
     }
 
-    /// The names of the pod's volumes whose mount is gone. [`Mounter::mount`] brings them back.
+    /// The names of the pod's volumes whose mount has disappeared. [`Mounter::mount`] restores them.
     #[must_use]
     pub fn lost_mounts(&self, pod_uid: &str) -> Vec<String> {
         let records = self.records.select(|record| record.pod_uid == pod_uid);
@@ -254,7 +256,7 @@ impl Mounter {
 
     async fn unmount_one(&self, record: &MountRecord) -> Result<(), MountError> {
         if record.progress == Progress::Mounted {
-            // This is not saved, because an unmount must work on a full disk.
+            // This is not persisted, because an unmount must work on a full disk.
             self.records.remember(MountRecord { progress: Progress::Uncertain, ..record.clone() });
         }
         if let Some(csi) = &record.csi {
@@ -266,7 +268,7 @@ impl Mounter {
         self.records.remove(record).await
     }
 
-    /// Removes a former target or staging path, and the directories that are empty then.
+    /// Removes a former target or staging path, and any directories left empty.
     async fn remove_mount_point(&self, path: &Path) -> Result<(), MountError> {
         let parents: Vec<PathBuf> = layout::own_parents(path).map(|dir| (self.on_machine)(dir)).collect();
         let path = (self.on_machine)(path);

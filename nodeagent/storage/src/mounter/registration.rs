@@ -15,9 +15,9 @@ use crate::csi::registration::{Empty, Outcome, Plugin};
 use crate::csi::registry::{self, Registered, Socket};
 use crate::{csi, layout};
 
-/// The agent polls the directory instead of watching it, because inotify instances are scarce.
+/// The node agent polls the directory instead of watching it, because inotify instances are scarce.
 const SCAN_EVERY: Duration = Duration::from_millis(500);
-/// The time that running drivers get after the agent's start, before it reports them as missing.
+/// How long running drivers have to register after agent startup, before they are reported as missing.
 const START_GRACE: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The back-off after a failed registration. It doubles up to `MAX_RETRY_DELAY`.
@@ -29,7 +29,7 @@ impl Mounter {
         let dir = (self.on_machine)(Path::new(layout::REGISTRY));
         let began = Instant::now();
 
-        // Each socket has its own task, so that a driver which hangs holds up no other.
+        // Each socket has its own task, so that a hanging driver does not block the others.
         let mut tasks: BTreeMap<Socket, JoinHandle<()>> = BTreeMap::new();
         loop {
             let present = registry::sockets(&dir);
@@ -85,7 +85,8 @@ impl Mounter {
         let info = driver.node_info().await.map_err(|error| error.to_string())?;
         self.registry.insert(socket.clone(), Registered { driver, info });
 
-        // Without an API server the driver stays registered, so that pods can terminate. The report follows later.
+        // If no API server is reachable, the driver stays registered, so that pods can terminate. It is reported to the
+        // API server later.
         let mut response = self.report().await.unwrap_or_default();
         self.report_due.notify_one();
         if let Some(refusal) = response.refused_drivers.remove(&plugin.name) {

@@ -15,7 +15,7 @@ const REPEAT_EVERY: Duration = Duration::from_secs(60);
 
 impl Mounter {
     pub(super) async fn report(&self) -> Result<NodeVolumesAnswer, MountError> {
-        // A restart of the agent must not take the drivers out of the CSINode for a moment.
+        // Restarting the node agent must not briefly remove the drivers from the CSINode.
         self.knows_drivers.subscribe().wait_for(|knows| *knows).await.map(drop).map_err(|_| MountError::Cancelled)?;
         let _reporting = self.reporting.lock().await;
         let volumes_in_use = self.records.in_use().into_iter().collect();
@@ -23,8 +23,8 @@ impl Mounter {
         self.api.report(report).await
     }
 
-    /// Reports after every reconnect to an API server, even if the lists are empty: an earlier node with this name may
-    /// have left entries.
+    /// Reports after every reconnect to an API server (a new `session`), even if the lists are empty: an earlier node
+    /// with this name may have left entries.
     pub(super) async fn run_reporting(&self) {
         let mut session = self.api.session.clone();
         let mut retry_delay = None;
