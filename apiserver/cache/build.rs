@@ -1,5 +1,5 @@
-//! Generates the numbers of protobuf fields from minipod's .proto files: a module for each message, with a constant for
-//! each field, such as `pod_spec::NODE_NAME`.
+//! Generates protobuf field numbers from minipod's .proto files: a module for each message, with a constant for each
+//! field, such as `pod_spec::NODE_NAME`.
 
 use std::{env, fmt::Write as _, fs, path::PathBuf, process::Command};
 

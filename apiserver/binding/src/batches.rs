@@ -14,15 +14,15 @@ pub struct TransactionLimits {
     pub bytes: usize,
 }
 
-/// The keys and bytes that one binding adds to a transaction. The key of the node's ledger is counted separately,
-/// because all bindings to the node share it.
+/// The keys and bytes that one binding adds to a transaction. The node's ledger key is counted separately, because all
+/// bindings to the node share it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BindingLoad<'a> {
     /// The proposed node.
     pub node: &'a str,
-    /// The number of keys of the pod and its PVCs.
+    /// The number of keys for the pod and its PVCs.
     pub keys: usize,
-    /// Bytes of the pod, and of its share of the node's ledger.
+    /// The size of the pod plus its share of the node's ledger.
     pub bytes: usize,
 }
 
@@ -31,7 +31,7 @@ pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limit
     let mut batches = Vec::<Vec<T>>::new();
     let mut nodes = BTreeSet::new();
 
-    // Keys and bytes of the last batch, without the keys of its nodes' ledgers.
+    // The last batch's key count and size. The count excludes ledger keys.
     let mut keys = 0_usize;
     let mut bytes = 0_usize;
     for item in items {
@@ -53,8 +53,7 @@ pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limit
     batches
 }
 
-/// Creates batches that keep the pods of a node together. Only if a node has too many pods for one transaction are they
-/// spread over several batches.
+/// Creates batches that keep each node's pods together. They are split only if they do not fit into one transaction.
 pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut nodes: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for item in items {
@@ -65,7 +64,7 @@ pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits
     }
 
     let mut batches: Vec<Vec<T>> = Vec::new();
-    // Keys and bytes of the last batch. `keys` begins at the limit, so the first group starts a batch.
+    // The last batch's key count and size. `keys` starts at the limit, so the first group opens a new batch.
     let mut keys = limits.keys;
     let mut bytes = 0_usize;
     for mut group in nodes.into_values() {
@@ -121,7 +120,8 @@ mod tests {
         BindingLoad { node: item.1, bytes: item.2, keys: item.3 }
     }
 
-    /// `a:n1:10` is an item of ten bytes for node n1, `a:n1:10:3` one with three keys.
+    /// Batches the `given` items with the method that `way` selects. `a:n1:10` is a ten-byte item for node n1, and
+    /// `a:n1:10:3` is one with three keys.
     fn check(way: &str, limits: TransactionLimits, given: &'static str, want: &str) {
         let items = given.split_whitespace().map(|word| {
             let mut parts = word.split(':');
@@ -163,7 +163,7 @@ mod tests {
         check("in order", keys(4), "a:n:1 b:n:1:2 c:n:1 d:n:1:9 e:n:1", "ab c d e");
         check("by node", keys(4), "a:n:1 b:n:1:2 c:n:1 d:n:1:9 e:n:1", "ab c d e");
 
-        // An item that is too large for any transaction gets one of its own, and the datastore refuses it.
+        // An item that is too large for any transaction gets one of its own, and the datastore rejects it.
         check("in order", keys(100), "a:n:600 b:n:600 c:m:400 d:m:1001 e:m:1", "a bc d e");
         check("by node", keys(100), "a:n:600 b:n:600 c:m:400 d:m:1001 e:m:1", "c d ea b");
         check("in order", keys(1), "a:n:1 b:n:1", "a b");

@@ -29,7 +29,7 @@ pub struct ClaimState {
     pub user: Option<ClaimUser>,
 }
 
-/// A pod that uses a PVC, or wants to.
+/// A pod that uses or requests a PVC.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimUser {
     /// The pod's `metadata.uid`.
@@ -43,17 +43,17 @@ pub struct ClaimUser {
 pub struct Claims {
     /// The PVCs by `namespace/name`. A PVC that does not exist has no entry.
     known: BTreeMap<String, ClaimState>,
-    /// Each pod with the keys of its PVCs, in the order of the batch.
+    /// Each pod with its PVC keys, in batch order.
     pod_claims: Vec<(ClaimUser, Vec<String>)>,
-    /// The node of each PVC that the transaction writes, by the PVC's key. The transaction writes a PVC that gets its
-    /// first node, and a PVC that only one pod may use.
+    /// The node of each PVC that the transaction writes, by PVC key. These are the PVCs that are assigned their first
+    /// node, and ReadWriteOncePod PVCs.
     nodes_to_write: BTreeMap<String, String>,
     /// `None` if the batch uses only node-local directories.
     volumes: Option<Volumes>,
 }
 
 impl Claims {
-    /// `pod_claims` has the pods of the batch, each with the keys of its PVCs. `known` has the PVCs that exist.
+    /// `pod_claims` lists the batch's pods, each with its PVC keys. `known` contains the PVCs that exist.
     pub fn new(pod_claims: Vec<(ClaimUser, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
         Claims { known, pod_claims, nodes_to_write: BTreeMap::new(), volumes: None }
     }
@@ -96,14 +96,14 @@ impl Claims {
         self.volumes.as_ref().map_or(Ok(()), |volumes| volumes.admits(position, node))
     }
 
-    /// Whether the pod at `position` has PVCs, and several nodes may use each of them.
+    /// Whether the pod at `position` has PVCs, all of which can be used from several nodes.
     pub(super) fn are_shared(&self, position: usize) -> bool {
         let is_shared = |key: &String| self.known.get(key).is_some_and(|known| known.claim.is_for_many_nodes());
         self.pod_claims.get(position).is_some_and(|(_, keys)| !keys.is_empty() && keys.iter().all(is_shared))
     }
 
-    /// Whether the pod at `position` has a PVC that fails over to a standby copy on another node, and none that would
-    /// pin it to a lost node.
+    /// Whether the pod at `position` has a PVC that fails over to a standby copy (a volume replica on another node),
+    /// and none that would pin it to a lost node.
     pub(super) fn fail_over(&self, position: usize) -> bool {
         let keys = self.pod_claims.get(position).map_or(&[][..], |(_, keys)| keys);
         let claims = keys.iter().filter_map(|key| self.known.get(key)).map(|known| &known.claim);
@@ -111,7 +111,7 @@ impl Claims {
         own.peek().is_some() && own.all(|claim| claim.data().fails_over())
     }
 
-    /// The placed pods that must get volumes before they can be bound.
+    /// The placed pods whose `WaitForFirstConsumer` PVCs need volumes before the pod can be bound.
     pub(super) fn take_selections(&mut self) -> Vec<NodeSelection> {
         self.volumes.as_mut().map(|volumes| std::mem::take(&mut volumes.selections)).unwrap_or_default()
     }
@@ -135,8 +135,8 @@ impl Claims {
         }
     }
 
-    /// Guards that make the transaction fail if a PVC has changed since it was read: for example, if the PVC was
-    /// deleted, or got a node or another pod.
+    /// The guards (etcd compares) that fail the transaction if a PVC has changed since it was read, for example because
+    /// it was deleted, assigned to a node, or acquired by another pod.
     pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
         self.known.iter().map(|(key, known)| Guard::new(keys::object(Kind::PersistentVolumeClaim, key), known.revision))
     }
@@ -186,8 +186,8 @@ impl Binder {
         let has_volumes = has_own_storage || known.values().any(|known| !known.claim.is_directory());
 
         if has_volumes || known.values().any(|known| known.claim.is_for_one_pod()) {
-            // The checks search the server's cache, which may lag. So wait until the cache has the datastore's current
-            // revision. It then shows every pod that was bound, or had terminated, when the PVCs were read.
+            // The checks search the watch cache, which may lag, so wait until it reaches the datastore's current
+            // revision. It then reflects every pod that was bound or had terminated when the PVCs were read.
             self.wait_for_revision(self.registry.storage.revision().await?).await?;
             for (key, known) in known.iter_mut().filter(|(_, known)| known.claim.is_for_one_pod()) {
                 known.user = self.user_of(key)?;

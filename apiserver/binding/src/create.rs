@@ -19,7 +19,7 @@ use super::{
 };
 
 impl Binder {
-    /// See [`minipod_apiserver_write::chain::PodBinder::create_on_node`].
+    /// Creates and binds the pod. Implements [`minipod_apiserver_write::chain::PodBinder::create_on_node`].
     pub(crate) async fn insert(&self, key: String, object: &Object, dry_run: bool) -> Result<CreatedObject, ApiError> {
         let kind = Kind::Pod;
         let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
@@ -31,15 +31,15 @@ impl Binder {
             return Err(ApiError::Precondition(format!("spec.nodeName: {why}")));
         }
 
-        // The transaction fails unless the namespace has the revision that the cache shows. So wait until the cache has
-        // caught up with the datastore.
+        // The namespace guard (an etcd compare) fails the transaction unless the cached namespace is current, so wait
+        // for the watch cache to catch up with the datastore.
         self.wait_for_revision(self.registry.storage.revision().await?).await?;
         let namespace = self.registry.namespace_guard(kind, &key).await?;
         if dry_run {
             return CreatedObject::new(kind, key, object, 0);
         }
 
-        // A pod whose name is taken gets that error instead.
+        // If the pod's name is already in use, that error takes precedence.
         if !self.registry.cache.has(kind, &key) {
             self.check_ephemeral_claims(pod)?;
         }
@@ -72,8 +72,8 @@ impl Binder {
         CreatedObject::new(kind, key, object, result.revision)
     }
 
-    /// The binding ignores the PVCs of a new pod's ephemeral volumes. If a directory-backed PVC with such a name
-    /// already exists, it belongs to someone else, and the node must not mount it.
+    /// The binding ignores the PVCs of a new pod's ephemeral volumes. If a PVC with such a name already exists and is
+    /// backed by a node-local directory, it belongs to someone else, and the node must not mount it.
     fn check_ephemeral_claims(&self, pod: &Pod) -> Result<(), ApiError> {
         for name in claims::all_of_pod(pod) {
             let stored = self.registry.cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
@@ -103,12 +103,12 @@ fn no_node(node: &str) -> ApiError {
     ApiError::Precondition(format!("spec.nodeName: node {node:?} does not exist"))
 }
 
-/// Translates the result of the binding into that of the creation.
+/// Converts the binding result into the result of the create request.
 fn outcome(result: &BindResult, key: &str, node: &str) -> Result<(), ApiError> {
     let message = &result.message;
     match result.code() {
         // `AlreadyBound` means that an earlier attempt created the pod, but the datastore's response was lost. A
-        // different pod with the same name has another uid, and leads to the next arm.
+        // different pod with the same name has another uid, and is handled by the next arm.
         Code::Bound | Code::AlreadyBound => Ok(()),
         Code::PodGone | Code::PodTerminating | Code::PodChanged => {
             Err(ApiError::Exists { kind: Kind::Pod, key: key.to_owned() })

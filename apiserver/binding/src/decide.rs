@@ -29,15 +29,15 @@ pub struct PodRequirements {
     pub has_own_storage: bool,
 }
 
-/// A result that names no node.
+/// Builds a result without a node.
 pub fn result(code: Code, message: impl Into<String>) -> BindResult {
     BindResult { code: code as i32, message: message.into(), ..BindResult::default() }
 }
 
-/// Checks whether a pod may be bound at all, and returns its needs. `entry` is the pod's newest known state.
+/// Checks whether a pod may be bound at all, and returns its requirements. `entry` is the pod's newest known state.
 ///
 /// # Errors
-/// The refusal to send to the scheduler, if the pod may not be bound.
+/// The rejection to send to the scheduler, if the pod may not be bound.
 pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodRequirements, Box<BindResult>> {
     let refuse = |code, message: String| Err(Box::new(result(code, message)));
     let Some((entry, pod)) = entry.and_then(|entry| Some((entry, entry.object.as_pod()?))) else {
@@ -87,7 +87,7 @@ pub fn is_final(result: &BindResult) -> bool {
 /// The requirements of a pod.
 ///
 /// # Errors
-/// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
+/// The rejection to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
 /// pod out of the datastore.
 pub fn requirements_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<BindResult>> {
     let invalid = |message: String| Box::new(result(Code::PodChanged, message));
@@ -104,7 +104,7 @@ pub fn requirements_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<Bind
     Ok(PodRequirements { charge, pod_rules, claims, has_own_storage: minipod_volume_binding::has_own_storage(pod) })
 }
 
-/// Converts the refusal of a node's ledger into the result for the scheduler.
+/// Converts a ledger's fit error into the result for the scheduler.
 pub fn refused(node: &str, refusal: NodeFitError) -> BindResult {
     match refusal {
         NodeFitError::Gone => result(Code::NodeGone, format!("node {node} does not exist")),
@@ -118,27 +118,27 @@ pub fn refused(node: &str, refusal: NodeFitError) -> BindResult {
 /// The decision on a batch.
 #[derive(Debug, Default)]
 pub struct BatchDecision {
-    /// Positions of the granted proposals.
+    /// Batch positions of the accepted proposals.
     pub granted: Vec<usize>,
-    /// Positions of the refused proposals, each with the reason.
+    /// Batch positions of the rejected proposals, each with the reason.
     pub refused: Vec<(usize, BindResult)>,
-    /// New ledgers of the nodes that get pods.
+    /// The updated ledgers of the nodes that receive pods.
     pub ledgers: BTreeMap<String, Ledger>,
 }
 
 impl BatchDecision {
-    /// Whether an inter-pod rule refused any proposal.
+    /// Whether an inter-pod rule rejected any proposal.
     pub fn rules_refuse(&self) -> bool {
         self.refused.iter().any(|(_, result)| result.code() == Code::RuleBroken)
     }
 }
 
-/// Goes through the proposals in order, and grants each one that still fits.
+/// Evaluates the proposals in order, and accepts each one that still fits.
 ///
-/// - `ledger_of` returns the known ledger of a node.
-/// - `batch_rules` has the inter-pod rules, such as anti-affinity; `None` if no rule concerns the batch.
-/// - `claims` knows the nodes that have the data of the pods' volumes.
-/// - With `all_or_none`, one refused proposal makes the plan refuse all the others too.
+/// - `ledger_of` returns a node's last known ledger.
+/// - `batch_rules` holds the inter-pod rules, such as anti-affinity; `None` if none applies to the batch.
+/// - `claims` tracks which nodes hold the data of the pods' PVCs.
+/// - With `all_or_none`, one rejected proposal rejects the whole batch.
 pub fn plan<'a, 'l>(
     proposals: impl IntoIterator<Item = (&'a str, &'a Charge)>,
     ledger_of: impl Fn(&str) -> Option<&'l Ledger>,

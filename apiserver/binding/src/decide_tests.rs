@@ -1,3 +1,6 @@
+//! Tests which proposed pod bindings the API server accepts. A node's *ledger* records its allocatable and used
+//! resources, and a pod's *charge* is the resources and host ports that it uses.
+
 use std::collections::HashMap;
 
 use minipod_proto::{
@@ -25,7 +28,7 @@ fn ledger_of(cpu: i64, memory: i64, pods: i64) -> Ledger {
 }
 
 /// Binds and releases pods and changes nodes in random order. After each step every ledger must be the sum of its pods,
-/// and no grant may exceed a node's allocatable resources.
+/// and no accepted binding may exceed a node's allocatable resources.
 #[test]
 fn ledgers_always_equal_the_sum_of_pod_requests() {
     for seed in 1..=300 {

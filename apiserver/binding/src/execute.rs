@@ -2,11 +2,13 @@
 //! in a transaction. If the state has changed in the meantime, the transaction fails and the API server plans again.
 //!
 //! - An *item* is a scheduler's request to bind one pod to one node. A *batch* is the items of one transaction.
-//! - A node's resource *ledger* is the stored record of its allocatable and used resources.
+//! - A node's resource *ledger* is the stored record of its allocatable and used resources. A pod's *charge* is its
+//!   share of them.
 //! - A *guard* is an etcd compare: it fails the transaction if a key has changed since it was read.
 //! - A *conflict key* serializes the bindings that an inter-pod rule, such as anti-affinity, affects. They all compare
 //!   and write that key, so only one of two concurrent bindings succeeds.
-//! - The *cache* is this server's watch cache, which may lag behind the datastore.
+//! - The *cache* is this server's watch cache, which may lag behind the datastore. The object `registry` gives access
+//!   to both.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +47,7 @@ use super::{
     volumes::NodeSelection,
 };
 
-/// Maximum number of attempts for a transaction. After that, its items go back to their scheduler.
+/// Maximum number of attempts for a transaction. After that, its items are returned to their scheduler.
 pub(super) const MAX_ATTEMPTS: u32 = 16;
 
 /// Transient datastore errors are retried only during this many initial attempts.
@@ -55,7 +57,7 @@ const MAX_STORE_ERROR_RETRIES: u32 = 3;
 /// while other transactions wait for their responses.
 const MAX_IN_FLIGHT: usize = 4;
 
-/// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's limit for a request, as in
+/// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's request size limit, as in
 /// [`minipod_apiserver_write::registry`].
 const BATCH_BYTES: usize = 768 * 1024;
 
@@ -151,8 +153,8 @@ impl Binder {
         Ok(results)
     }
 
-    /// Returns the items that may still be bound, and the refusals of the other items, for example for a deleted pod.
-    /// The cache may lag, so a refusal whose reason could change is first checked against the datastore.
+    /// Returns the items that may still be bound, and the rejections for the rest, such as deleted pods. The cache may
+    /// lag, so a rejection whose cause could be temporary is first verified against the datastore.
     async fn candidates(&self, items: &[Arc<Item>], keys: &[String]) -> Result<(Vec<Candidate>, Results), ApiError> {
         let cached = self.registry.cache.get_many(Kind::Pod, keys.iter().map(String::as_str));
 
@@ -198,8 +200,8 @@ impl Binder {
             if pod_keys == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
         }
 
-        // Some keys of each transaction are reserved for the inter-pod rules: one for the datastore's list of all
-        // rules, and the conflict keys if a rule applies.
+        // Each transaction reserves some keys for inter-pod rules: one for the stored list of all rules, plus the
+        // conflict keys if a rule applies.
         let limits =
             |reserved_keys: usize| TransactionLimits { keys: limit.saturating_sub(reserved_keys), bytes: BATCH_BYTES };
         let mut sequences: Vec<BatchSequence> = batches::by_node(without_rules, load, limits(1))
@@ -216,7 +218,7 @@ impl Binder {
     }
 
     /// Puts an all-or-none request into one transaction. A request that does not fit is an error, even if its items
-    /// would be refused anyway.
+    /// would be rejected anyway.
     fn single_transaction(&self, items: &[Arc<Item>], candidates: Vec<Candidate>) -> Result<BatchSequence, ApiError> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
@@ -244,8 +246,8 @@ impl Binder {
         let mut done = Results::new();
 
         // A sequence locks its conflict keys before its nodes, each in a fixed order, so that two sequences cannot
-        // deadlock. Correctness needs neither kind of lock. The locks only keep the calls of one server from making
-        // each other's transactions fail.
+        // deadlock. Neither lock is needed for correctness; they only avoid conflicts between this server's own
+        // transactions.
         let mut locks = Vec::new();
         for conflict_key in registered_rules::numbers(sequence.conflict_keys) {
             if let Some(lock) = self.conflict_key_locks.get(conflict_key) {
@@ -265,12 +267,12 @@ impl Binder {
         done
     }
 
-    /// Writes one batch in a transaction. Retries until each item is bound or refused, with at most `ATTEMPTS`
+    /// Writes one batch in a transaction. Retries until each item is bound or rejected, for at most `MAX_ATTEMPTS`
     /// attempts.
     async fn bind_batch(&self, mut batch: Vec<Candidate>, contention: &mut Contention, all_or_none: bool) -> Results {
         let nodes: BTreeSet<String> = batch.iter().map(|candidate| candidate.item.node.clone()).collect();
 
-        // Locked in the order of their names, so that two batches cannot deadlock.
+        // Lock the nodes in name order, so that two batches cannot deadlock.
         let mut ledger_locks = Vec::with_capacity(nodes.len());
         for node in &nodes {
             ledger_locks.push(self.registry.write_locks.lock(node).await);
@@ -289,8 +291,8 @@ impl Binder {
 
             match self.attempt(&mut batch, &mut known, &mut min_revision, contention, &mut done, all_or_none).await {
                 Ok(()) => {}
-                // The guards make a second attempt safe. If the first transaction was written after all, the guards
-                // fail, and the server then sees that the pods are bound.
+                // The guards make a second attempt safe. If the first transaction did commit, the guards fail, and the
+                // server then sees that the pods are bound.
                 Err(error @ StoreError::Uncertain { .. }) if attempt < MAX_STORE_ERROR_RETRIES => {
                     failure = decide::result(Code::UnknownOutcome, error.to_string());
                 }
@@ -335,8 +337,8 @@ impl Binder {
             .collect()
     }
 
-    /// Plans with the known state and writes the plan. Items that are bound or refused move to `done`. The others stay
-    /// in `batch`, and `known` has the newer state for the next attempt.
+    /// Plans against the known state and commits the plan. Bound and rejected items move to `done`. The others stay in
+    /// `batch`, and `known` is updated for the next attempt.
     async fn attempt(
         &self,
         batch: &mut Vec<Candidate>,
@@ -356,7 +358,7 @@ impl Binder {
         }
 
         // In Kubernetes only the scheduler checks inter-pod rules, and no scheduler handles a pod that sets
-        // `spec.nodeName`. So such a pod is bound without the check. Its own rules do count for later pods.
+        // `spec.nodeName`. So such a pod is bound without the check. Its own rules do apply to later pods.
         let batch_rules = if batch.iter().any(Candidate::is_new) { None } else { rule_snapshot.batch_rules.take() };
 
         let mut claims = self.claims(batch).await?;
@@ -364,8 +366,8 @@ impl Binder {
         let ledger_of = |node: &str| known.get(node).and_then(|entry| entry.ledger.as_deref());
         let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
 
-        // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
-        // So a refusal by a rule is final only if the cache has reached the revision that the datastore had during this
+        // The cache may lag. It may still show a deleted pod that violates a rule, or lack a new pod that a rule needs.
+        // So a rule's rejection is final only if the cache has reached the revision that the datastore had during this
         // call.
         if plan.rules_refuse() && min_revision.final_refusal.is_none_or(|needed| rule_snapshot.revision < needed) {
             let store_revision = self.registry.storage.revision().await?;
@@ -413,8 +415,8 @@ impl Binder {
                     self.refresh_ledger(known, node, item);
                 }
 
-                // In `present`, the PVCs follow the keys of the rules. The PVCs are ignored here, because every attempt
-                // reads them again.
+                // `present` holds the current values of the compared keys, with the PVCs after the rule keys. The PVCs
+                // are ignored here, because every attempt rereads them.
                 let rule_items: Vec<_> = present.take(rule_snapshot.guards.len()).collect();
                 let conflict_revision = rule_snapshot.conflict_revision(&rule_items);
                 min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
@@ -431,8 +433,8 @@ impl Binder {
         Ok(())
     }
 
-    /// Encodes the bound pods, their PVCs and the new ledgers. Each value is also registered with the watch cache, which
-    /// then need not decode it. `positions` holds the batch position of each granted pod.
+    /// Encodes the bound pods, their PVCs and the new ledgers. Each value is also registered with the watch cache,
+    /// which then need not decode it. `positions` holds the batch position of each accepted pod.
     fn binding_writes(
         &self,
         granted: &[&Candidate],
@@ -453,6 +455,7 @@ impl Binder {
             let Some(mut pod) = bound_pod(&candidate.pod.object, &candidate.item.node, now) else { continue };
             let are_shared = claims.are_shared(*position) && !candidate.pod.summary.has_ephemeral_volumes;
             node_loss::record_claims(&mut pod, are_shared, now);
+            // A pod whose volumes fail over to another node must be fenced by a lease.
             if claims.fail_over(*position) {
                 node_loss::require_lease(&mut pod, now);
             }
@@ -485,8 +488,8 @@ impl Binder {
         known.insert(node, KnownLedger { ledger, revision });
     }
 
-    /// Writes the selected node to PVCs that wait for their first consumer. Their pods go back to the scheduler, with
-    /// the node in the result. The next attempt binds the other pods, and a new pod that sets `spec.nodeName`.
+    /// Writes the selected node to `WaitForFirstConsumer` PVCs. Their pods are returned to the scheduler, with the node
+    /// in the result. The next attempt binds the other pods, and a new pod that sets `spec.nodeName`.
     async fn select_nodes(
         &self,
         selections: Vec<NodeSelection>,
@@ -524,8 +527,8 @@ impl Binder {
         cached.filter(|(at, pod)| pod.as_ref().is_some_and(|pod| pod.revision > known(*at))).collect()
     }
 
-    /// Handles a plan that grants nothing. If the datastore still has the known ledgers, the refusals are final.
-    /// Otherwise `known` gets the newer ledgers for the next attempt.
+    /// Handles a plan that accepts nothing. If the known ledgers are still current, the rejections are final. Otherwise
+    /// `known` is updated for the next attempt.
     async fn confirm_refusals(
         &self,
         batch: &mut Vec<Candidate>,
@@ -609,7 +612,7 @@ fn changed_pods(
     changed
 }
 
-/// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
+/// Rechecks pods that have changed. `newer` holds each one's batch position and new state.
 fn recheck_pods(
     batch: &mut Vec<Candidate>,
     newer: Vec<(usize, Option<Arc<CachedObject>>)>,
@@ -634,7 +637,7 @@ fn recheck_pods(
     record_refusals(batch, refusals, done, all_or_none);
 }
 
-/// Moves the refused items to `done`, and with `all_or_none` the others too. `refusals` is by [`Candidate::index`].
+/// Moves the rejected items to `done`, or all items with `all_or_none`. `refusals` is keyed by [`Candidate::index`].
 fn record_refusals(
     batch: &mut Vec<Candidate>,
     refusals: BTreeMap<usize, BindResult>,
@@ -648,7 +651,7 @@ fn record_refusals(
     done.extend(refusals);
 }
 
-/// Moves all items of a batch to `done`. `revision` is that of the transaction, if the plan grants anything.
+/// Moves all items of a batch to `done`. `revision` is the transaction's revision, if the plan binds any pod.
 fn record_results(batch: &mut Vec<Candidate>, plan: BatchDecision, revision: i64, done: &mut Results) {
     for candidate in plan.granted.into_iter().filter_map(|position| batch.get(position)) {
         let node = candidate.node().to_owned();
@@ -659,8 +662,8 @@ fn record_results(batch: &mut Vec<Candidate>, plan: BatchDecision, revision: i64
     batch.clear();
 }
 
-/// Begins a span for each pod; the span is empty if the pod has no trace. The key of the map is the position of the
-/// pod's item in the request.
+/// Starts a tracing span for each pod, keyed by its position in the request. The span is empty if the pod is not
+/// traced.
 fn begin_spans(batch: &[Candidate]) -> BTreeMap<usize, Span> {
     if !trace::is_on() {
         return BTreeMap::new();
@@ -690,8 +693,8 @@ fn load(candidate: &Candidate) -> BindingLoad<'_> {
     BindingLoad { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
 }
 
-/// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The datastore only
-/// knows the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
+/// Sets `spec_revision`, the revision of the last spec change, in a pod that was just read. The datastore only knows
+/// the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
 /// `known.spec_revision` is still correct.
 fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>) -> CachedObject {
     if let Some(known) = known {
@@ -704,7 +707,7 @@ fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>
     read
 }
 
-/// The bound pod, as the datastore keeps it.
+/// The bound pod in its stored form.
 fn bound_pod(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Pod> {
     let mut pod = object.as_pod()?.clone();
     pod.metadata.get_or_insert_default().resource_version.clear();

@@ -57,22 +57,22 @@ use minipod_proto::v1::{
 };
 
 /// Maximum number of items in one call. This many items fill a few transactions, and the response stays well below the
-/// size limit of a message.
+/// message size limit.
 const ITEMS_LIMIT: usize = 4_096;
 
 /// Binds pods to nodes.
 pub struct Binder {
-    /// This server's id. The server writes it into a conflict key to ask other servers to wait, see [`reservation`].
+    /// This server's id. Writing it into a conflict key makes other servers wait, see [`reservation`].
     id: String,
     registry: Arc<Registry>,
     recorder: Recorder,
-    /// One lock for each conflict key, so that the calls of one server do not make each other's transactions fail.
+    /// One lock per conflict key, so that this server's own transactions do not conflict with each other.
     conflict_key_locks: [tokio::sync::Mutex<()>; CONFLICT_KEYS],
-    /// The revision of this server's last write of each conflict key. The cache must reach that revision before the
-    /// server writes the key again.
+    /// The revision at which this server last wrote each conflict key. The watch cache must reach it before the server
+    /// writes the key again.
     last_writes: Mutex<[i64; CONFLICT_KEYS]>,
     counter_cache: Mutex<CounterCache>,
-    /// Set once the datastore lists the rules of all pods that existed at this server's start.
+    /// Set once the datastore lists the rules of all pods that existed when this server started.
     caught_up: tokio::sync::OnceCell<()>,
     metrics: Arc<Metrics>,
     retries: Arc<Counter>,
@@ -81,7 +81,7 @@ pub struct Binder {
 }
 
 impl Binder {
-    /// A binder that writes through a registry's store.
+    /// Creates a binder. The object `registry` provides the datastore and the watch cache, and `recorder` emits Events.
     pub fn new(registry: Arc<Registry>, recorder: Recorder, metrics: Arc<Metrics>) -> Binder {
         let help = "Binding transactions decided again because something had changed.";
         let retries = metrics.counter("minipod_bind_retries_total", &[], help);
@@ -148,7 +148,7 @@ impl PodBinder for Binder {
     }
 }
 
-/// Checks a request and returns the keys of its pods.
+/// Validates a request and returns the keys of its pods.
 fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
     if request.items.len() > ITEMS_LIMIT {
         return Err(ApiError::TooLarge(format!("items: {}, but one call may have {ITEMS_LIMIT}", request.items.len())));

@@ -26,7 +26,7 @@ const CONFLICTS_BEFORE_RESERVING: u32 = 3;
 /// How long other servers wait, from when they see the reservation.
 const RESERVATION_TTL: Duration = Duration::from_secs(2);
 
-/// A batch's failed transactions and its reservation.
+/// The failed transactions (`losses`) and the reservation of one batch of bindings.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
     losses: u32,
@@ -60,7 +60,7 @@ impl Binder {
     }
 
     /// Counts a transaction that failed because of conflict keys, and reserves these keys after
-    /// [`CONFLICTS_BEFORE_RESERVING`] failures. `present` has the datastore's current values of the keys in
+    /// [`CONFLICTS_BEFORE_RESERVING`] failures. `present` holds the current values of the compared keys,
     /// [`RuleSnapshot::guards`]. Returns the revision of the new reservation, which the cache must reach before the
     /// next attempt; 0 without a new reservation.
     pub(super) async fn handle_conflict(
@@ -82,7 +82,7 @@ impl Binder {
             return Ok(0);
         }
 
-        // The write compares nothing, so it cannot conflict. Other servers' transactions that compare one of these keys
+        // The write is unconditional, so it cannot conflict. Other servers' transactions that compare one of these keys
         // fail once.
         let reservation_revision =
             self.registry.storage.put(write_conflict_keys(conflict_keys, self.id.as_bytes())).await?;

@@ -1,6 +1,6 @@
 //! Collects the inter-pod rules, such as anti-affinity, that a *batch* (the pods that one transaction binds) could
-//! violate. The API server reads the rules from its watch cache, which may lag. So the transaction compares some keys,
-//! and fails if they have changed since that read.
+//! violate. The API server reads the rules from its watch cache, which may lag. So the transaction compares some keys
+//! (its *guards*), and fails if they have changed since that read.
 //!
 //! Before a server binds a pod with a rule, it *registers* the rule's selector in a list in the datastore (logs and
 //! metrics say `announce`). Every binding compares this list. Each selector also maps to a *conflict key*, which the
@@ -31,14 +31,14 @@ use super::{
 pub(super) struct MinRevision {
     /// The cache must reach this revision before the next attempt.
     pub(super) next_attempt: i64,
-    /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only if the cache has reached this
-    /// revision. It is the datastore's revision at the time of the first refusal.
+    /// A lagging cache can make a rule reject a pod by mistake, so a rejection is final only once the cache has reached
+    /// this revision: the datastore's revision at the first rejection.
     pub(super) final_refusal: Option<i64>,
 }
 
 /// The state that a batch was checked against.
 pub(super) struct RuleSnapshot {
-    /// The cache showed all changes up to this revision, and perhaps later ones.
+    /// The cache reflected all changes up to this revision, and possibly later ones.
     pub(super) revision: i64,
     /// The keys that the transaction compares: first the list of registered selectors, and then the conflict keys of
     /// the batch.
@@ -53,7 +53,7 @@ pub(super) struct RuleSnapshot {
 
 impl RuleSnapshot {
     /// After a failed transaction: the newest revision among the compared keys that have changed; 0 if none has.
-    /// `present` has the datastore's current values of the keys in [`RuleSnapshot::guards`].
+    /// `present` holds the current values of the keys in [`RuleSnapshot::guards`].
     pub(super) fn conflict_revision(&self, present: &[Option<Item>]) -> i64 {
         let expected = self.guards.iter().map(|guard| guard.revision);
         let now = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
@@ -83,8 +83,8 @@ impl Binder {
         })
     }
 
-    /// Waits until the cache has reached `min_revision`, and collects the rules that a batch could break. If the batch
-    /// has rules that are not registered yet, it registers them first.
+    /// Waits until the cache has reached `min_revision`, and collects the rules that a batch could violate. If the
+    /// batch has rules that are not registered yet, it registers them first.
     pub(super) async fn snapshot_rules(
         &self,
         batch: &[Candidate],
@@ -121,7 +121,7 @@ impl Binder {
                 continue;
             }
 
-            // If the cache does not show this server's own last write of these keys yet, the transaction would fail.
+            // The transaction would fail if the cache does not yet reflect this server's own last write to these keys.
             let own = self.last_write(all);
             if rule_keys.revision < own {
                 min_revision = min_revision.max(own);
@@ -178,7 +178,7 @@ impl Binder {
         self.register_selectors(&missing).await.map(drop)
     }
 
-    /// Adds selectors to the datastore. Returns the revision at which the datastore has them.
+    /// Adds selectors to the stored list. Returns a revision at which the list contains them.
     async fn register_selectors(&self, additions: &BTreeSet<RuleSelector>) -> Result<i64, StoreError> {
         for attempt in 0..MAX_ATTEMPTS {
             // Read the keys before the pods, so that a binding between the two reads fails the transaction.
@@ -202,7 +202,7 @@ impl Binder {
             let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
 
             // Another server may have just bound a pod whose rule needs one of the removed selectors. That binding
-            // wrote the selector's conflict key, so the comparison of the key finds it.
+            // wrote the selector's conflict key, so comparing the key detects it.
             guards.extend(conflict_guards(&rule_keys, dropped));
             let write = KeyWrite::Put(keys::registered_rules(), next.encode());
             match self.registry.storage.txn(guards, vec![write]).await? {
@@ -242,7 +242,7 @@ impl Binder {
         })
     }
 
-    /// The revision of this server's last write of any of these conflict keys.
+    /// The revision at which this server last wrote any of these conflict keys.
     fn last_write(&self, conflict_keys: ConflictKeys) -> i64 {
         if conflict_keys == 0 {
             return 0;
@@ -263,7 +263,7 @@ impl Binder {
     }
 }
 
-/// Guards that hold while these conflict keys are as the cache has shown them.
+/// Guards that require these conflict keys to be unchanged since they were read from the cache.
 fn conflict_guards(rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> impl Iterator<Item = Guard> {
     registered_rules::numbers(conflict_keys)
         .map(|number| Guard::new(keys::conflict_key(number), rule_keys.conflict_keys.get(number).copied().unwrap_or(0)))

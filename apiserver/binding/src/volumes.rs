@@ -20,15 +20,16 @@ use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, VolumeChoice, has_ow
 
 use super::execute::Candidate;
 
-/// The storage that a batch depends on.
+/// The storage objects that a batch depends on. `inventory` holds the PersistentVolumes, StorageClasses and related
+/// objects.
 #[derive(Debug)]
 pub(super) struct Volumes {
     inventory: Inventory,
-    /// The pods of the batch, each with the keys of its PVCs.
+    /// The batch's pods, each with its PVC keys.
     pods: Vec<(Arc<CachedObject>, Vec<String>)>,
     claims: BTreeMap<String, PersistentVolumeClaim>,
-    /// The proposed nodes, each with the PVCs of its pods. A binding compares the node's resource ledger, so it fails
-    /// if another pod has been bound there.
+    /// The volume-related properties (`Host`) of each proposed node, with the PVCs of its pods. A binding compares the
+    /// node's *ledger*, the stored record of its resource usage, so it fails if another pod has been bound there.
     nodes: BTreeMap<String, (Host, Vec<PersistentVolumeClaim>)>,
     pub(super) selections: Vec<NodeSelection>,
 }
@@ -42,7 +43,7 @@ pub(super) struct NodeSelection {
 }
 
 impl NodeSelection {
-    /// Writes the objects, unless one of them has changed.
+    /// A transaction that writes the objects. Its guards (etcd compares) fail it if one of them has changed.
     pub(super) fn transaction(&self) -> Result<StoreTransaction, ApiError> {
         let mut part = StoreTransaction::default();
         for (kind, object) in &self.objects {
@@ -55,7 +56,8 @@ impl NodeSelection {
 }
 
 impl Volumes {
-    /// The cache must be at least as new as the PVCs and the ledgers of the batch.
+    /// Reads the storage objects from the watch cache, which must be at least as recent as the batch's PVCs and
+    /// ledgers.
     pub(super) fn read<'a>(
         registry: &Registry,
         batch: &[Candidate],
@@ -109,7 +111,7 @@ impl Volumes {
         self.inventory.fit(&own, host, &Vec::from_iter(present))
     }
 
-    /// Records that the pod at `position` goes to a node that admits it.
+    /// Records that the pod at `position` is placed on a node that has passed `admits`.
     pub(super) fn place(&mut self, position: usize, node: &str) {
         let choices = self.choices(position, node).unwrap_or_default();
         let Some((pod, keys)) = self.pods.get(position) else { return };

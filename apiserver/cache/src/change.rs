@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::entry::CachedObject;
 
-/// One change of one object.
+/// A change to one object.
 #[derive(Debug)]
 pub struct CacheChange {
     /// The revision of the change.
@@ -32,7 +32,7 @@ impl CacheChange {
     }
 
     /// If a write replaces an object by one with the same name and another uid, splits the change into a deletion and a
-    /// creation. This happens when a pod moves away from a lost node.
+    /// creation. This happens when a pod is recreated elsewhere after a node failure.
     pub(crate) fn per_object(mut self) -> impl Iterator<Item = CacheChange> {
         let replaced = self.before.take_if(|old| old.summary.uid != self.last.summary.uid);
         let deletion = replaced.map(|old| CacheChange::deletion(self.revision, old));

@@ -20,12 +20,12 @@ pub struct BudgetCounts {
 struct Count {
     scope: Scope,
     pods: Counted,
-    /// How many of the expected pods each controller has. `None` for a `minAvailable` that is a number, which does not
-    /// depend on the replicas.
+    /// The number of expected pods per controller. `None` for an integer `minAvailable`, which does not depend on the
+    /// replica count.
     controllers: Option<BTreeMap<Controller, i32>>,
 }
 
-/// A controller whose `spec.replicas` says how many pods there should be.
+/// A controller whose `spec.replicas` gives the desired number of pods.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Controller {
     kind: Kind,
@@ -46,7 +46,7 @@ impl Controller {
 }
 
 impl Count {
-    /// Adds a selected pod with the `sign` 1, and subtracts it with -1.
+    /// Adds a selected pod if `sign` is 1, or subtracts it if `sign` is -1.
     fn change(&mut self, pod: &Pod, sign: i32) {
         let one = Counted::one(pod);
         self.pods = if sign > 0 { self.pods.plus(&one) } else { self.pods.minus(&one) };
@@ -67,7 +67,7 @@ impl Count {
         let mut workloads = HashMap::new();
         for (controller, pods) in self.controllers.iter().flatten() {
             let Some(direct) = controller.find(&get) else { continue };
-            // During an update, several ReplicaSets share the replicas of their Deployment.
+            // During a rollout, several ReplicaSets share their Deployment's replicas.
             let workload = Controller::of(direct.object().meta()).and_then(|above| above.find(&get)).unwrap_or(direct);
             workloads.insert(&workload.object().meta().uid, workload);
             counted.expected -= pods;
@@ -80,8 +80,8 @@ impl Count {
 }
 
 impl BudgetCounts {
-    /// The counts of a budget's pods; `None` if there is no such budget or its selector is invalid, which validation
-    /// refuses. `get` finds an object by its kind and key.
+    /// A budget's pod counts; `None` if there is no such budget or its selector is invalid, which validation rejects.
+    /// `get` finds an object by its kind and key.
     pub fn of<'a>(
         &self,
         namespace: &str,

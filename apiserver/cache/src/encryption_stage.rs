@@ -1,14 +1,14 @@
-//! The datastore record with the rollout stage of node-to-node traffic encryption (Off, Prepared, Sending or On). Its
-//! value is the stage's name.
+//! The datastore record that tracks how far node-to-node traffic encryption has been rolled out. Its value is the name
+//! of the current *stage*: Off, Prepared, Sending or On.
 
 use minipod_proto::v1::EncryptionStage;
 
 use crate::Cache;
 
-/// The cluster's stage, as the datastore has it.
+/// The cluster's stored encryption stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredStage {
-    /// `Unspecified` if the record is corrupt, or from a newer release. Agents then keep their stage.
+    /// `Unspecified` if the record is corrupt, or from a newer release. Node agents then stay at their current stage.
     pub stage: EncryptionStage,
     /// The revision of the record; 0 without one.
     pub revision: i64,
@@ -31,7 +31,7 @@ impl StoredStage {
 }
 
 impl Cache {
-    /// The stage of the encryption between nodes. It is Off in a cache that has not read the datastore yet.
+    /// The current encryption stage. It is Off until the watch cache has read the datastore.
     pub fn encryption_stage(&self) -> StoredStage {
         self.read().encryption_stage
     }

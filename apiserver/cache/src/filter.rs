@@ -1,4 +1,4 @@
-//! Selects the objects of a list or a watch by their namespace, labels and fields.
+//! Filters the objects in a list or watch by namespace, label selector and field selector.
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
@@ -8,16 +8,16 @@ use minipod_proto::{
 
 use crate::{entry::CachedObject, state::key_prefix};
 
-/// Selects objects.
+/// The selection criteria of a list or watch request.
 #[derive(Debug, Clone)]
 pub struct Filter {
-    /// For custom resources: `GROUP/PLURAL/`, with which the keys of one custom kind begin. Otherwise empty.
+    /// For custom resources, the kind's key prefix `GROUP/PLURAL/`. Otherwise empty.
     pub collection: String,
-    /// A namespace; empty: all namespaces.
+    /// The namespace; empty means all namespaces.
     pub namespace: String,
-    /// A selector for labels.
+    /// The label selector.
     pub labels: LabelSelector,
-    /// A selector for fields.
+    /// The field selector.
     pub fields: FieldSelector,
 }
 
@@ -86,7 +86,7 @@ impl Filter {
         key.strip_prefix(&self.collection).is_some_and(|key| self.namespace.is_empty() || is_in_namespace(key))
     }
 
-    /// Whether the filter has selectors, so that a key alone does not decide.
+    /// Whether the filter has selectors, in which case matching needs more than the object's key.
     pub fn selects(&self) -> bool {
         !self.labels.is_everything() || !self.fields.is_everything()
     }

@@ -1,4 +1,5 @@
-//! Keeps past changes, as encoded bytes, so that a watch can resume after a broken connection.
+//! The watch cache's history: keeps past changes, as encoded bytes, so that a watch can resume after a broken
+//! connection.
 //!
 //! A decoded object takes about ten times the memory of its encoded bytes, so the history has only the bytes, and a
 //! resumed watch decodes them again. The code that checks inter-pod rules, such as anti-affinity, reads changes many
@@ -18,12 +19,12 @@ use minipod_proto::{Kind, v1::watch_event::Type};
 
 use crate::{Limits, change::CacheChange, entry::CachedObject, filter::Filter, rules::counter, watcher};
 
-/// Memory of one change beside its encoded bytes: the structs below, the key, and the allocator's overhead. Measured,
-/// rounded up.
+/// Memory overhead per change, on top of its encoded bytes: the structs below, the key, and allocator overhead.
+/// Measured and rounded up.
 const CHANGE_BYTES: usize = 256;
 
-/// Maximum number of changes of a kind that stay decoded in [`RecentChanges`]: more than happen between two bindings of a busy
-/// cluster, and at most some 15 MB.
+/// Maximum number of decoded changes per kind in [`RecentChanges`]. This is more than occur between two pod bindings in
+/// a busy cluster, and uses at most about 15 MB.
 pub(super) const MAX_RECENT_CHANGES: usize = 1_024;
 
 /// The state of an object at a revision, encoded.
@@ -40,7 +41,7 @@ impl Version {
     }
 }
 
-/// One change of one object, encoded.
+/// An encoded change to one object.
 #[derive(Debug)]
 pub struct HistoryEntry {
     /// The revision of the change.
@@ -62,8 +63,8 @@ impl HistoryEntry {
         }
     }
 
-    /// The memory that this change may hold. A version counts for both changes that it belongs to, because either of
-    /// them may be dropped first.
+    /// The memory that this change may hold. A version counts towards both changes that it belongs to, because either
+    /// of them may be dropped first.
     fn bytes(&self) -> usize {
         let versions = [&self.before, &self.after].into_iter().flatten();
         CHANGE_BYTES + self.key.len() + versions.map(|version| version.inner.len()).sum::<usize>()
@@ -115,7 +116,7 @@ impl Changes {
     }
 }
 
-/// The past changes of all kinds, with one limit on their memory.
+/// The past changes of all kinds, under a shared memory limit.
 #[derive(Debug)]
 pub struct ChangeHistory {
     kinds: [Changes; Kind::COUNT],
@@ -137,7 +138,7 @@ impl ChangeHistory {
         }
     }
 
-    /// The memory that all changes take.
+    /// The memory used by all changes.
     #[cfg(test)]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -154,7 +155,7 @@ impl ChangeHistory {
         queue.range(queue.partition_point(|past| past.revision <= revision)..).cloned().collect()
     }
 
-    /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that takes the most
+    /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that uses the most
     /// memory. So an object that is written repeatedly does not shorten the history of other kinds.
     pub fn keep(&mut self, kind: Kind, change: &CacheChange, limits: Limits) {
         let past = HistoryEntry::of(change);
@@ -174,13 +175,14 @@ impl ChangeHistory {
     }
 }
 
-/// The latest changes of one kind, decoded. They are kept only while somebody reads them.
+/// The latest changes of one kind, decoded. They are kept only while they are being read.
 #[derive(Debug, Default)]
 pub struct RecentChanges {
     changes: VecDeque<(i64, counter::PodChange)>,
     /// All changes after this revision are in `changes`.
     since: i64,
-    /// Calls of [`RecentChanges::tick`] until the changes are dropped. Each read resets it. At 0, no changes are recorded.
+    /// The number of [`RecentChanges::tick`] calls left until the changes are dropped. Each read resets it. At 0, no
+    /// changes are recorded.
     ticks_left: AtomicU8,
 }
 
@@ -191,15 +193,15 @@ impl RecentChanges {
         self.since = revision;
     }
 
-    /// The changes after a revision; `None` if some of them are missing. The call also makes [`RecentChanges::keep`] keep
-    /// changes for a while.
+    /// The changes after a revision; `None` if some are missing. Also enables recording by [`RecentChanges::keep`] for
+    /// a while.
     pub fn after(&self, revision: i64) -> Option<Vec<counter::PodChange>> {
         self.ticks_left.store(2, Ordering::Relaxed);
         let first = self.changes.partition_point(|(at, _)| *at <= revision);
         (revision >= self.since).then(|| self.changes.range(first..).map(|(_, change)| change.clone()).collect())
     }
 
-    /// Adds a change, if somebody has read changes recently.
+    /// Records a change, if there has been a recent read.
     pub fn keep(&mut self, change: &CacheChange) {
         if self.ticks_left.load(Ordering::Relaxed) == 0 {
             self.since = change.revision;

@@ -1,5 +1,5 @@
-//! Node leases, as this API server has observed them. They are internal fencing records, not Lease objects: while one
-//! lasts, the node's pods are not moved elsewhere. Only *movable* pods, which are recreated when their node is lost,
+//! Node leases, as this API server has observed them. They are internal fencing records, not Lease objects: until one
+//! expires, the node's pods are not moved elsewhere. Only *movable* pods, which are recreated when their node is lost,
 //! need one.
 
 use std::time::{Duration, Instant};
@@ -8,14 +8,13 @@ use prost::Message;
 
 use crate::Cache;
 
-/// A node's lease in the datastore. No API server moves a pod of the node while the lease lasts.
+/// A node's stored lease. No API server moves the node's pods until it expires.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaseRecord {
-    /// How long the lease lasts. Each server counts from the moment at which it sees the record, so the servers need no
-    /// common clock.
+    /// The lease duration. Each server measures it from when it sees the record, so clocks need not be synchronized.
     #[prost(uint64, tag = "1")]
     pub lasts_ms: u64,
-    /// The boot id of the machine that has the lease.
+    /// The boot id of the machine that holds the lease.
     #[prost(string, tag = "2")]
     pub boot_id: String,
 }
@@ -25,7 +24,7 @@ pub struct LeaseRecord {
 pub struct ObservedLease {
     /// The revision of the record.
     pub revision: i64,
-    /// The boot id of the machine that has the lease.
+    /// The boot id of the machine that holds the lease.
     pub boot_id: String,
     seen_at: Instant,
     lasts: Duration,

@@ -16,7 +16,8 @@
 //! - [`rules`] counts pods for affinity, anti-affinity and topology spread checks.
 //!
 //! The cache also holds internal records, such as each node's resource *ledger* (its allocatable and used resources)
-//! and *session* (the stream between its agent and one API server).
+//! and *session* (the stream between its agent and one API server), and each API server's heartbeat record (its
+//! *summary*).
 //!
 //! Each value is decoded once on arrival. A corrupt value is logged and skipped.
 #![forbid(unsafe_code)]
@@ -85,7 +86,7 @@ use crate::{
     },
 };
 
-/// How long a reader waits for the cache to reach the datastore's revision. Normally the cache has it already.
+/// How long a reader waits for the cache to reach the datastore's revision. Normally it is already up to date.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The latest heartbeat record of an API server replica, see [`ReplicaSummary`].
@@ -95,27 +96,28 @@ pub struct ObservedReplica {
     pub address: String,
     /// The nodes whose agents are connected to it.
     pub nodes: Arc<[String]>,
-    /// The address at which other API servers call it; empty for a server of version 0.1.0.
+    /// The address at which other API servers call it; empty for a version 0.1.0 server.
     pub relay: String,
     /// The secret that other API servers must send with their calls to it.
     pub key: String,
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     pub secure: String,
-    /// See [`ReplicaSummary::second`].
+    /// Its secure address in the other IP family, see [`ReplicaSummary::second`].
     pub second: String,
-    /// See [`ReplicaSummary::flags`].
+    /// Its command-line flags that should match on all servers, see [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
-    /// See [`ReplicaSummary::knows_additions`].
+    /// Whether it preserves the internal pod field `spec.additions`, see [`ReplicaSummary::knows_additions`].
     pub knows_additions: bool,
-    /// See [`ReplicaSummary::knows_encryption`].
+    /// Whether it supports node-to-node encryption, see [`ReplicaSummary::knows_encryption`].
     pub knows_encryption: bool,
-    /// See [`ReplicaSummary::knows_idle_standby`].
+    /// Whether it knows that an idle volume's standby replica is newer than its timestamp, see
+    /// [`ReplicaSummary::knows_idle_standby`].
     pub knows_idle_standby: bool,
-    /// See [`ReplicaSummary::written_ms`].
+    /// When it wrote the record, see [`ReplicaSummary::written_ms`].
     pub written_ms: i64,
-    /// See [`ReplicaSummary::snapshot_failure`].
+    /// Why its scheduled datastore snapshots fail, see [`ReplicaSummary::snapshot_failure`].
     pub snapshot_failure: Option<ServerFailure>,
-    /// See [`ReplicaSummary::renewal_failure`].
+    /// Why its certificate or kubeconfig renewal fails, see [`ReplicaSummary::renewal_failure`].
     pub renewal_failure: Option<ServerFailure>,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
@@ -135,7 +137,7 @@ pub struct ObservedSession {
 }
 
 /// The datastore keys that protect inter-pod rules, such as anti-affinity, as of one revision. Two bindings that could
-/// break a rule together use the same *conflict key*, so that one of their transactions fails. See
+/// together violate a rule use the same *conflict key*, so that one of their transactions fails. See
 /// [`crate::rules::registered_rules`].
 #[derive(Debug, Clone, Default)]
 pub struct RuleKeys {
@@ -143,46 +145,45 @@ pub struct RuleKeys {
     pub revision: i64,
     /// The label selectors of all rules that are registered in the datastore.
     pub registered_rules: Arc<RegisteredRules>,
-    /// The revision at which `registered_rules` was written last; 0: never.
+    /// The revision at which `registered_rules` was last written; 0 if never.
     pub registered_at: i64,
-    /// The revision of each conflict key's last write; 0: never.
+    /// The revision at which each conflict key was last written; 0 if never.
     pub conflict_keys: [i64; CONFLICT_KEYS],
     /// The reservation of each conflict key, if any.
     pub reserved: [Option<ConflictKeyReservation>; CONFLICT_KEYS],
 }
 
-/// The reservation of a conflict key by an API server whose bindings keep losing against those of faster servers.
+/// A conflict key reservation, with which an API server that keeps losing binding races makes faster servers wait.
 #[derive(Debug, Clone)]
 pub struct ConflictKeyReservation {
-    /// The id of the server's binder.
+    /// The id of the reserving server's pod binder.
     pub by: Arc<[u8]>,
     /// When this server learned of it, by its own clock.
     pub seen: Instant,
 }
 
-/// A disruption budget with the counts of its pods.
+/// A PodDisruptionBudget with its pod counts.
 pub type BudgetWithCounts = (Arc<CachedObject>, Counted);
 
 /// Objects, and their kind.
 pub type ObjectsOfKind = (Kind, Vec<Arc<CachedObject>>);
 
-/// Limits on the memory of the cache.
+/// The cache's memory limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Maximum number of changes of each kind that are kept for watches that resume.
+    /// Maximum number of changes per kind that are retained for resuming watches.
     pub history: usize,
-    /// Maximum memory for these changes, of all kinds together.
+    /// Maximum memory for these changes, across all kinds.
     pub history_bytes: usize,
-    /// Maximum number of transactions whose changes wait for one watcher. The server terminates the watch of a slower
-    /// client.
+    /// Maximum number of transactions queued for one watcher. A watch that falls further behind is terminated.
     pub queue: usize,
-    /// Number of the latest writes whose objects stay decoded.
+    /// How many of the most recently written objects stay decoded.
     pub decoded: usize,
 }
 
 impl Default for Limits {
-    /// A history of 16 MiB holds 6,000 to 16,000 changes, which is some minutes of a busy cluster. The queue lets a
-    /// connection stall for a second at 1,000 transactions a second.
+    /// A history of 16 MiB holds 6,000 to 16,000 changes, which covers a few minutes in a busy cluster. The queue lets
+    /// a connection stall for a second at 1,000 transactions a second.
     fn default() -> Limits {
         Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, decoded: 1_024 }
     }
@@ -203,7 +204,7 @@ pub struct Cache {
     settings: Notify,
     /// See [`Cache::encryption_stage_changed`].
     network_stage: Notify,
-    /// The newest revision of a list for which this server has given out a continue token.
+    /// The newest list revision for which this server has issued a continue token.
     pub paged_revision: std::sync::atomic::AtomicI64,
     metrics: Metrics,
 }
@@ -216,7 +217,7 @@ struct Metrics {
 }
 
 impl Cache {
-    /// An empty cache; [`reflector::follow`] fills it.
+    /// An empty cache; [`reflector::sync_with_store`] fills it.
     pub fn new(limits: Limits, registry: &Registry) -> Arc<Cache> {
         let metrics = Metrics {
             revision: registry.gauge("minipod_cache_revision", &[], "The store's revision that the cache has reached."),
@@ -251,8 +252,8 @@ impl Cache {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cache has all changes up to this revision. It is 0 until the cache has the datastore as it was at the start
-    /// of this server.
+    /// The cache has all changes up to this revision. It is 0 until the cache has caught up with the datastore's state
+    /// at server startup.
     pub fn revision(&self) -> i64 {
         *self.revision.borrow()
     }
@@ -283,7 +284,7 @@ impl Cache {
         }
     }
 
-    /// Waits until the clients' watches must end, see [`Cache::disconnect_watchers`]. Returns the error for them.
+    /// Waits until client watches must be terminated, see [`Cache::disconnect_watchers`]. Returns the error for them.
     pub async fn watchers_disconnected(&self) -> ApiError {
         // This cannot fail: the cache owns the sender.
         let _ = self.is_rejecting_watches.subscribe().wait_for(|is_rejecting_watches| *is_rejecting_watches).await;
@@ -336,7 +337,7 @@ impl Cache {
         self.read().kind(kind).objects.len()
     }
 
-    /// No object of this kind has changed after this revision.
+    /// A revision after which no object of this kind has changed.
     pub fn changed_at(&self, kind: Kind) -> i64 {
         self.read().kind(kind).changed_at
     }
@@ -346,7 +347,7 @@ impl Cache {
         self.read().kind(kind).objects.contains_key(key)
     }
 
-    /// The nodes that have a `NoExecute` taint or are marked unreachable, in the order of their names.
+    /// The nodes that have a `NoExecute` taint or are marked unreachable, sorted by name.
     pub fn evicting_nodes(&self) -> Vec<Arc<CachedObject>> {
         let state = self.read();
         state.evicting_nodes.iter().filter_map(|name| state.kind(Kind::Node).get(name).cloned()).collect()
@@ -379,7 +380,7 @@ impl Cache {
         keys.map(|key| objects.get(key).cloned()).collect()
     }
 
-    /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
+    /// The objects of a kind that match a filter, in key order, and the cache's revision.
     pub fn list(&self, kind: Kind, filter: &Filter) -> (Vec<Arc<CachedObject>>, i64) {
         let state = self.read();
         let mut entries = state.candidates(kind, filter);
@@ -391,13 +392,12 @@ impl Cache {
         (entries, revision)
     }
 
-    /// The counts of a disruption budget's pods; `None` if the cache has no such budget.
+    /// A PodDisruptionBudget's pod counts; `None` if the cache has no such budget.
     pub fn counted(&self, budget: &CachedObject) -> Option<Counted> {
         self.read().counted(budget.namespace(), &budget.key)
     }
 
-    /// The disruption budgets of a namespace, each with the counts of its pods, and one pod. All are of
-    /// the same revision.
+    /// A namespace's PodDisruptionBudgets with their pod counts, and one pod, all read at the same revision.
     pub fn budgets_and_pod(&self, namespace: &str, pod: &str) -> (Vec<BudgetWithCounts>, Option<Arc<CachedObject>>) {
         let state = self.read();
         let prefix = format!("{namespace}/");
@@ -406,7 +406,7 @@ impl Cache {
         (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned())
     }
 
-    /// All objects of a kind, in the order of their keys.
+    /// All objects of a kind, in key order.
     pub fn all(&self, kind: Kind) -> Vec<Arc<CachedObject>> {
         self.read().kind(kind).objects.values().cloned().collect()
     }
@@ -439,7 +439,7 @@ impl Cache {
         self.read().pods_by_node.keys().cloned().collect()
     }
 
-    /// The objects of all kinds in a namespace. For the empty name, these are all objects of the cluster.
+    /// The objects of all kinds in a namespace. An empty name selects the whole cluster.
     pub fn in_namespace(&self, namespace: &str) -> Vec<ObjectsOfKind> {
         let state = self.read();
         let prefix = key_prefix(namespace);
@@ -467,7 +467,7 @@ impl Cache {
         has_locked || self.in_namespace(namespace).iter().any(|(_, entries)| !entries.is_empty())
     }
 
-    /// Ledgers of nodes with the revisions of their last writes, all read under one lock.
+    /// The nodes' ledgers with their modification revisions, all read under one lock.
     pub fn ledgers<'a>(&self, nodes: impl Iterator<Item = &'a str>) -> Vec<Option<(Arc<Ledger>, i64)>> {
         let state = self.read();
         nodes.map(|node| state.ledgers.get(node).cloned()).collect()
@@ -479,13 +479,13 @@ impl Cache {
         RuleKeys { revision: state.revision, ..state.rule_keys.clone() }
     }
 
-    /// The changes of a kind's objects after a revision. If the cache does not keep all of these changes any more, it
-    /// returns all current objects instead (of pods, only the bound ones).
+    /// The changes to objects of a kind after a revision. If some are no longer retained, returns all current objects
+    /// instead (for pods, only the bound ones).
     pub fn changes_since(&self, kind: Kind, since: i64) -> ChangesSince {
         self.read().changes_since(kind, since)
     }
 
-    /// The revision at which a namespace was created, or the labels of one changed, for the last time.
+    /// The last revision at which a namespace was created or had its labels changed.
     pub fn namespaces_relabelled(&self) -> i64 {
         self.read().namespaces_relabelled
     }
@@ -495,8 +495,7 @@ impl Cache {
         let state = self.read();
         let others = state.replicas.iter().filter(|(id, _)| *id != own);
 
-        // Each server sorts the nodes of its summary. The search must be fast, because this runs for every node, every
-        // second.
+        // The nodes in a summary are sorted. The search must be fast, because this runs for every node, every second.
         let connected =
             others.filter(|(_, seen)| seen.nodes.binary_search_by(|known| known.as_str().cmp(node)).is_ok());
 
@@ -509,12 +508,12 @@ impl Cache {
         connected.map(|(_, seen)| seen.at).chain(session_started).chain(recovered).max()
     }
 
-    /// The last summaries of all API servers, this one included, by id.
+    /// The latest summaries of all API servers, including this one, by id.
     pub fn replicas(&self) -> HashMap<String, ObservedReplica> {
         self.read().replicas.clone()
     }
 
-    /// Whether the last summary of any API server meets a condition.
+    /// Whether any API server's latest summary matches a predicate.
     pub fn has_replica(&self, condition: impl Fn(&ObservedReplica) -> bool) -> bool {
         self.read().replicas.values().any(condition)
     }
@@ -529,7 +528,8 @@ impl Cache {
         self.read().identities.get(node).cloned().unwrap_or_default()
     }
 
-    /// The time before which a node's certificates are revoked, microseconds since 1970; 0 if none is.
+    /// The node's certificates issued before this time are revoked. In microseconds since the Unix epoch; 0 if none
+    /// are.
     pub fn revoked_before_us(&self, node: &str) -> i64 {
         self.read().identities.get(node).map_or(0, |identity| identity.revoked_before_us)
     }
@@ -545,12 +545,12 @@ impl Cache {
             .collect()
     }
 
-    /// Begins a watch: the changes after a revision that match a filter, past ones first. With revision 0, the watch
+    /// Opens a watch: the changes after a revision that match a filter, past ones first. With revision 0, the watch
     /// begins with the current objects.
     ///
     /// # Errors
-    /// When the changes after that revision are no longer kept. The error names the oldest revision that a watch can
-    /// resume from.
+    /// When the changes after that revision are no longer retained. The error includes the oldest revision that a watch
+    /// can resume from.
     pub fn subscribe(self: &Arc<Cache>, kind: Kind, filter: Filter, revision: i64) -> Result<Subscription, ApiError> {
         let subscription = self.write().subscribe(self, kind, filter, revision)?;
         self.metrics.watchers.add(1);
@@ -575,8 +575,8 @@ impl Cache {
         let mut state = self.write();
         state.replace(records, revision);
 
-        // Keep the old `Arc` if the set is equal: `check_locked` compares pointers, and would take a new one for a
-        // change.
+        // Keep the old `Arc` if the set of locked (undecryptable) Secrets is unchanged: `check_locked` compares
+        // pointers, and would mistake a new one for a change.
         if state.locked != locked {
             state.locked = locked;
         }
@@ -599,7 +599,7 @@ impl Cache {
         self.revision() == 0 && revision < self.read().replayed_until
     }
 
-    /// Applies changes in the order of their revisions. These must be all changes up to `revision`.
+    /// Applies changes in revision order. These must be all changes up to `revision`.
     fn apply(&self, events: Vec<RawEvent>, revision: i64) {
         if events.iter().any(|event| event.key == ENCRYPTION.as_bytes()) {
             self.encryption.notify_one();

@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 
 use crate::{Cache, CacheChange, entry::CachedObject};
 
-/// Maximum number of changes that wait for a listener. Beyond that, it has to read all objects again.
+/// Maximum number of changes queued for a listener. Beyond that, it has to resync.
 const MAX_WAITING: usize = 50_000;
 
-/// See [`Cache::follow`].
+/// Decides which changes a listener receives, see [`Cache::follow`].
 type Interest = Box<dyn Fn(Kind, bool) -> bool + Send + Sync>;
 
 /// The states of an object before and after a change.
@@ -50,8 +50,8 @@ impl ChangeListener {
         self.more.notify_one();
     }
 
-    /// Subscribes the listener to the changes that it would get if a NetworkPolicy existed, or unsubscribes it. Earlier
-    /// changes count as missed.
+    /// Subscribes the listener to the changes that it would get if a NetworkPolicy existed (those needed to resolve
+    /// policy peers), or unsubscribes it. Earlier changes count as missed.
     pub fn need_peers(&self, is_needed: bool) {
         if !self.needs_peers.swap(is_needed, SeqCst) && is_needed {
             self.miss();
@@ -64,7 +64,8 @@ impl ChangeListener {
         self.next_counted().await.0
     }
 
-    /// Like [`ChangeListener::next`], with the value of [`ChangeListener::policy_changes`] that these changes lead to.
+    /// Like [`ChangeListener::next`], but also returns the value of [`ChangeListener::policy_changes`] after these
+    /// changes.
     pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
         self.more.notified().await;
         let mut waiting = lock(&self.waiting);
@@ -81,15 +82,15 @@ impl ChangeListener {
         self.more.notified().await;
     }
 
-    /// How often the listener was offered a change of a NetworkPolicy, or may have missed one.
+    /// How many times the listener has received a NetworkPolicy change, or may have missed one.
     pub fn policy_changes(&self) -> u64 {
         self.policy_changes.load(SeqCst)
     }
 }
 
 impl Cache {
-    /// Adds a listener for the lifetime of the cache. `wants` says whether it gets a change of a kind, and must not use
-    /// the cache. Its second argument says whether a NetworkPolicy exists, or [`ChangeListener::need_peers`] is set.
+    /// Adds a listener for the lifetime of the cache. `wants` selects the kinds whose changes it receives, and must not
+    /// use the cache. Its second argument is true if a NetworkPolicy exists or [`ChangeListener::need_peers`] is set.
     pub fn follow(&self, wants: impl Fn(Kind, bool) -> bool + Send + Sync + 'static) -> Arc<ChangeListener> {
         let listener = Arc::new(ChangeListener {
             wants: Box::new(wants),

@@ -1,5 +1,6 @@
-//! Decodes a list of the whole datastore, page by page. Each page has its own task, so a large list uses all cores
-//! while the next pages are read.
+//! Decodes a full listing of the datastore for the watch cache. Each page is decoded in its own task, so a large list
+//! uses all cores while later pages are being read. *Locked* Secrets, which this server cannot decrypt, are collected
+//! separately.
 
 use minipod_apiserver_storage::Item;
 use tokio::task::JoinHandle;
@@ -30,7 +31,7 @@ impl ListDecoder {
         ListDecoder { max_decoded, items: 0, locked: Vec::new(), pages: Vec::new() }
     }
 
-    /// Begins to decode the next page.
+    /// Starts decoding the next page.
     pub fn add(&mut self, mut page: Vec<Item>) {
         self.items += page.len();
         self.locked.extend(LockedSecrets::take_from(&mut page));

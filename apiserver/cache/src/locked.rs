@@ -1,5 +1,5 @@
-//! *Locked* Secrets are those that this server cannot decrypt. Its cache of the datastore has only their names. Readers
-//! must get an error for them, and must not conclude that they do not exist.
+//! *Locked* Secrets are those that this API server cannot decrypt. Its watch cache holds only their names. Readers must
+//! get an error for them, and must not conclude that they do not exist.
 //!
 //! The set changes only when the cache reloads the whole datastore, which terminates all watches. So a watch needs to
 //! be checked only when it begins.
@@ -26,7 +26,7 @@ impl FromIterator<String> for LockedSecrets {
 }
 
 impl LockedSecrets {
-    /// Takes the locked Secrets out of a list of the datastore, and returns their names.
+    /// Removes the locked Secrets from the listed items, and returns their names.
     pub(super) fn take_from(items: &mut Vec<Item>) -> Vec<String> {
         let locked = items.extract_if(.., |item| is_locked(&item.key, &item.value));
         locked.filter_map(|item| name(&item.key).map(str::to_owned)).collect()
@@ -56,15 +56,15 @@ impl LockedSecrets {
 }
 
 impl Cache {
-    /// The Secrets that this server cannot decrypt now.
+    /// The Secrets that this server currently cannot decrypt.
     pub fn locked(&self) -> LockedSecrets {
         self.read().locked.clone()
     }
 
-    /// Checks that the locked Secrets were the same all the time since [`Cache::locked`] returned `before`.
+    /// Checks that the set of locked Secrets has not changed since [`Cache::locked`] returned `before`.
     ///
     /// # Errors
-    /// UNAVAILABLE if they were not.
+    /// UNAVAILABLE if it has.
     pub fn check_locked(&self, before: &LockedSecrets) -> Result<(), ApiError> {
         if Arc::ptr_eq(&self.read().locked.0, &before.0) {
             return Ok(());
@@ -72,7 +72,7 @@ impl Cache {
         Err(ApiError::Unavailable("the Secrets that this API server can decrypt have just changed; try again".into()))
     }
 
-    /// Calls `read` only if no locked Secret would be missing from its result. `read` lists or begins to watch `kind`
+    /// Calls `read` only if no locked Secret would be missing from its result. `read` lists or starts watching `kind`
     /// in `namespace` (empty: in all namespaces).
     ///
     /// # Errors

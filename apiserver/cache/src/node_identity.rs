@@ -8,25 +8,27 @@ use prost::Message;
 /// Deleting the Node object leaves only the revocation time.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeIdentity {
-    /// The id that the machine chose when it joined; empty: none has joined since the last removal.
+    /// The id that the machine chose when it joined; empty if none has joined since the node was last deleted.
     #[prost(string, tag = "1")]
     pub machine: String,
-    /// Certificates issued up to this time are revoked. Microseconds since 1970; 0 if none is.
+    /// Certificates issued up to this time are revoked. In microseconds since the Unix epoch; 0 if none are.
     #[prost(int64, tag = "2")]
     pub revoked_before_us: i64,
-    /// The SHA-256 of the public key with which the node has last joined or authenticated.
+    /// The SHA-256 of the public key with which the node last joined or authenticated.
     #[prost(bytes = "vec", tag = "3")]
     key_hash: Vec<u8>,
-    /// The same for the key of the last renewal, until the node uses it. The response may not have reached the node.
+    /// The SHA-256 of the key from the last certificate renewal, until the node first uses it. Both keys are kept,
+    /// because the renewal response may have been lost.
     #[prost(bytes = "vec", tag = "4")]
     next_key_hash: Vec<u8>,
-    /// The latest time of issue among the node's certificates, microseconds since 1970.
+    /// When the node's newest certificate was issued, in microseconds since the Unix epoch.
     #[prost(int64, tag = "5")]
     latest_issue_us: i64,
 }
 
 impl NodeIdentity {
-    /// Reads a node's record from the datastore, with the guard for a change. A missing record counts as empty.
+    /// Reads a node's record from the datastore, with the guard (etcd compare) needed to update it. A missing record
+    /// counts as empty.
     ///
     /// # Errors
     /// When the datastore does not respond.
@@ -43,8 +45,8 @@ impl NodeIdentity {
         self.key_hash == key_hash || self.next_key_hash == key_hash
     }
 
-    /// Records that the node has this key, and forgets its other keys. Returns false, and changes nothing, if the node
-    /// has used the same key last.
+    /// Makes this the node's current key, and forgets its other keys. Returns false and changes nothing if it already
+    /// is the current key.
     pub fn use_key(&mut self, key_hash: &[u8; 32], issued_us: i64) -> bool {
         let is_new = self.key_hash != key_hash;
         if is_new {
@@ -54,7 +56,7 @@ impl NodeIdentity {
         is_new
     }
 
-    /// Records the key of a renewal.
+    /// Records the new key from a certificate renewal.
     pub fn offer_key(&mut self, key_hash: &[u8; 32], issued_us: i64) {
         self.next_key_hash = key_hash.to_vec();
         self.latest_issue_us = self.latest_issue_us.max(issued_us);

@@ -21,12 +21,13 @@ use crate::entry::{ObjectSummary, SUFFIX_BYTES};
 /// Maximum number of entries, roughly what the in-flight transactions can hold. Other values are decoded normally.
 const LIMIT: usize = 8_192;
 
-/// A decoded value of the datastore.
+/// A decoded datastore value.
 #[derive(Debug)]
 pub enum DecodedValue {
     /// An object, without resourceVersion, like the value in the datastore.
     Object(Box<Object>),
-    /// Only the summary of an object. The cache then keeps the object's bytes, and decodes them at their first use.
+    /// Only the object's summary (its frequently read fields). The cache keeps the object's bytes, and decodes them on
+    /// first use.
     Summary(ObjectSummary),
     /// A node's resource ledger: its allocatable and used resources.
     Ledger(Arc<Ledger>),
@@ -92,7 +93,7 @@ impl PendingWrites {
         writes.by_key.remove(key).map(|write| (write.decoded, write.value))
     }
 
-    /// Removes all entries. After a list of the datastore, the watch does not report earlier writes.
+    /// Removes all entries. After a relist, the watch does not report earlier writes.
     pub fn clear(&self) {
         lock(&self.writes).by_key.clear();
     }

@@ -33,29 +33,30 @@ pub struct ReplicaSummary {
     /// The address at which other API servers call it, as in [`SessionRecord`]. Version 0.1.0 writes none.
     #[prost(string, tag = "3")]
     pub relay: String,
-    /// The secret that they send with these calls.
+    /// The secret that authenticates these calls.
     #[prost(string, tag = "4")]
     pub key: String,
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "5")]
     pub secure: String,
-    /// Its flags that should be equal on all servers, `--NAME=VALUE` each. Version 0.1.1 writes none.
+    /// Its command-line flags that should match on all servers, each as `--NAME=VALUE`. Version 0.1.1 writes none.
     #[prost(string, repeated, tag = "6")]
     pub flags: Vec<String>,
     /// The address of its secure port in the other IP family, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "7")]
     pub second: String,
-    /// Whether it preserves `spec.additions` (an internal field that only API servers set) when it writes
-    /// pods. Version 0.1.1 drops that field.
+    /// Whether it preserves `spec.additions` (the internal record of what the API server added to a new pod) when it
+    /// writes pods. Version 0.1.1 drops that field.
     #[prost(bool, tag = "20")]
     pub knows_additions: bool,
-    /// Whether it keeps `status.network` of nodes, and sends the stage of encryption. Version 0.1.1 does neither.
+    /// Whether it preserves nodes' `status.network`, and sends the rollout stage of node-to-node encryption. Version
+    /// 0.1.1 does neither.
     #[prost(bool, tag = "21")]
     pub knows_encryption: bool,
-    /// Its time when it wrote the summary, milliseconds since 1970. Earlier releases write none.
+    /// When it wrote this record, by its own clock, in milliseconds since the Unix epoch. Earlier releases omit this.
     #[prost(int64, tag = "30")]
     pub written_ms: i64,
-    /// Why it cannot save its scheduled snapshots.
+    /// Why it cannot save its scheduled datastore snapshots.
     #[prost(message, optional, tag = "31")]
     pub snapshot_failure: Option<ServerFailure>,
     /// Why it cannot renew its certificate or the kubeconfig files that it writes.
@@ -70,16 +71,15 @@ pub struct ReplicaSummary {
 /// A recurring failure of an API server's background task.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ServerFailure {
-    /// The time of the first failure in a row, seconds since 1970.
+    /// When the current run of failures began, in seconds since the Unix epoch.
     #[prost(int64, tag = "1")]
     pub since_s: i64,
-    /// The reason of the last one.
+    /// The reason for the latest failure.
     #[prost(string, tag = "2")]
     pub reason: String,
 }
 
-/// The record in the datastore that says which API server holds a node's session. That server writes it when the
-/// session begins.
+/// Records which API server holds a node's session. That server writes it when the session begins.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SessionRecord {
     /// The server's id.
@@ -99,7 +99,8 @@ pub(super) struct DecodedChange {
     pub content: StoreRecord,
 }
 
-/// The key and the value of a change; `None` as the value stands for a deletion.
+/// The key and value of a change; a `None` value means a deletion. `RegisteredRules` lists the selectors of all
+/// inter-pod rules, such as anti-affinity.
 pub(super) enum StoreRecord {
     Object(Kind, Arc<str>, Option<Arc<CachedObject>>),
     Ledger(String, Option<Arc<Ledger>>),
@@ -110,19 +111,20 @@ pub(super) enum StoreRecord {
     RegisteredRules(Option<RegisteredRules>),
     Leader(Option<String>),
     EncryptionStage(Option<StoredStage>),
-    /// The number of a conflict key, below [`CONFLICT_KEYS`], and its value: the id of the server that has reserved it,
-    /// or empty. `None`: the key is deleted.
+    /// A conflict key, which serializes the bindings that an inter-pod rule affects: its number (below
+    /// [`CONFLICT_KEYS`]) and its value. The value is the id of the server that has reserved the key, or empty. `None`
+    /// means a deletion.
     ConflictKey(usize, Option<Vec<u8>>),
 }
 
 /// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
 pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<DecodedChange> {
     let entry: MakeEntry = if keeps_decoded { CachedObject::decode } else { CachedObject::undecoded_from };
-    // Each item is freed at once, so that the next objects can use its memory.
+    // Each item is freed immediately, so that later objects can reuse its memory.
     items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
 }
 
-/// Creates the entry of an object from its kind, key, value and revision.
+/// Creates an object's cache entry from its kind, key, value and revision.
 type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<CachedObject, ApiError>;
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<DecodedChange> {
@@ -154,7 +156,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
     let content = match keys::parse(key) {
         ParsedKey::Object(kind, key) => {
             let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
-            // The cache skips a corrupt value: it keeps the earlier state of the object, or has no such object.
+            // A corrupt value is skipped: the cache keeps the object's previous state, if it has one.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
             StoreRecord::Object(kind, key.into(), entry.map(Arc::new))
         }
@@ -189,7 +191,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
     Some(DecodedChange { revision, content })
 }
 
-/// The outer `None` stands for a corrupt value, and the inner one for a deletion.
+/// The outer `None` means a corrupt value, and the inner one a deletion.
 fn decode_message<M: Message + Default>(key: &[u8], value: Option<&[u8]>) -> Option<Option<M>> {
     let decoded = value.map(M::decode).transpose();
     decoded.inspect_err(|error| tracing::warn!(key = %key.escape_ascii(), %error, "a record is damaged")).ok()

@@ -13,8 +13,8 @@ use crate::{Cache, listing::ListDecoder};
 /// At startup, the server lists the datastore as of up to this many revisions ago, and replays the later changes as
 /// events. That fills the history, so clients can resume the watches that they had before the restart.
 const LOOK_BACK: i64 = 8_192;
-/// Limits the replay to this many changed keys. One revision of a busy cluster has hundreds of changes, and the history
-/// cannot hold many more.
+/// Limits the replay to this many changed keys. One revision in a busy cluster contains hundreds of changes, and the
+/// history cannot hold many more.
 const LOOK_BACK_KEYS: usize = 8_192;
 
 /// How often watchers get a bookmark, an event that only reports the current revision.
@@ -30,7 +30,7 @@ pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shut
         }
     };
 
-    // `run` may be dropped anywhere, because each change of the cache happens under its lock.
+    // `run` is cancel safe, because every cache update happens under the cache's lock.
     tokio::select! {
         () = run(&cache, &storage) => {}
         () = bookmarks => {}
@@ -55,7 +55,7 @@ async fn run(cache: &Cache, storage: &Storage) {
         };
 
         match done {
-            // A watch follows a list. A watch ends without an error only if it needs a new list.
+            // Lists and watches alternate: a watch returns `Ok` only if it needs a relist.
             Ok(()) => {
                 needs_list = !needs_list;
                 backoff.reset();
@@ -105,15 +105,15 @@ async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), 
     Ok(())
 }
 
-/// The revision of the first list. `last_writes` has the revision of each key's last write.
+/// The revision for the initial list. `last_writes` holds each key's modification revision.
 fn first_revision(now: i64, mut last_writes: Vec<i64>) -> i64 {
     let older = last_writes.len().checked_sub(LOOK_BACK_KEYS + 1);
     let newest_left_out = older.map_or(1, |position| *last_writes.select_nth_unstable(position).1);
     newest_left_out.max(now - LOOK_BACK).min(now)
 }
 
-/// Applies the datastore's changes to the cache. Returns `Ok` when a change affects a locked Secret and needs a new
-/// list.
+/// Applies the datastore's changes to the cache. Returns `Ok` when a change affects a locked Secret and requires a
+/// relist.
 async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
     storage.cluster().await?;
     let locked = cache.locked();
@@ -125,7 +125,7 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
     loop {
         // A starting server is not ready until it has replayed the recent history.
         if cache.unhealthy_reason().is_some() && cache.revision() > 0 {
-            // A watch is silent while nothing changes, so it cannot show that the datastore is back. A read shows it.
+            // An idle watch sends nothing, so only a read can confirm that the datastore has recovered.
             storage.revision().await?;
             cache.set_sync_error(None);
             tracing::info!(revision = cache.revision(), "the store's changes are followed");

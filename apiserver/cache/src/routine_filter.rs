@@ -1,13 +1,13 @@
 //! Filters [routine](crate::entry::CachedObject::is_routine) pod changes, the status updates that do not affect
-//! scheduling, out of a watch. In a large cluster nearly all changes are routine, and a scheduler would decode them for
-//! nothing.
+//! scheduling, out of a watch. In a large cluster nearly all changes are routine, and a scheduler would decode them
+//! needlessly.
 
 use minipod_proto::v1::watch_event::Type;
 
 use crate::Delivery;
 
-/// After this many skipped changes the watcher gets a bookmark. Otherwise its last revision would drop out of the
-/// history, and it would have to list all pods after a broken connection.
+/// After this many skipped changes the watcher gets a bookmark. Otherwise its last revision would drop out of the watch
+/// cache's history, and it would have to relist all pods after a broken connection.
 const BOOKMARK_AFTER: usize = 256;
 
 /// The state of one watch that skips routine changes.

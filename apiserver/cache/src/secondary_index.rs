@@ -24,7 +24,8 @@ pub(crate) enum IndexKey<'a> {
     Labelled(&'a str, &'a str),
     /// The workloads that pause or scale to zero when idle: those with the annotation [`sleep::AFTER`].
     SleepEnabled,
-    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::outer_ports).
+    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::outer_ports) (`outer`
+    /// in identifiers).
     WithExternalPort(u64),
     /// The Services that [may have external addresses](minipod_api_types::ServiceSpec::may_have_outer_addresses).
     Exposed,
@@ -68,7 +69,7 @@ impl IndexKey<'_> {
 pub(crate) struct SecondaryIndex(BTreeSet<(u64, Arc<str>)>);
 
 impl SecondaryIndex {
-    /// Applies the change of an object, which is given by the digests of its groups.
+    /// Updates the index for a changed object, given the digests of its old and new groups.
     pub fn change(&mut self, key: &Arc<str>, before: &[u64], after: &[u64]) {
         if before != after {
             for digest in before {
@@ -78,7 +79,7 @@ impl SecondaryIndex {
         }
     }
 
-    /// The keys in a group that begin with `prefix`, in their order.
+    /// The keys in a group that begin with `prefix`, in sorted order.
     pub fn keys<'a>(&'a self, group: IndexKey, prefix: &'a str) -> impl Iterator<Item = &'a str> + Clone + use<'a> {
         let wanted = group.digest();
         let later = self.0.range((wanted, Arc::from(prefix))..);

@@ -1,6 +1,9 @@
 //! The contents of the API server's watch cache: objects, indexes, internal records and open watches. No I/O;
-//! [`super::Cache`] keeps it behind a lock. See `records` for the internal records, such as resource ledgers and
-//! sessions.
+//! [`super::Cache`] keeps it behind a lock.
+//!
+//! The internal records (see `records`) include each node's *ledger* of allocatable and used resources, and the
+//! heartbeat of each API server *replica*. *Locked* Secrets are those that this server cannot decrypt. An object's
+//! *summary* holds its frequently read fields, and a *group* is the objects that share a secondary index key.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque, btree_map},
@@ -41,7 +44,7 @@ use crate::{
 pub(super) struct KindState {
     /// The indexes share these keys.
     pub objects: BTreeMap<Arc<str>, Arc<CachedObject>>,
-    /// See [`Cache::changed_at`].
+    /// No object of this kind has changed after this revision, see [`Cache::changed_at`].
     pub changed_at: i64,
     groups: SecondaryIndex,
     recent: RecentChanges,
@@ -61,10 +64,10 @@ pub(super) struct CacheState {
     /// meaningless.
     pub replayed_until: i64,
     pub limits: Limits,
-    /// By the number of the kind.
+    /// Indexed by kind.
     pub kinds: Vec<KindState>,
     pub history: ChangeHistory,
-    /// The entries that were written last, oldest first. They stay decoded, because they are often written again soon.
+    /// The most recently written entries, oldest first. They stay decoded, because they are often written again soon.
     decoded: VecDeque<(Kind, Weak<CachedObject>)>,
     /// Names of the nodes that have a `NoExecute` taint or are marked unreachable.
     pub evicting_nodes: BTreeSet<String>,
@@ -80,14 +83,16 @@ pub(super) struct CacheState {
     pub leases: HashMap<String, ObservedLease>,
     /// The machine and the revoked certificates of each node, by node name.
     pub identities: HashMap<String, NodeIdentity>,
-    /// Counts of the pods of disruption budgets.
+    /// The pod counts of PodDisruptionBudgets.
     pub counts: BudgetCounts,
-    /// Its `revision` is not kept up to date.
+    /// The registered inter-pod rules, such as anti-affinity, and the *conflict keys* that serialize the bindings they
+    /// affect. Its `revision` is not kept up to date.
     pub rule_keys: RuleKeys,
-    /// The revision at which the labels of any namespace changed last.
+    /// The revision of the last namespace label change.
     pub namespaces_relabelled: i64,
     pub locked: LockedSecrets,
-    /// See [`Cache::set_old_dependents`].
+    /// Uid hashes of the objects whose `ownerReferences` predate the garbage collector and are ignored, see
+    /// [`Cache::set_old_dependents`].
     pub old_dependents: Option<HashSet<[u8; 8]>>,
     pub leader: Option<ObservedLeader>,
     pub encryption_stage: StoredStage,
@@ -111,7 +116,7 @@ impl KindState {
         later.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, entry)| entry)
     }
 
-    /// The objects with an index key whose object keys begin with `prefix`.
+    /// The objects in a group whose keys begin with `prefix`.
     pub fn in_group<'a>(&'a self, group: IndexKey, prefix: &'a str) -> impl Iterator<Item = &'a Arc<CachedObject>> {
         self.groups.keys(group, prefix).filter_map(|key| self.get(key))
     }
@@ -149,7 +154,7 @@ impl KindState {
         }
     }
 
-    /// Ids of the watchers that a change may concern, each once.
+    /// Ids of the watchers that a change may affect, without duplicates.
     fn concerned<'a>(&'a self, change: &'a CacheChange) -> impl Iterator<Item = u64> + 'a {
         let state = |entry: &'a Option<Arc<CachedObject>>| entry.as_deref();
         let before = state(&change.before);
@@ -187,7 +192,7 @@ impl CacheState {
         ChangesSince::All(all.cloned().collect(), self.revision)
     }
 
-    /// The objects that a filter may select, by the indexes alone. [`Filter::selects_entry`] decides about each.
+    /// The objects that may match a filter, based on the indexes alone. [`Filter::selects_entry`] does the exact check.
     pub fn candidates(&self, kind: Kind, filter: &Filter) -> Vec<Arc<CachedObject>> {
         if let (Kind::Pod, Some(node)) = (kind, filter.node()) {
             let mut entries = self.pods_of(node);
@@ -291,7 +296,7 @@ impl CacheState {
             }
         }
 
-        // Count the pods of the disruption budgets only now, because the list may have a budget before its pods.
+        // Compute the PodDisruptionBudget counts last, because a budget may precede its pods in the list.
         let budgets: Vec<Arc<CachedObject>> = self.kind(Kind::PodDisruptionBudget).objects.values().cloned().collect();
         budgets.iter().for_each(|entry| self.count(None, Some(entry)));
     }
@@ -380,7 +385,7 @@ impl CacheState {
             return Some(CacheChange::deletion(revision, before));
         };
 
-        // Most writes of a running pod are status updates, which edit its bytes. So a large cache frees the decoded pod
+        // Most writes to a running pod are status updates, which edit its bytes. So a large cache frees the decoded pod
         // as soon as the watchers have it.
         let keeps_bytes = entry.summary.has_container_statuses && objects.len() > self.limits.decoded;
         let kept =
@@ -398,7 +403,8 @@ impl CacheState {
                 let same_object = old.uid == new.uid;
                 let same_generation = old.generation == new.generation;
 
-                // `get_mut` always succeeds, because the new entry is not shared yet.
+                // `get_mut` always succeeds, because the new entry is not shared yet. A *routine* update is a pod
+                // status change that does not affect scheduling.
                 if let Some(after) = Arc::get_mut(&mut entry) {
                     after.is_routine = after.is_routine_update_of(before);
                     after.committed_us = if same_object { before.committed_us } else { seen_us };
@@ -447,7 +453,7 @@ impl CacheState {
         }
     }
 
-    /// The counts of a disruption budget's pods.
+    /// A PodDisruptionBudget's pod counts.
     pub fn counted(&self, namespace: &str, key: &str) -> Option<Counted> {
         self.counts.of(namespace, key, |kind, key| Some(self.kind(kind).get(key)?.object.decoded()))
     }
@@ -575,7 +581,8 @@ fn pod_of(entry: Option<&CachedObject>) -> Option<&Pod> {
     entry.and_then(|entry| entry.object.as_pod())
 }
 
-/// A node that is not ready for another reason has only the taint.
+/// Whether a node is marked unreachable, by `Ready=Unknown` (`silent`) or by the unreachable taint. A node that is not
+/// ready for another reason has only the taint.
 fn is_marked_unreachable_node(entry: &CachedObject) -> bool {
     let is_marked = |node| node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some();
     entry.summary.is_evicting_node && entry.object.as_node().is_some_and(is_marked)

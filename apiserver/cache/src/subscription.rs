@@ -16,7 +16,7 @@ use crate::{
     watcher::{Delivery, WatchTermination, set_resume_revisions},
 };
 
-/// An open watch. Dropping it ends the watch.
+/// An open watch. Dropping it closes the watch.
 pub struct Subscription {
     pub(super) cache: Arc<Cache>,
     pub(super) kind: Kind,
@@ -24,11 +24,11 @@ pub struct Subscription {
     pub(super) filter: Filter,
     /// The objects that were present when the watch began.
     pub(super) backlog: VecDeque<Vec<Delivery>>,
-    /// Changes before the watch began, in the order of their revisions.
+    /// Changes from before the watch began, in revision order.
     pub(super) past: VecDeque<Arc<HistoryEntry>>,
     pub(super) queue: mpsc::Receiver<Vec<Delivery>>,
     pub(super) end: Arc<Mutex<Option<WatchTermination>>>,
-    /// The revision of the cache when the watch began. The objects in `backlog` are of this revision.
+    /// The cache's revision when the watch began. `backlog` is a snapshot at this revision.
     pub revision: i64,
 }
 
@@ -45,7 +45,7 @@ impl Subscription {
     /// The next events; those of one transaction come together. Cancel safe.
     ///
     /// # Errors
-    /// When the server has terminated the watch. All events that were queued before come first.
+    /// When the server has terminated the watch. Events that are already queued are delivered first.
     pub async fn next(&mut self) -> Result<Vec<Delivery>, WatchTermination> {
         if let Some(deliveries) = self.backlog.pop_front() {
             return Ok(deliveries);
@@ -55,8 +55,8 @@ impl Subscription {
             if !deliveries.is_empty() {
                 return Ok(deliveries);
             }
-            // Thousands of changes may not concern this watcher, so the loop lets other tasks run. A cancelled call
-            // loses nothing here.
+            // Thousands of changes may be irrelevant to this watcher, so yield to other tasks. Cancellation here loses
+            // nothing.
             tokio::task::coop::consume_budget().await;
         }
 
@@ -69,7 +69,7 @@ impl Subscription {
         }
     }
 
-    /// The events of the next past transaction, perhaps none; `None` after the last transaction.
+    /// The events of the next replayed transaction, possibly empty; `None` after the last one.
     fn next_past(&mut self) -> Result<Option<Vec<Delivery>>, WatchTermination> {
         let Some(revision) = self.past.front().map(|past| past.revision) else { return Ok(None) };
         let mut deliveries = Vec::new();

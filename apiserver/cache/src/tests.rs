@@ -1,3 +1,7 @@
+//! Tests the API server's watch cache by feeding it datastore events. The *history* holds past changes for resuming
+//! watches, an object's *summary* holds the fields that are readable without decoding it, and a *routine* change is a
+//! pod status update that does not affect scheduling.
+
 use minipod_apiserver_storage::Item;
 use minipod_proto::v1::{Node, Object, Pod, Time, watch_event::Type};
 
@@ -37,7 +41,7 @@ fn pods(namespace: &str, labels: &str, fields: &str) -> Filter {
     Filter::parse(Kind::Pod, namespace, labels, fields).expect("good selectors")
 }
 
-/// Shows events as `+name@object-revision>resume-revision`, with `+` for ADDED, `~` for MODIFIED, `-` for DELETED and
+/// Formats events as `+name@object-revision>resume-revision`, with `+` for ADDED, `~` for MODIFIED, `-` for DELETED and
 /// `=` for a bookmark.
 fn shown(deliveries: &[Delivery]) -> String {
     let one = |delivery: &Delivery| {
@@ -209,7 +213,7 @@ async fn a_watch_cannot_resume_from_trimmed_history() {
     let mut oldest = cache.subscribe(Kind::Pod, pods("", "", ""), 13).expect("opens");
     assert_eq!(next(&mut oldest).await, "~a@14>14");
 
-    // After a gap the cache is filled by a list, and the changes in between are unknown.
+    // After a gap the cache relists, and the changes in between are unknown.
     cache.replace(DecodedList::default(), 40);
     assert_eq!(next(&mut oldest).await, "~a@15>15");
     assert_eq!(oldest.next().await.expect_err("cut"), WatchTermination::Relisted { oldest: 40 });
@@ -217,7 +221,7 @@ async fn a_watch_cannot_resume_from_trimmed_history() {
     assert!(cache.subscribe(Kind::Pod, pods("", "", ""), 40).is_ok());
 }
 
-/// A resumed watch gets the same events as one that was open all the time.
+/// A resumed watch gets the same events as one that was never interrupted.
 #[tokio::test]
 async fn a_resumed_watch_gets_the_same_events_as_a_live_one() {
     let cache = cache(Limits::default());
@@ -408,7 +412,7 @@ fn labels_of_namespaces_have_a_revision() {
     }
 }
 
-/// Pods and budgets change in random order. The kept counts must always equal a new count.
+/// Pods and PodDisruptionBudgets change in random order. The incremental counts must always equal a full recount.
 #[test]
 fn incremental_budget_counts_match_a_full_recount() {
     use minipod_proto::{
@@ -461,7 +465,7 @@ fn incremental_budget_counts_match_a_full_recount() {
         let value = (!test_rng.one_in(5)).then(|| object.encode_inner());
         cache.apply(vec![RawEvent { key, value, revision }], revision);
         if test_rng.one_in(500) {
-            // Fill the cache by a list, as after a gap.
+            // Relist, as after a gap in the watch.
             let all = Kind::ALL.into_iter().flat_map(|kind| {
                 let item = move |entry: Arc<CachedObject>| Item {
                     key: minipod_apiserver_storage::keys::object(kind, &entry.key),
@@ -498,7 +502,7 @@ fn readers_wait_until_the_past_is_replayed() {
     cache.apply(vec![gone(12, "a")], 12);
     assert_eq!(cache.revision(), 12);
 
-    // After a lost connection to the datastore, the cache never goes back, so readers get each revision at once.
+    // After reconnecting to the datastore, the cache never rewinds, so readers see each revision immediately.
     cache.write().replayed_until = 20;
     cache.apply(vec![put(13, "b", "", "a")], 13);
     assert_eq!(cache.revision(), 13);
@@ -517,7 +521,7 @@ fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
     assert_eq!((committed_us("old"), committed_us("new")), (0, first_us));
 }
 
-/// The pod `a`, with the resources and the status of a container.
+/// The pod `a`, with container resources and a container status.
 fn running_pod_bytes() -> Vec<u8> {
     use minipod_proto::v1::{Container, ContainerStatus, ResourceRequirements};
     let mut pod =

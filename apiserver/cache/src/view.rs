@@ -1,4 +1,5 @@
-//! The controllers' read-only view of the watch cache, like client-go's listers.
+//! The controllers' read-only view of the watch cache, like client-go's listers. Most lookups use a secondary index, in
+//! which a *group* is the objects that share an index key.
 
 use std::{collections::HashSet, sync::Arc, time::Instant};
 
@@ -39,18 +40,18 @@ impl Cache {
         self.read().kind(Kind::PersistentVolumeClaim).in_group(IndexKey::ClaimsOn(node), "").cloned().collect()
     }
 
-    /// The Ingresses that have a rule for this host, in the order of their keys. The host may be empty.
+    /// The Ingresses that have a rule for this host, in key order. The host may be empty.
     pub fn ingresses_with_host(&self, host: &str) -> Vec<Arc<CachedObject>> {
         self.read().kind(Kind::Ingress).in_group(IndexKey::WithHost(host), "").cloned().collect()
     }
 
-    /// The API server that has run the controllers last.
+    /// The most recent leader.
     pub fn leader(&self) -> Option<ObservedLeader> {
         self.read().leader.clone()
     }
 
-    /// Sets the legacy objects whose `ownerReferences` are ignored, because they predate the garbage collector. Until
-    /// this is called, all `ownerReferences` are ignored.
+    /// Sets the *old dependents*: legacy objects whose `ownerReferences` are ignored, because they predate the garbage
+    /// collector. Until this is called, all `ownerReferences` are ignored.
     pub fn set_old_dependents(&self, digests: HashSet<[u8; 8]>) {
         self.write().old_dependents = Some(digests);
     }
@@ -76,12 +77,14 @@ impl ClusterView for Cache {
         entries.into_iter().map(|entry| SharedObject(entry)).collect()
     }
 
+    // `helpers` are the containers injected by Sidecar objects, and `source` identifies one such object.
     fn pods_with_injected_sidecar(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
         shared(self.read().kind(Kind::Pod).with_prefix(&key_prefix(namespace)).filter(|entry| {
             entry.summary.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
         }))
     }
 
+    // The workloads that are paused or scaled to zero when idle.
     fn with_sleep_enabled(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         shared(self.read().kind(kind).in_group(IndexKey::SleepEnabled, &key_prefix(namespace)))
     }
@@ -90,6 +93,7 @@ impl ClusterView for Cache {
         shared(self.read().kind(Kind::Service).in_group(IndexKey::WithExternalPort(number), ""))
     }
 
+    // The Services that may have external addresses.
     fn exposed_services(&self) -> Vec<SharedObject> {
         shared(self.read().kind(Kind::Service).in_group(IndexKey::Exposed, ""))
     }
@@ -108,6 +112,7 @@ impl ClusterView for Cache {
         shared(kinds.flat_map(|kind| kind.in_group(IndexKey::OwnedBy(uid), "")))
     }
 
+    // A locked Secret is one that this server cannot decrypt.
     fn is_locked_secret(&self, key: &str) -> bool {
         self.read().locked.contains(key)
     }

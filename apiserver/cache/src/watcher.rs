@@ -12,7 +12,7 @@ use crate::{change::CacheChange, entry::CachedObject, filter::Filter};
 /// One event for one watcher.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    /// The type, from this watcher's view: an object that begins to match its filter is ADDED.
+    /// The event type from this watcher's point of view: an object that starts to match its filter is ADDED.
     pub kind: Type,
     /// The object; `None` for a bookmark, an event that only reports a revision.
     pub entry: Option<Arc<CachedObject>>,
@@ -30,7 +30,7 @@ pub enum WatchTermination {
         /// The revision to resume from. All events up to it were delivered.
         resume: i64,
     },
-    /// The server has missed changes.
+    /// The server missed changes and had to relist the datastore.
     Relisted {
         /// The oldest revision that a watch can resume from.
         oldest: i64,
@@ -50,8 +50,7 @@ pub(super) fn expired(oldest: i64) -> ApiError {
     ApiError::Expired(format!("the changes are no longer kept; list again (the oldest resumable revision is {oldest})"))
 }
 
-/// The type of the event that a watcher gets for a change, by whether the object matched its filter before and matches
-/// now.
+/// The event type for a change, given whether the object matched the watcher's filter before and after it.
 pub(super) fn event(before: bool, after: bool) -> Option<Type> {
     match (before, after) {
         (false, false) => None,
@@ -102,7 +101,7 @@ impl WatchSender {
                 self.terminate(WatchTermination::Slow { resume: self.delivered });
                 false
             }
-            // The reader is gone. Its subscription is being dropped.
+            // The receiver is closed, because its subscription is being dropped.
             Err(mpsc::error::TrySendError::Closed(_)) => false,
         }
     }

@@ -23,7 +23,7 @@ use crate::{
 /// Maximum request size. The transport rejects a larger request with OUT_OF_RANGE before decoding it.
 pub const REQUEST_LIMIT_BYTES: usize = 4 * 1024 * 1024;
 
-/// Something that can write itself as one encoded protobuf message.
+/// A value that can be written as one encoded protobuf message.
 pub trait Encoded: Send + 'static {
     /// Appends the encoded message to `out`.
     fn put(&self, out: &mut impl BufMut);
@@ -59,21 +59,21 @@ pub struct EncodedEvent {
     pub delivery: Delivery,
 }
 
-/// A [`ServerMessage`].
+/// A [`ServerMessage`], which the API server sends to a node agent.
 pub enum EncodedMessage {
     /// All pods of a node.
     Snapshot(Vec<Arc<CachedObject>>),
     /// One pod.
     Upsert(Arc<CachedObject>),
-    /// A [`Routes`](minipod_proto::v1::Routes) message, in two chunks.
+    /// A [`Routes`](minipod_proto::v1::Routes) message (the routes to the nodes' pod CIDRs), in two chunks.
     Routes([Bytes; 2]),
-    /// A [`NetworkRules`](minipod_proto::v1::NetworkRules) message.
+    /// A [`NetworkRules`](minipod_proto::v1::NetworkRules) message (Service routing and network policies).
     NetworkRules(Bytes),
     /// Any other message.
     Plain(Box<ServerMessage>),
 }
 
-/// Bytes that a field takes if its value has this length: the tag, the length, and the value.
+/// The encoded size of a length-delimited field: tag, length prefix and value.
 fn delimited(field: u32, length: usize) -> usize {
     key_len(field) + encoded_len_varint(length as u64) + length
 }
@@ -92,7 +92,7 @@ fn put_number(out: &mut impl BufMut, field: u32, value: i64) {
     }
 }
 
-/// The number of the field in `Object` that holds this kind.
+/// The field number in `Object` for this kind.
 fn object_field(kind: Kind) -> u32 {
     match kind {
         Kind::Pod => object::POD,
@@ -104,12 +104,12 @@ fn object_field(kind: Kind) -> u32 {
         Kind::PriorityClass => object::PRIORITY_CLASS,
         Kind::PodDisruptionBudget => object::POD_DISRUPTION_BUDGET,
         Kind::PersistentVolumeClaim => object::PERSISTENT_VOLUME_CLAIM,
-        // All other kinds are stored as JSON.
+        // All other kinds are stored as JSON, in a `Document` message.
         _ => object::DOCUMENT,
     }
 }
 
-/// Bytes that an object takes in a list.
+/// An object's encoded size within a list.
 pub fn listed_len(entry: &CachedObject) -> usize {
     delimited(list_response::ITEMS, delimited(object_field(entry.object.stored_kind()), entry.inner.len()))
 }
@@ -182,9 +182,9 @@ impl Encoded for EncodedMessage {
     }
 }
 
-/// Decodes an `Encoded` message into its prost type. The traits of the generated services require a function for every
-/// method, even for the methods that `minipod_apiserver_grpc::encoded` serves itself. Only those functions, which are
-/// never called, and the tests need `decoded`.
+/// Decodes an `Encoded` message into its prost type. The generated service traits require a function for every method,
+/// even for the methods that `minipod_apiserver_grpc::encoded` serves itself. Only those functions, which are never
+/// called, and the tests need `decoded`.
 pub fn decoded<M: Message + Default>(encoded: &impl Encoded) -> Result<M, Status> {
     let mut bytes = Vec::new();
     encoded.put(&mut bytes);

@@ -3,7 +3,7 @@
 
 use crate::{CommitOutcome, Guard, Item, KeyWrite, PREFIX, Storage, StoreError};
 
-/// The key of the id. Snapshots of the datastore carry it, so a restored datastore is the same cluster.
+/// The datastore key of the cluster id. Snapshots include it, so a restored datastore keeps its identity.
 fn key() -> Vec<u8> {
     format!("{PREFIX}cluster").into_bytes()
 }

@@ -8,12 +8,12 @@ use minipod_store::{
 
 use crate::{CommitOutcome, Guard, Item, KeyWrite, StoreTransaction};
 
-/// A guard compares the revision of a key's last write. In etcd's rpc.proto, `MOD` is the value of
+/// A guard (transaction condition) compares a key's modification revision. In etcd's rpc.proto, `MOD` is the value of
 /// `Compare.CompareTarget.MOD`, and `MOD_REVISION` is the number of the field `Compare.mod_revision`.
 const MOD: i64 = 2;
 const MOD_REVISION: u64 = 6;
 
-/// Translates one transaction. If a guard fails, the transaction reads the keys of all guards.
+/// Converts one transaction. If a guard fails, the transaction reads all guarded keys.
 pub fn txn(part: &StoreTransaction) -> Txn<'_> {
     Txn {
         compare: part.guards.iter().map(compare).collect(),
@@ -43,12 +43,12 @@ fn change(write: &KeyWrite) -> Op<'_> {
     }
 }
 
-/// Nests several transactions in one. Each nested transaction succeeds or fails by itself.
+/// Nests several transactions in one. Each nested transaction succeeds or fails independently.
 pub fn each(parts: &[StoreTransaction]) -> Txn<'_> {
     Txn { success: parts.iter().map(|part| Op::Txn(txn(part))).collect(), ..Txn::default() }
 }
 
-/// Translates the datastore's response. `revision` is the revision of the transaction.
+/// Converts the datastore's response to a transaction at `revision`.
 pub fn outcome(response: TxnResult, revision: i64) -> CommitOutcome {
     if response.succeeded {
         return CommitOutcome::Done { revision };
@@ -56,7 +56,7 @@ pub fn outcome(response: TxnResult, revision: i64) -> CommitOutcome {
     CommitOutcome::Conflict { present: items(response).collect() }
 }
 
-/// The item that each read of a transaction has found.
+/// The result of each read in a transaction.
 pub fn items(response: TxnResult) -> impl Iterator<Item = Option<Item>> {
     response.op_results.into_iter().map(|result| match result {
         OpResult::Range(found) => found.into_iter().next().map(item),
@@ -64,7 +64,7 @@ pub fn items(response: TxnResult) -> impl Iterator<Item = Option<Item>> {
     })
 }
 
-/// Translates the response to a transaction that [`each`] made.
+/// Converts the response to a transaction built by [`each`].
 pub fn outcomes(response: TxnResult, revision: i64) -> impl Iterator<Item = CommitOutcome> {
     response.op_results.into_iter().filter_map(move |result| match result {
         OpResult::Txn(response) => Some(outcome(response, revision)),

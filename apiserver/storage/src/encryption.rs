@@ -10,31 +10,31 @@ use prost::Message;
 
 use crate::{CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError, StoreTransaction};
 
-/// The prefix under which the datastore keeps Secrets.
+/// The key prefix of Secrets.
 pub const SECRETS: &str = "/minipod/secrets/";
 /// The datastore key of the [`Encryption`] record.
 pub const ENCRYPTION: &str = "/minipod/encryption";
-/// Every API server creates the namespace `default` at its start. So a datastore without it belongs to a new cluster.
+/// Every API server creates the `default` namespace at startup, so a datastore without it belongs to a new cluster.
 const DEFAULT_NAMESPACE: &str = "/minipod/namespaces/default";
 
-/// How long the write of a Secret waits for the encryption key, which a starting server may still be creating or
-/// fetching.
+/// How long a Secret write waits for the encryption key, which a starting server may still be creating or fetching.
 const KEY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The record that says how Secrets are written. A cluster of version 0.1.0 has none, and writes them in plaintext.
+/// The stored encryption configuration for Secrets. A version 0.1.0 cluster has none, and stores them in plaintext.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Encryption {
     /// The id of the key for all writes; `None`: plaintext.
     #[prost(fixed64, optional, tag = "1")]
     pub key: Option<u64>,
-    /// Whether the cluster is new and has no key yet. Writes of Secrets then wait for the first key.
+    /// Whether the cluster is new and has no key yet. Secret writes then wait for the first key.
     #[prost(bool, tag = "2")]
     pub is_awaited: bool,
     /// The id of the key that a rotation is about to use. All servers fetch it.
     #[prost(fixed64, optional, tag = "3")]
     pub next_key: Option<u64>,
     /// The datastore's files must not keep values that were replaced up to this revision, because those values are in
-    /// plaintext or use an old key. Each member of an embedded datastore rewrites its files when this field changes.
+    /// plaintext or use an old key. Each member of the embedded datastore (minipod's etcd replacement) rewrites its
+    /// files when this field changes.
     #[prost(int64, tag = "4")]
     pub purge_revision: i64,
 }
@@ -46,7 +46,7 @@ impl Encryption {
     }
 }
 
-/// Whether a value that came out of the datastore is a Secret that this server cannot decrypt.
+/// Whether a value read from the datastore is a Secret that this server cannot decrypt.
 pub fn is_locked(key: &[u8], value: &[u8]) -> bool {
     is_encrypted(value) && key.starts_with(SECRETS.as_bytes())
 }
@@ -73,7 +73,7 @@ impl Storage {
         Storage { keys, ..self }
     }
 
-    /// The keys that this server has.
+    /// This server's encryption keys.
     pub fn keys(&self) -> &SharedKeyring {
         &self.keys
     }
@@ -90,8 +90,8 @@ impl Storage {
         outcome
     }
 
-    /// Reads the `Encryption` record, and returns it with a guard that holds until the record changes. In a new
-    /// cluster, the first call writes a record that makes writes of Secrets wait for the first key.
+    /// Reads the `Encryption` record, and returns it with a guard (transaction condition) that holds until the record
+    /// changes. In a new cluster, the first call writes a record that makes Secret writes wait for the first key.
     ///
     /// # Errors
     /// When the datastore cannot be read or written.
@@ -112,7 +112,7 @@ impl Storage {
     }
 
     /// Encrypts the Secrets that a transaction writes, and appends a guard. The guard makes the write fail after a
-    /// rotation, so that a slow writer cannot store plaintext or use the former key.
+    /// rotation, so that a slow writer cannot store plaintext or use the previous key.
     ///
     /// # Errors
     /// [`StoreError::NoKey`] if this server lacks the key, and when the datastore cannot be read.
@@ -141,7 +141,7 @@ impl Storage {
         self.put(vec![KeyWrite::Put(store_key.into(), value)]).await.map(drop)
     }
 
-    /// Reads a value of [`Storage::put_confidential`]. It is empty if this server lacks the key.
+    /// Reads a value stored by [`Storage::put_confidential`]. It is empty if this server lacks the key.
     ///
     /// # Errors
     /// When the datastore cannot be read.

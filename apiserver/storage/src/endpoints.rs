@@ -22,9 +22,9 @@ use crate::{
 /// Whether a request changes the datastore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
-    /// A read, which may be sent again.
+    /// A read, which is safe to retry.
     Read,
-    /// A write, which may be repeated only if the first attempt did not reach the datastore.
+    /// A write, which may be retried only if the first attempt did not reach the datastore.
     Write,
 }
 
@@ -32,8 +32,8 @@ pub enum Request {
 struct Endpoint {
     address: String,
     access: EtcdAccess,
-    /// Created by the first request and not at the start, because creating a client may authenticate, which needs a
-    /// running member.
+    /// Created on the first request rather than at startup, because creating a client may involve authentication, which
+    /// needs a running member.
     clients: OnceCell<Clients>,
 }
 
@@ -51,7 +51,7 @@ impl Clients {
 }
 
 impl Endpoint {
-    /// The clients of the member. An error means that the caller's request was not sent.
+    /// The member's clients. An error means that the caller's request was not sent.
     async fn clients(&self, deadline: Instant) -> Result<&Clients, StoreError> {
         if let Some(clients) = self.clients.get() {
             return Ok(clients);
@@ -76,12 +76,12 @@ struct Shared {
     current: AtomicUsize,
 }
 
-/// All endpoints. Clones share the connections and the choice of the endpoint.
+/// All endpoints. Clones share the connections and the current endpoint.
 #[derive(Clone)]
 pub struct Endpoints(Arc<Shared>);
 
 impl Endpoints {
-    /// Endpoints for `host:port` addresses. The first request makes the connections.
+    /// Endpoints for `host:port` addresses. Connections are opened on the first request.
     ///
     /// # Errors
     /// When an address is invalid.
@@ -99,12 +99,12 @@ impl Endpoints {
             return Err(StoreError::Refused { operation: "connect", detail });
         }
 
-        // A random first member, so that several API servers do not all use the same one.
+        // Start with a random member, so that several API servers do not all use the same one.
         let first = uuid::Uuid::new_v4().as_u128() % endpoints.len() as u128;
         Ok(Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(first as usize) })))
     }
 
-    /// One endpoint with clients that exist already: `client` reads and writes, and `watcher` watches.
+    /// A single endpoint that uses existing clients: `client` for reads and writes, and `watcher` for watches.
     pub fn of(client: &Client, watcher: &Client) -> Endpoints {
         let clients = Clients::new(client, watcher.clone()).into();
         let endpoints = vec![Endpoint { address: String::new(), access: EtcdAccess::default(), clients }];
@@ -114,7 +114,7 @@ impl Endpoints {
     /// Sends a request that reads or writes keys.
     ///
     /// # Errors
-    /// When no endpoint can be reached, or the endpoint refuses the request.
+    /// When no endpoint can be reached, or the endpoint rejects the request.
     pub async fn keys<T, F>(
         &self,
         operation: &'static str,
@@ -173,7 +173,7 @@ impl Endpoints {
 
             attempts_left -= 1;
             match error {
-                // Nothing was written, so the next endpoint may get the request.
+                // Nothing was written, so the request can be retried on the next endpoint.
                 StoreError::Unavailable { .. } => self.switch_from(index),
                 StoreError::Uncertain { .. } => {
                     self.switch_from(index);
@@ -188,15 +188,15 @@ impl Endpoints {
         }
     }
 
-    /// Makes later requests go to the endpoint after the one at `index`.
+    /// Directs later requests to the endpoint after the one at `index`.
     pub fn switch_from(&self, index: usize) {
         let next = (index + 1) % self.0.endpoints.len();
-        // Several requests may fail at the same endpoint. Only the first of them changes the choice.
+        // Several requests may fail on the same endpoint. Only the first one triggers the switch.
         let _ = self.0.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// The error for a request that got no response in time.
+/// The error for a request that timed out.
 pub fn timeout_error(operation: &'static str, request: Request) -> StoreError {
     let detail = format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
     match request {

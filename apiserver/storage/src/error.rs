@@ -10,7 +10,7 @@ use crate::StoreError;
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    /// The object or a parameter is invalid. The text has one problem in each line.
+    /// The object or a parameter is invalid. The message lists one validation error per line.
     #[error("{0}")]
     Invalid(String),
     /// The object does not exist.
@@ -21,7 +21,7 @@ pub enum ApiError {
         /// `namespace/name` or `name`.
         key: String,
     },
-    /// An object of this name exists already.
+    /// An object with this name already exists.
     #[error("{kind} {key} exists already")]
     Exists {
         /// The object's kind.
@@ -38,7 +38,7 @@ pub enum ApiError {
         /// The name of the namespace.
         namespace: String,
     },
-    /// The cluster needs this namespace, so nobody can delete it.
+    /// The cluster needs this namespace, so it cannot be deleted.
     #[error("namespace {namespace} cannot be deleted")]
     NamespaceProtected {
         /// The name of the namespace.
@@ -48,21 +48,21 @@ pub enum ApiError {
     /// permissions that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
-    /// A webhook or a policy has refused the request.
+    /// An admission webhook or policy has denied the request.
     #[error("{}", .0.message)]
     Denied(Box<Denial>),
     /// A webhook has failed, or the request is malformed.
     #[error("{message}")]
     Refused {
-        /// The HTTP code.
+        /// The HTTP status code.
         code: u16,
-        /// The text for the user.
+        /// The user-facing message.
         message: String,
     },
     /// A server-side apply would change fields that other field managers own.
     #[error("the apply would change fields that others own")]
     Conflicts(Vec<minipod_kube_schema::managed_fields::Conflict>),
-    /// A disruption budget does not allow the eviction of a pod now.
+    /// A PodDisruptionBudget currently blocks the pod's eviction.
     #[error("cannot evict pod {pod} as it would violate the pod's disruption budget: {detail}")]
     Budget {
         /// `namespace/name` or `name`.
@@ -83,7 +83,7 @@ pub enum ApiError {
     /// The writer has been superseded, for example by a newer connection from the same node agent.
     #[error("{0}")]
     Overtaken(String),
-    /// An error that has its gRPC status already, such as that of another API server.
+    /// An error that already has a gRPC status, such as one forwarded from another API server.
     #[error("{}", .0.message())]
     Relayed(Box<Status>),
     /// The revision is too old to be watched or read.
@@ -97,18 +97,18 @@ pub enum ApiError {
     NoRoom {
         /// The name of the node.
         node: String,
-        /// How much of each resource is missing.
+        /// The shortfall of each resource.
         short: String,
         /// Whether the pod would be too large even if it were alone on the node.
         never: bool,
     },
-    /// The request exceeds a limit on size or number.
+    /// The request exceeds a size or count limit.
     #[error("{0}")]
     TooLarge(String),
     /// The datastore has no space for new objects.
     #[error("{0}")]
     StoreFull(String),
-    /// Something that the request needs cannot be reached now.
+    /// A dependency of the request is currently unreachable.
     #[error("{0}")]
     Unavailable(String),
     /// An object in the datastore cannot be decoded.
@@ -121,26 +121,26 @@ pub enum ApiError {
         /// The decoder's error.
         source: prost::DecodeError,
     },
-    /// An error of the datastore.
+    /// A datastore error.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// The refusal of a webhook or a policy, which chooses the fields of Kubernetes' `Status` itself.
+/// A denial by an admission webhook or policy, which sets the fields of the Kubernetes `Status` itself.
 #[derive(Debug)]
 pub struct Denial {
-    /// The HTTP code.
+    /// The HTTP status code.
     pub code: u16,
     /// The machine-readable `reason`; may be empty.
     pub reason: String,
-    /// The text for the user.
+    /// The user-facing message.
     pub message: String,
     /// The field `details` as JSON; empty if there are none.
     pub details_json: String,
 }
 
 impl ApiError {
-    /// The error for the problems of an object. The text has one line for each problem.
+    /// Combines an object's validation errors (`problems`) into one error, with a line for each.
     pub fn invalid<P: ToString>(problems: impl IntoIterator<Item = P>) -> ApiError {
         ApiError::Invalid(problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join("\n"))
     }
@@ -160,7 +160,7 @@ impl ApiError {
             ApiError::Exists { .. } => Code::AlreadyExists,
             ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
             ApiError::Denied(denial) if matches!(denial.code, 401 | 403) => Code::PermissionDenied,
-            // Not UNAVAILABLE, because a client would then retry the request at other servers.
+            // Not UNAVAILABLE, because a client would then retry the request on other servers.
             ApiError::Denied(_) | ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
             ApiError::Precondition(_)
             | ApiError::NamespaceTerminating { .. }
@@ -172,7 +172,7 @@ impl ApiError {
             ApiError::TooLarge(_)
             | ApiError::StoreFull(_)
             | ApiError::Store(StoreError::TooLarge { .. } | StoreError::Full { .. }) => Code::ResourceExhausted,
-            // The equivalent of HTTP's status 429, with which Kubernetes refuses an eviction.
+            // The equivalent of HTTP 429, which Kubernetes returns for a blocked eviction.
             ApiError::Budget { .. } => Code::ResourceExhausted,
             ApiError::Unavailable(_)
             | ApiError::Store(
@@ -190,7 +190,7 @@ impl ApiError {
 /// Treats a write to a deleted object as a success.
 ///
 /// # Errors
-/// All errors of the write but [`ApiError::NotFound`].
+/// Any write error except [`ApiError::NotFound`].
 pub fn ignore_not_found<T>(written: Result<T, ApiError>) -> Result<(), ApiError> {
     match written {
         Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),

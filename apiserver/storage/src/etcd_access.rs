@@ -21,15 +21,15 @@ use tokio_rustls::{
 use tonic::transport::Endpoint;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval of pings, and time limit for their responses. Without pings, a watch would wait forever for an etcd member
-/// that has vanished without closing its connections.
+/// The keep-alive ping interval and timeout. Without pings, a watch would wait forever for an etcd member that has
+/// vanished without closing its connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The certificates and credentials for etcd. The default has neither.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdAccess {
     tls: Option<Arc<Reloaded<Arc<ClientConfig>>>>,
-    /// The user's name and password.
+    /// The username and password.
     credentials: Option<(String, Secret)>,
 }
 
@@ -67,8 +67,8 @@ impl EtcdAccess {
         format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
     }
 
-    /// Creates a client of the member at `host:port`. With credentials, the client connects now, and otherwise with its
-    /// first request.
+    /// Creates a client for the member at `host:port`. It connects immediately if it has credentials, and otherwise on
+    /// its first request.
     ///
     /// # Errors
     /// When the address is invalid or authentication fails.
@@ -90,7 +90,7 @@ impl EtcdAccess {
         })
     }
 
-    /// Opens a connection for HTTP/1 to the member at `host:port`.
+    /// Opens an HTTP/1 connection to the member at `host:port`.
     ///
     /// # Errors
     /// When the connection or the TLS handshake fails.

@@ -6,9 +6,9 @@
 /// A deliberate bug.
 #[derive(Debug, Clone, Copy)]
 pub enum Bug {
-    /// A binding does not check whether the node's resource ledger has changed.
+    /// A pod binding does not check whether the node's ledger (the stored record of its resource usage) has changed.
     LedgerNotCompared,
-    /// A watch leaves out its first revision.
+    /// A watch skips its first revision.
     WatchStartsLate,
     /// A pod is replaced as soon as its node is unreachable, before its supervisor (shim) has stopped it.
     MoveBeforeDeadline,
@@ -16,7 +16,7 @@ pub enum Bug {
     PromoteWithoutProof,
     /// Moving a PVC with a standby copy skips the final snapshot after its pods have stopped.
     LastCopySkipped,
-    /// Moving a PVC deletes the old directory before the new one is complete.
+    /// Moving a PVC to another node deletes the old data directory before the new one is complete.
     OldCopyDeletedEarly,
 }
 
@@ -37,7 +37,7 @@ impl Bug {
     }
 }
 
-/// The directory in which a chaos test names the steps at which moves and backups must wait, as in
+/// The directory through which a chaos test pauses PVC moves and backups at chosen steps, set by
 /// `FAILPOINTS=data-steps=return(DIR)`. Always `None` without the feature `failpoints`.
 #[must_use]
 pub fn steps_dir() -> Option<String> {

@@ -4,52 +4,53 @@ use minipod_proto::Kind;
 
 use crate::{PREFIX, error::ApiError};
 
-/// Longest name (Kubernetes: a DNS subdomain).
+/// Maximum name length (a DNS subdomain, as in Kubernetes).
 const NAME_LIMIT: usize = 253;
-/// Longest name of a namespace (Kubernetes: a DNS label).
+/// Maximum length of a namespace name (a DNS label, as in Kubernetes).
 const LABEL_LIMIT: usize = 63;
 
-/// The first part of the keys of objects that are stored as JSON, after the datastore's common prefix.
+/// The key segment, after the common prefix, for *documents*: objects that are stored as JSON instead of protobuf.
 const DOCUMENTS: &str = "documents";
-/// Stands for the empty API group in a key.
+/// Represents the core (empty) API group in a key.
 const CORE: &str = "core";
 
 /// Key of the cluster's settings, see `minipod_apiserver_write::settings`.
 pub const SETTINGS: &str = "/minipod/settings";
 
-/// Key of the rollout stage of node-to-node encryption. It is separate from [`SETTINGS`], because older API servers
-/// would drop it from that record.
+/// Key that records how far node-to-node encryption has been rolled out. It is separate from [`SETTINGS`], because
+/// older API servers would drop it from that record.
 pub const ENCRYPTION_STAGE: &str = "/minipod/network/stage";
 
-/// The key that each creation of a VolumeAttachment compares and writes. Its value is empty.
+/// Every transaction that creates a VolumeAttachment compares and writes this key, which serializes them. Its value is
+/// empty.
 pub const ATTACHMENTS: &str = "/minipod/attachments";
 
-/// The meaning of a key. In each variant, the text is the rest of the key, such as a node's name.
+/// A parsed key. Each variant's string is the remainder of the key, such as a node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParsedKey<'a> {
     /// An object: its kind, and `namespace/name` or `name`. A custom resource has `GROUP/PLURAL/` before that.
     Object(Kind, &'a str),
-    /// A node's ledger (its allocatable and used resources); the node's name.
+    /// A node's ledger (its allocatable and used resources), by node name.
     Ledger(&'a str),
-    /// An API server's summary (its addresses and connected nodes); the server's id.
+    /// An API server's heartbeat record (its addresses and connected nodes), by server id.
     Replica(&'a str),
-    /// The record of the API server that a node's agent is connected to; the node's name.
+    /// Records which API server holds a node's session (the control stream from its agent), by node name.
     Session(&'a str),
-    /// The lease of a node; the node's name.
+    /// A node's fencing lease, during which its pods are not moved elsewhere, by node name.
     NodeLease(&'a str),
-    /// The identity of a node, see `minipod_apiserver_cache::NodeIdentity`; the node's name.
+    /// The machine and public keys behind a node, by node name. See `minipod_apiserver_cache::NodeIdentity`.
     NodeIdentity(&'a str),
-    /// A pod CIDR allocation; its index.
+    /// A pod CIDR allocation, by index.
     PodCidr(&'a str),
-    /// The list of the inter-pod rules, such as anti-affinity, see
+    /// The list of inter-pod rules, such as anti-affinity, see
     /// `minipod_apiserver_cache::rules::registered_rules`.
     RegisteredRules,
-    /// A conflict key; its number. Two bindings that could break a rule together use the same conflict key, so that one
-    /// of their transactions fails.
+    /// A conflict key, by number. Two pod bindings that could together violate an inter-pod rule write the same
+    /// conflict key, so that one of their transactions fails.
     ConflictKey(&'a str),
-    /// The record that says which API server runs the controllers.
+    /// The leader election record: which API server runs the controllers.
     Leader,
-    /// The stage of the encryption between nodes.
+    /// The rollout stage of node-to-node encryption.
     EncryptionStage,
     /// A key that this version does not know.
     Unknown,
@@ -68,17 +69,17 @@ pub fn kind_prefix(kind: Kind) -> String {
     format!("{PREFIX}{DOCUMENTS}/{group}/{}/", kind.plural())
 }
 
-/// Key of an object. `key` is `namespace/name` or `name`, and the names must have been checked.
+/// Key of an object. `key` is `namespace/name` or `name`, and the names must have been validated.
 pub fn object(kind: Kind, key: &str) -> Vec<u8> {
     (kind_prefix(kind) + key).into_bytes()
 }
 
-/// Key of the certificate of the cluster's CA, PEM.
+/// Key of the cluster CA certificate (PEM).
 pub fn ca_certificate() -> Vec<u8> {
     format!("{PREFIX}ca").into_bytes()
 }
 
-/// Store key of the private key that signs tokens. The value is encrypted, and reading it needs the CA's key.
+/// Datastore key of the token signing key. The value is encrypted, and decrypting it requires the CA's key.
 pub fn token_key() -> Vec<u8> {
     format!("{PREFIX}tokenkey").into_bytes()
 }
@@ -93,12 +94,12 @@ pub fn ledger(node: &str) -> Vec<u8> {
     format!("{PREFIX}ledger/{node}").into_bytes()
 }
 
-/// Key of an API server's summary.
+/// Key of an API server's heartbeat record.
 pub fn replica(id: &str) -> Vec<u8> {
     format!("{PREFIX}replicas/{id}").into_bytes()
 }
 
-/// Key of the record that says which API server holds a node's session.
+/// Key of a node's session record.
 pub fn session(node: &str) -> Vec<u8> {
     format!("{PREFIX}sessions/{node}").into_bytes()
 }
@@ -113,7 +114,8 @@ pub fn node_identity(node: &str) -> Vec<u8> {
     format!("{PREFIX}identities/{node}").into_bytes()
 }
 
-/// Key that reserves a name for an API server while it joins the embedded datastore.
+/// Key that reserves a name for an API server while it joins the embedded datastore (minipod's etcd replacement) as a
+/// member.
 pub fn member_name(name: &str) -> Vec<u8> {
     format!("{PREFIX}membernames/{name}").into_bytes()
 }
@@ -138,17 +140,17 @@ pub fn pod_cidr(index: u32) -> Vec<u8> {
     format!("{PREFIX}podcidrs/{index:05}").into_bytes()
 }
 
-/// Key of the list of the inter-pod rules.
+/// Key of the inter-pod rule list.
 pub fn registered_rules() -> Vec<u8> {
     format!("{PREFIX}rules/announced").into_bytes()
 }
 
-/// Key of the conflict key with this number.
+/// The conflict key with this number.
 pub fn conflict_key(number: usize) -> Vec<u8> {
     format!("{PREFIX}turns/{number:02}").into_bytes()
 }
 
-/// Key of the record that says which API server runs the controllers.
+/// Key of the leader election record.
 pub fn leader() -> Vec<u8> {
     format!("{PREFIX}controllers/leader").into_bytes()
 }
@@ -165,13 +167,13 @@ pub fn external_ips_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/external-ips").into_bytes()
 }
 
-/// An API server writes this key when it has given all old namespaces the annotation `minipod.dev/service-links`.
+/// Migration marker: exists once all pre-existing namespaces have been annotated with `minipod.dev/service-links`.
 pub fn service_links_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/service-links").into_bytes()
 }
 
-/// Lock key that an API server holds while it modifies a backup repository. `place` is the backup destination's
-/// address.
+/// Lock key that an API server holds while it modifies a backup repository. `place` is the address of the backup
+/// destination (a node directory or S3 bucket).
 pub fn repository_lock(place: &str, namespace: &str) -> Vec<u8> {
     format!("{PREFIX}repositorylocks/{namespace}/{place}").into_bytes()
 }
@@ -181,7 +183,7 @@ pub fn service_address(address: &str) -> Vec<u8> {
     format!("{PREFIX}addresses/{address}").into_bytes()
 }
 
-/// Parses a key of the datastore.
+/// Parses a datastore key.
 pub fn parse(key: &[u8]) -> ParsedKey<'_> {
     let text = std::str::from_utf8(key).ok().and_then(|text| text.strip_prefix(PREFIX));
     let Some((group, rest)) = text.and_then(|text| text.split_once('/')) else { return ParsedKey::Unknown };
@@ -230,8 +232,8 @@ pub fn kind(name: &str) -> Result<Kind, ApiError> {
     })
 }
 
-/// Builds `namespace/name` or `name` from the names in a request. Checks the names first, so that a caller cannot use
-/// them to reach other keys.
+/// Builds `namespace/name` or `name` from the names in a request. Validates the names first, so that a caller cannot
+/// use them to reach other keys.
 ///
 /// # Errors
 /// When a name is missing, superfluous or invalid.
@@ -255,14 +257,14 @@ pub fn custom_key(collection: &str, namespace: &str, name: &str) -> Result<Strin
     Ok(if namespace.is_empty() { format!("{collection}{name}") } else { format!("{collection}{namespace}/{name}") })
 }
 
-/// The namespace in the key of an object; `None` if the object has none.
+/// The namespace in an object key; `None` for a cluster-scoped object.
 pub fn namespace_of(kind: Kind, key: &str) -> Option<&str> {
     let before_it = if kind == Kind::Custom { 2 } else { 0 };
     let mut parts = key.split('/').skip(before_it);
     parts.next().filter(|_| parts.next().is_some())
 }
 
-/// Checks the name of an object of this kind.
+/// Validates an object name for this kind.
 fn check_object_name(kind: Kind, name: &str) -> Result<(), ApiError> {
     if kind.is_document() {
         kind.check_name(name).map_err(|wanted| ApiError::Invalid(format!("name: found {name:?}: {wanted}")))
@@ -271,7 +273,7 @@ fn check_object_name(kind: Kind, name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Checks the namespace of a list or watch. Empty means all namespaces.
+/// Validates the namespace of a list or watch. Empty means all namespaces.
 ///
 /// # Errors
 /// When the name is invalid, or the kind is cluster-scoped and a namespace is given.
@@ -293,7 +295,7 @@ pub fn check_range(kind: Kind, namespace: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks one name (an RFC 1123 subdomain).
+/// Validates one name (an RFC 1123 subdomain).
 ///
 /// # Errors
 /// When the name is invalid.

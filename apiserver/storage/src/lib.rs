@@ -1,6 +1,6 @@
 //! The API server's storage layer. All reads, writes and watches of the datastore go through [`Storage`]. It uses an
-//! etcd client for both an external etcd and minipod's embedded datastore. With the latter, transactions and single-key
-//! reads bypass the client ([`embedded`]).
+//! etcd client for both an external etcd and the embedded datastore, minipod's in-process etcd replacement. With the
+//! latter, transactions and single-key reads bypass the client ([`embedded`]).
 //!
 //! A transaction consists of guards and writes. A [`Guard`] is an etcd compare: it requires that a key has not changed
 //! since a revision. The writes are applied atomically if all guards hold.
@@ -55,22 +55,21 @@ pub const PREFIX: &str = "/minipod/";
 /// Maximum number of comparisons, and of operations, in one transaction: etcd's default for `--max-txn-ops`.
 pub const DEFAULT_MAX_OPS: usize = 128;
 
-/// The maximum number of comparisons, and of operations, in one transaction of the embedded datastore. It is high
-/// enough to bind a scheduler's whole batch of pods in one transaction. That saves work: a transaction costs a log
-/// entry, a disk sync and three wake-ups, whether it binds one pod or hundreds.
+/// The maximum number of comparisons, and of operations, per transaction in the embedded datastore. It is high enough
+/// to bind a scheduler's whole batch of pods in one transaction. That saves work: a transaction costs a log entry, a
+/// disk sync and three wake-ups, whether it binds one pod or hundreds.
 pub const EMBEDDED_MAX_OPS: usize = 1_024;
 
-/// The time limit of a read or a write.
+/// The timeout for a read or write.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The largest response that is accepted from the datastore: a page of the largest objects, or a burst of changes on
-/// the watch.
+/// The maximum datastore response size. It allows for a page of the largest objects, or a burst of watch events.
 const RESPONSE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 
 /// A key with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
-    /// The whole key.
+    /// The full key.
     pub key: Vec<u8>,
     /// The value.
     pub value: Vec<u8>,
@@ -78,10 +77,10 @@ pub struct Item {
     pub revision: i64,
 }
 
-/// One page of a range of keys.
+/// One page of a key range.
 #[derive(Debug)]
 pub struct Page {
-    /// In the order of their keys.
+    /// The items, in key order.
     pub items: Vec<Item>,
     /// The datastore's revision when the page was read.
     pub revision: i64,
@@ -95,18 +94,18 @@ pub struct Page {
 #[derive(Clone)]
 pub struct Storage {
     endpoints: Endpoints,
-    /// The embedded datastore, if there is one. Transactions and reads of one key go straight to it.
+    /// The embedded datastore, if there is one. Transactions and single-key reads go straight to it.
     embedded: Option<Transactor>,
     max_ops: usize,
     /// The id of the cluster that the datastore held at the first call of [`Storage::cluster`].
     cluster: Arc<OnceLock<String>>,
-    /// The keys for Secrets.
+    /// The encryption keys for Secrets.
     keys: SharedKeyring,
 }
 
 impl Storage {
-    /// Connects to a datastore at `host:port` addresses. While one address cannot be reached, requests go to the next
-    /// one. This call does not wait for a connection. The first request connects.
+    /// Connects to a datastore at `host:port` addresses. Requests fail over to the next address when one is
+    /// unreachable. This call does not wait: the connection is opened on the first request.
     ///
     /// # Errors
     /// When an address is invalid.
@@ -114,8 +113,8 @@ impl Storage {
         Ok(Storage::at(Endpoints::connect(addresses, access)?, max_ops))
     }
 
-    /// Uses clients that exist already, for a datastore that is not reached over TCP: `client` reads and writes, and
-    /// `watcher` watches. `watcher` needs the options of [`watch_client_options`].
+    /// Uses existing clients, for a datastore that is not reached over TCP: `client` for reads and writes, and
+    /// `watcher` for watches. `watcher` needs the options of [`watch_client_options`].
     pub fn from_clients(client: &Client, watcher: &Client, max_ops: usize) -> Storage {
         Storage::at(Endpoints::of(client, watcher), max_ops)
     }
@@ -130,7 +129,7 @@ impl Storage {
         }
     }
 
-    /// Sends transactions straight to the embedded datastore, and not through a client.
+    /// Sends transactions straight to the embedded datastore, bypassing the etcd client.
     #[must_use]
     pub fn with_embedded(self, embedded: Transactor) -> Storage {
         Storage { embedded: Some(embedded), ..self }
@@ -141,8 +140,7 @@ impl Storage {
         self.max_ops
     }
 
-    /// Reads a key and the datastore's revision. The read is linearizable: it sees every write that has completed
-    /// before.
+    /// Reads a key and the datastore's revision. The read is linearizable: it sees every previously completed write.
     ///
     /// # Errors
     /// When the datastore cannot be read.
@@ -191,12 +189,12 @@ impl Storage {
     /// # Errors
     /// When the datastore cannot be read.
     pub async fn revision(&self) -> Result<i64, StoreError> {
-        // This key does not exist.
+        // The key does not exist; only the response's revision is needed.
         let (_, revision) = self.read_key("read the revision", PREFIX.into()).await?;
         Ok(revision)
     }
 
-    /// The revision of the last write of each key with this prefix.
+    /// The modification revision of each key with this prefix.
     ///
     /// # Errors
     /// When the datastore cannot be read.
@@ -210,7 +208,7 @@ impl Storage {
     /// Reads up to `limit` items of the range `from..end` at `revision` (0: the current revision).
     ///
     /// # Errors
-    /// When the datastore cannot be read, or the revision is compacted away.
+    /// When the datastore cannot be read, or the revision has been compacted.
     pub async fn page(
         &self,
         from: impl Into<Vec<u8>>,
@@ -237,7 +235,7 @@ impl Storage {
     /// Reads all items under a prefix, page by page, at one revision (0: the current one). Returns that revision too.
     ///
     /// # Errors
-    /// When the datastore cannot be read, or the revision is compacted away.
+    /// When the datastore cannot be read, or the revision has been compacted.
     pub async fn all(&self, prefix: &str, revision: i64) -> Result<(Vec<Item>, i64), StoreError> {
         let mut items = Vec::new();
         let revision = self.each_page(prefix, revision, |page| items.extend(page)).await?;
@@ -254,12 +252,12 @@ impl Storage {
         revision: i64,
         mut on_page: impl FnMut(Vec<Item>),
     ) -> Result<i64, StoreError> {
-        // Items of one page: thousands of pods need few requests, and each response stays within the datastore's
-        // limits.
+        // Items per page: large enough to read thousands of pods in a few requests, and small enough for the
+        // datastore's response limits.
         const PAGE: i64 = 2_000;
 
-        // For each page the datastore counts all remaining keys. So a long range gets larger pages, and not more of
-        // them.
+        // The datastore counts all remaining keys for every page, so a long range uses larger pages rather than more
+        // pages.
         const MAX_PAGES: i64 = 16;
 
         let end = prefix_end(prefix);
@@ -291,7 +289,8 @@ impl Storage {
         self.compact_with(revision, CompactionOptions::new()).await
     }
 
-    /// Like [`Storage::compact`], and waits until the answering member has removed the history from its database.
+    /// Like [`Storage::compact`], but waits until the member that serves the request has removed the history from its
+    /// database.
     ///
     /// # Errors
     /// When the datastore cannot be reached.

@@ -1,9 +1,9 @@
-//! Tracks how full the datastore is. When the datastore is nearly full, the server refuses new objects, so that enough
-//! space remains to change and delete existing objects.
+//! Tracks datastore quota usage. When the datastore is nearly full, the API server rejects new objects, so that enough
+//! space remains to update and delete existing ones.
 //!
-//! A datastore that has used up its quota refuses every write of a key. The deletion of a pod needs several writes (the
-//! `deletionTimestamp`, the status, the node's ledger). So the last twentieth of the quota is reserved for changes and
-//! deletions.
+//! A datastore that has exhausted its quota rejects every put, and deleting a pod needs several (the
+//! `deletionTimestamp`, the status, and the node's resource usage record). So the last 5% of the quota is reserved for
+//! updates and deletions.
 
 use std::sync::{PoisonError, RwLock};
 
@@ -14,8 +14,8 @@ use crate::{ADVICE, ETCD_ADVICE, error::ApiError};
 
 /// The reserve for changes and deletions: the quota divided by this number.
 const RESERVE_DIVISOR: u64 = 20;
-/// The reserve for the file size of etcd: the quota divided by this number. etcd uses the free pages of its file before
-/// the file grows, so a large file is a problem only when very little of the quota is left.
+/// The reserve for etcd's file size: the quota divided by this number. etcd reuses free pages before it grows the file,
+/// so a large file matters only when very little quota is left.
 const FILE_RESERVE_DIVISOR: u64 = 100;
 
 /// How much space the datastore has.
@@ -33,7 +33,7 @@ pub enum StoreSpace {
         /// The quota in bytes.
         quota_bytes: u64,
     },
-    /// No space is left. The datastore refuses all writes.
+    /// No space is left. The datastore rejects all writes.
     None {
         /// Advice for the user.
         advice: &'static str,
@@ -82,7 +82,7 @@ impl SpaceMonitor {
         }
     }
 
-    /// The problem and advice, if the datastore is full or nearly full.
+    /// A description with advice, if the datastore is full or nearly full.
     pub fn unhealthy_reason(&self) -> Option<String> {
         match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
             StoreSpace::Enough => None,

@@ -1,20 +1,20 @@
-//! The errors of the datastore. After a failed write, the caller must know whether the write may have happened.
+//! Datastore errors. They distinguish a write that definitely failed from one that may have been applied.
 
 use std::error::Error;
 
 use tonic::{Code, ConnectError};
 
-/// Advice for users with a full embedded datastore.
+/// Advice for when the embedded datastore (minipod's etcd replacement) is full.
 pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give the store more room \
      (--store-quota of the API server); `minictl store status` shows sizes and alarms";
 
-/// Advice for users with a full etcd. Its quota counts the size of the whole file, and only a defragmentation makes the
-/// file smaller. While its space alarm is raised, not even a pod can be deleted.
+/// Advice for when etcd is full. Its quota applies to the whole database file, which only defragmentation shrinks.
+/// While its NOSPACE alarm is raised, not even a pod can be deleted.
 pub const ETCD_ADVICE: &str = "wait until the API server has compacted the history (--keep-history), run `etcdctl defrag` for each member of the \
      etcd and then `etcdctl alarm disarm`, in this order, and delete what is not needed; or give each member a larger --quota-backend-bytes; \
      `minictl store status` shows sizes and alarms";
 
-/// Why the datastore did not carry out a request.
+/// Why a datastore request failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
     /// The datastore was not reached, or the request was a read. Nothing was written.
@@ -22,18 +22,18 @@ pub enum StoreError {
     Unavailable {
         /// The operation that failed.
         operation: &'static str,
-        /// The error message of the client.
+        /// The client's error message.
         detail: String,
     },
-    /// A write was sent, but no response came back. It may or may not have happened.
+    /// A write was sent, but no response arrived. It may or may not have been applied.
     #[error("{operation}: the store did not answer, whether it happened is unknown: {detail}")]
     Uncertain {
         /// The operation that failed.
         operation: &'static str,
-        /// The error message of the client.
+        /// The client's error message.
         detail: String,
     },
-    /// The datastore does not keep the requested revision any more.
+    /// The requested revision has been compacted.
     #[error("{operation}: the revision has been compacted away")]
     Compacted {
         /// The operation that failed.
@@ -44,11 +44,11 @@ pub enum StoreError {
     TooLarge {
         /// The operation that failed.
         operation: &'static str,
-        /// The error message of the client.
+        /// The client's error message.
         detail: String,
     },
-    /// The datastore has used up its quota. Nothing was written, and the datastore refuses all writes that add
-    /// something until there is space.
+    /// The datastore has exhausted its quota. Nothing was written, and all writes that add data fail until space is
+    /// freed.
     #[error("{operation}: the store is full, nothing was written: {advice}")]
     Full {
         /// The operation that failed.
@@ -68,19 +68,19 @@ pub enum StoreError {
         /// The id in the datastore now, if it has one.
         found: Option<String>,
     },
-    /// This server lacks a key for Secrets. Nothing was written.
+    /// This server lacks an encryption key for Secrets. Nothing was written.
     #[error("this API server has no key to {action}: {}", minipod_apiserver_pki::keyring::RESTORE_KEYS_ADVICE)]
     NoKey {
         /// The action that needs the key, such as `encrypt Secrets`.
         action: String,
     },
-    /// Any other error: for example a bug of the API server, failed authentication, or a datastore that does not speak
-    /// etcd's API.
+    /// Any other error: for example an API server bug, failed authentication, or a datastore that does not speak etcd's
+    /// API.
     #[error("{operation}: the store refuses: {detail}")]
     Refused {
         /// The operation that failed.
         operation: &'static str,
-        /// The error message of the client.
+        /// The client's error message.
         detail: String,
     },
 }
@@ -98,7 +98,7 @@ impl StoreError {
     }
 }
 
-/// The error of a read.
+/// Classifies the error of a failed read.
 pub(super) fn read_error(operation: &'static str, error: &etcd_client::Error) -> StoreError {
     let detail = error.to_string();
     let etcd_client::Error::GRpcStatus(status) = error else {
@@ -113,7 +113,7 @@ pub(super) fn read_error(operation: &'static str, error: &etcd_client::Error) ->
     let detail = status.message().to_owned();
     match status.code() {
         Code::OutOfRange if detail.contains("compacted") => StoreError::Compacted { operation },
-        // etcd's message when its space alarm is raised. "too many requests" has the same code but is temporary.
+        // etcd's message when its NOSPACE alarm is raised. "too many requests" has the same code but is temporary.
         Code::ResourceExhausted if detail.contains("database space exceeded") => {
             StoreError::Full { operation, advice: ETCD_ADVICE }
         }
@@ -129,7 +129,7 @@ pub(super) fn read_error(operation: &'static str, error: &etcd_client::Error) ->
     }
 }
 
-/// The error of a write.
+/// Classifies the error of a failed write.
 pub(super) fn write_error(operation: &'static str, error: &etcd_client::Error) -> StoreError {
     match read_error(operation, error) {
         StoreError::Unavailable { operation, detail }
@@ -141,7 +141,7 @@ pub(super) fn write_error(operation: &'static str, error: &etcd_client::Error) -
     }
 }
 
-/// Whether the datastore certainly did not process the request: no connection could be made, or etcd has answered "not
+/// Whether the datastore definitely did not process the request: the connection attempt failed, or etcd returned "not
 /// capable".
 fn never_sent(error: &etcd_client::Error) -> bool {
     let etcd_client::Error::GRpcStatus(status) = error else { return false };

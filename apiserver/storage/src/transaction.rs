@@ -1,4 +1,5 @@
-//! Transactions: defines their guards and writes, and sends them to etcd or to the embedded datastore.
+//! Datastore transactions: defines their guards (etcd compares) and writes, and sends them to etcd or to the embedded
+//! datastore, minipod's in-process etcd replacement.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse, TxnResponse};
 use minipod_store::{
@@ -13,10 +14,10 @@ use crate::{
     store_error::write_error,
 };
 
-/// A condition of a transaction: the key was last written at this revision. 0 means that the key does not exist.
+/// A transaction condition: the key was last written at this revision. 0 means that the key does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guard {
-    /// The whole key.
+    /// The full key.
     pub key: Vec<u8>,
     /// The revision of the last write, 0 for none.
     pub revision: i64,
@@ -29,7 +30,7 @@ impl Guard {
     }
 }
 
-/// A change of a transaction.
+/// One write in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum KeyWrite {
@@ -59,7 +60,7 @@ pub enum CommitOutcome {
     },
     /// A guard did not hold, and nothing was written.
     Conflict {
-        /// The current items of the guards' keys, in the order of the guards.
+        /// The current values of the guarded keys, in guard order.
         present: Vec<Option<Item>>,
     },
 }
@@ -80,7 +81,7 @@ impl Storage {
         Ok(self.decrypted_outcome(outcome(&response, revision)))
     }
 
-    /// Writes without conditions. Returns the revision of the writes.
+    /// Writes unconditionally. Returns the revision of the writes.
     ///
     /// # Errors
     /// As [`Storage::txn`].
@@ -95,8 +96,8 @@ impl Storage {
         }
     }
 
-    /// Sends several transactions as one transaction of the datastore, which costs one log entry, one revision and one
-    /// response. Each part succeeds or fails by itself. The guards of all parts see the state before the whole
+    /// Sends several transactions as one datastore transaction, which costs one log entry, one revision and one
+    /// response. Each part succeeds or fails independently. The guards of all parts see the state before the whole
     /// transaction, so no part may write a key that another part compares or writes.
     ///
     /// # Errors
@@ -152,7 +153,7 @@ fn transaction(part: StoreTransaction) -> Txn {
     Txn::new().when(compares).and_then(writes).or_else(present)
 }
 
-/// Translates the datastore's response. `revision` is the revision of the transaction.
+/// Converts the datastore's response to a transaction at `revision`.
 fn outcome(response: &TxnResponse, revision: i64) -> CommitOutcome {
     if response.succeeded() {
         return CommitOutcome::Done { revision };

@@ -5,10 +5,10 @@ use minipod_apiserver_pki::keyring::SharedKeyring;
 
 use crate::{Storage, StoreError, encryption::decrypt, endpoints::Endpoints, store_error::read_error};
 
-/// A change of a key, as the datastore's watch reports it.
+/// A change to a key, as reported by the datastore's watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawEvent {
-    /// The whole key.
+    /// The full key.
     pub key: Vec<u8>,
     /// The new value; `None` if the key was deleted.
     pub value: Option<Vec<u8>>,
@@ -19,7 +19,7 @@ pub struct RawEvent {
 /// Changes that arrive together.
 #[derive(Debug)]
 pub struct EventBatch {
-    /// In the order of their revisions.
+    /// The events, in revision order.
     pub events: Vec<RawEvent>,
     /// With this batch, the watch has delivered all changes up to this revision.
     pub revision: i64,
@@ -44,18 +44,18 @@ pub fn watch_client_options() -> ConnectOptions {
 }
 
 impl Storage {
-    /// Watches all changes of the datastore, beginning with this revision.
+    /// Watches all datastore changes, starting at this revision.
     ///
     /// # Errors
-    /// When the datastore cannot be reached. If the datastore is compacted up to this revision or further, the first
-    /// [`StoreWatch::next`] says so.
+    /// When the datastore cannot be reached. If it has been compacted up to or beyond this revision, the first
+    /// [`StoreWatch::next`] reports that.
     pub async fn watch_from(&self, from: i64) -> Result<StoreWatch, StoreError> {
-        // etcd 3.4.23 accepts a watch from the revision of its last compaction, but leaves out the deletions of that
-        // revision. It refuses a watch that begins one revision earlier, so the caller learns of the gap.
+        // etcd 3.4.23 accepts a watch from the revision of its last compaction, but omits the deletions of that
+        // revision. It rejects a watch that begins one revision earlier, so the caller learns of the gap.
         let start = if from > 1 { from - 1 } else { from };
 
-        // The watch covers all keys, not only minipod's. So the revisions of its events and progress reports follow the
-        // datastore's revision, even if another client writes to the datastore.
+        // The watch covers all keys, not only minipod's. So the revisions of its events and progress notifications
+        // track the datastore's revision, even if another client writes to the datastore.
         let options = WatchOptions::new().with_all_keys().with_start_revision(start).with_progress_notify();
         let watch = self.endpoints.watch(|mut watch| {
             let options = options.clone();
@@ -70,8 +70,8 @@ impl StoreWatch {
     /// The next changes.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] if the first revision is not kept any more. After any other error the watch is broken,
-    /// and the caller must open a new one after the last revision that it got.
+    /// [`StoreError::Compacted`] if the first revision has been compacted. After any other error the watch is broken,
+    /// and the caller must open a new one after the last revision that it received.
     pub async fn next(&mut self) -> Result<EventBatch, StoreError> {
         let next = self.batch().await;
         if matches!(next, Err(StoreError::Unavailable { .. })) {

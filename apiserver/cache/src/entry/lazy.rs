@@ -12,7 +12,7 @@ use prost::DecodeError;
 
 use super::pod_bytes;
 
-/// Dereferences to an [`Object`]. It keeps the decoded object once somebody has used it.
+/// Dereferences to an [`Object`], which is decoded on first use and then retained.
 #[derive(Debug)]
 pub struct LazyObject {
     kind: Kind,
@@ -31,7 +31,7 @@ impl LazyObject {
         LazyObject { kind, encoded, decoded: OnceLock::new() }
     }
 
-    /// The kind under which the datastore keeps the object.
+    /// The kind under which the object is stored.
     pub fn stored_kind(&self) -> Kind {
         self.kind
     }
@@ -55,7 +55,8 @@ impl LazyObject {
         self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |decoded| Cow::Borrowed(decoded.object()))
     }
 
-    /// Like [`LazyObject::peek`], but for a pod it may decode only the metadata, phase and IP address.
+    /// Like [`LazyObject::peek`], but for a pod it may decode only the metadata, phase and IP address (the pod's
+    /// *head*).
     pub fn peek_metadata(&self) -> Cow<'_, Object> {
         if self.kind != Kind::Pod || self.is_decoded() {
             return self.peek();
@@ -63,7 +64,7 @@ impl LazyObject {
         Cow::Owned(self.expect_valid(pod_bytes::decode(&self.encoded, pod_bytes::for_head)).into())
     }
 
-    /// The object's labels. It decodes nothing else, so a selector can pass over many objects quickly.
+    /// The object's labels. It decodes nothing else, so a selector can scan many objects quickly.
     pub fn labels(&self) -> Cow<'_, BTreeMap<String, String>> {
         match self.decoded.get() {
             Some(decoded) => Cow::Borrowed(&decoded.object().meta().labels),
@@ -71,7 +72,7 @@ impl LazyObject {
         }
     }
 
-    /// Takes the object out.
+    /// Returns the owned object.
     pub fn into_object(mut self) -> Object {
         self.decoded.take().map_or_else(|| self.decode(), |decoded| decoded.into_object())
     }

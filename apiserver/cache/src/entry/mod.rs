@@ -25,7 +25,7 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 pub struct CachedObject {
     /// The object, with its resourceVersion.
     pub object: LazyObject,
-    /// The fields that can be read without decoding the object.
+    /// Frequently read fields, which are available without decoding the object.
     pub summary: Arc<ObjectSummary>,
     /// `namespace/name` or `name`.
     pub key: String,
@@ -34,13 +34,14 @@ pub struct CachedObject {
     pub inner: Bytes,
     /// The revision of the last write.
     pub revision: i64,
-    /// The revision of the last change of the spec. After a restart the server may know only a later revision, at which
-    /// the spec was the same.
+    /// The revision of the last spec change. After a restart the server may know only a later revision, at which the
+    /// spec was the same.
     pub spec_revision: i64,
-    /// The time at which the datastore reported the object's creation to the cache, in microseconds since 1970. 0 if
-    /// the cache was not watching the datastore at that time.
+    /// The time at which the datastore reported the object's creation to the cache, in microseconds since the Unix
+    /// epoch. 0 if the cache was not watching the datastore at that time.
     pub committed_us: u64,
-    /// Whether the change that led to this state is known to be [routine](CachedObject::follows_routinely).
+    /// Whether the change that led to this state is known to be *routine*: a pod status update that does not affect
+    /// scheduling. See `is_routine_update_of`.
     pub is_routine: bool,
 }
 
@@ -51,16 +52,16 @@ impl AsRef<DecodedObject> for CachedObject {
 }
 
 impl CachedObject {
-    /// Decodes a value of the datastore.
+    /// Decodes a stored value.
     ///
     /// # Errors
-    /// When the value cannot be decoded, or is a Secret whose key this server lacks.
+    /// When the value cannot be decoded, or is a *locked* Secret: one whose encryption key this server lacks.
     pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         let object = decode_object(kind, key, value)?;
         Ok(CachedObject::new(kind, key, object, with_revision(value, revision), revision))
     }
 
-    /// Like [`CachedObject::decode`], but the entry keeps only the bytes until somebody uses `object`.
+    /// Like [`CachedObject::decode`], but the entry keeps only the bytes until `object` is first used.
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
         let summary = ObjectSummary::of(&decode_object(kind, key, value)?);
@@ -106,7 +107,7 @@ impl CachedObject {
         CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), object), summary, inner, revision)
     }
 
-    /// Whether the change from `before` to this state is *routine*: it concerns only the status of a pod, and not its
+    /// Whether the change from `before` to this state is *routine*: it affects only a pod's status, and not its
     /// [`SchedulingStatus`]. Such a change is irrelevant to schedulers.
     pub(crate) fn is_routine_update_of(&self, before: &CachedObject) -> bool {
         let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
@@ -115,7 +116,7 @@ impl CachedObject {
             && parts().is_some_and(|(old, new)| old.0 == new.0)
     }
 
-    /// A copy that has only the encoded object, until somebody uses `object`.
+    /// A copy that holds only the encoded bytes until `object` is first used.
     pub(crate) fn undecoded(&self) -> CachedObject {
         self.with_bytes(self.inner.clone())
     }
@@ -131,7 +132,8 @@ impl CachedObject {
         CachedObject { revision, ..self.with_bytes(with_revision(&self.inner, revision)) }
     }
 
-    /// The content in its type, which stays parsed as long as the object stays decoded. `None` for another kind.
+    /// The object's content as type `T`, which stays parsed as long as the object stays decoded. `None` for another
+    /// kind.
     pub fn typed<T: KindContent>(&self) -> Option<&T> {
         self.object.decoded().content()
     }
@@ -141,7 +143,7 @@ impl CachedObject {
         &self.summary.node
     }
 
-    /// The namespace; empty for an object without one.
+    /// The namespace; empty for a cluster-scoped object.
     pub fn namespace(&self) -> &str {
         keys::namespace_of(self.object.stored_kind(), &self.key).unwrap_or_default()
     }
@@ -155,8 +157,8 @@ fn decode_object(kind: Kind, key: &str, value: &[u8]) -> Result<Object, ApiError
 }
 
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the
-/// last value of a scalar field counts ("Last One Wins" in its encoding guide). `metadata` has the same number in
-/// every kind.
+/// last value of a scalar field is used ("Last One Wins" in its encoding guide). `metadata` has the same field number
+/// in every kind.
 pub fn with_revision(value: &[u8], revision: i64) -> Bytes {
     let mut bytes = Vec::with_capacity(value.len() + SUFFIX_BYTES);
     bytes.put_slice(value);

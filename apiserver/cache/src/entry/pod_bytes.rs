@@ -23,18 +23,18 @@ use crate::field_numbers::{
 /// How much of a field is decoded.
 #[derive(Clone, Copy)]
 pub enum DecodeDepth {
-    /// The field with all that it contains.
+    /// The entire field.
     All,
-    /// The field is a message, and the [`FieldMask`] decides about each of its fields.
+    /// The field is a message, and the [`FieldMask`] is applied to each of its fields.
     Parts,
-    /// The field is left out.
+    /// The field is skipped.
     Nothing,
 }
 
 /// Decides how much of a field to decode, given its path of protobuf field numbers.
 pub type FieldMask = fn(&[u32]) -> DecodeDepth;
 
-/// The metadata, phase and IP address.
+/// Selects the pod's *head*: its metadata, phase and IP address.
 pub(super) fn for_head(path: &[u32]) -> DecodeDepth {
     match path {
         [STATUS] => DecodeDepth::Parts,
@@ -58,14 +58,14 @@ pub fn for_report(path: &[u32]) -> DecodeDepth {
 /// Decodes only the selected fields of a pod.
 ///
 /// # Errors
-/// When the bytes are invalid. Within a field that is left out, that remains unnoticed.
+/// When the bytes are invalid. Corruption inside a skipped field is not detected.
 pub fn decode(bytes: &[u8], selection: FieldMask) -> Result<Pod, DecodeError> {
     let mut selected = Vec::with_capacity(bytes.len());
     copy_selected(bytes, selection, &mut Vec::with_capacity(4), &mut selected)?;
     Pod::decode(selected.as_slice())
 }
 
-/// Decodes only the labels. This works for every kind, because `metadata` has the same number in all of them.
+/// Decodes only the labels. This works for every kind, because `metadata` has the same field number in all of them.
 pub(super) fn labels(mut object: &[u8]) -> Result<BTreeMap<String, String>, DecodeError> {
     let mut labels = BTreeMap::new();
     while !object.is_empty() {
@@ -113,14 +113,14 @@ fn copy_selected(
 /// One field of an encoded message.
 struct Field<'a> {
     number: u32,
-    /// The bytes of the field, with its number and length.
+    /// The field's bytes, including its tag and length.
     whole: &'a [u8],
-    /// The bytes after the length; `None` for a field without a length, such as a number.
+    /// The payload; `None` if the field is not length-delimited, such as an integer.
     content: Option<&'a [u8]>,
 }
 
 impl<'a> Field<'a> {
-    /// Takes the first field from `bytes`.
+    /// Consumes the first field of `bytes`.
     fn take(bytes: &mut &'a [u8]) -> Result<Field<'a>, DecodeError> {
         let start = *bytes;
         let (number, wire_type) = decode_key(bytes)?;
@@ -133,7 +133,7 @@ impl<'a> Field<'a> {
 }
 
 /// Splits a pod into the bytes before its status, and the status. The status is the last field of a stored pod, so only
-/// an appended resourceVersion is left out. `None` if the pod has no status.
+/// an appended resourceVersion is dropped. `None` if the pod has no status.
 pub fn split(pod: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = pod;
     loop {
@@ -145,7 +145,8 @@ pub fn split(pod: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// The pod with another status, without an appended resourceVersion. `None` if the pod has no status, or the same one.
+/// Replaces the pod's status, and drops any appended resourceVersion. `None` if the pod has no status, or it is
+/// unchanged.
 pub fn with_status(pod: &[u8], status: &PodStatus) -> Option<Vec<u8>> {
     let (before, old) = split(pod)?;
     let mut new = Vec::with_capacity(pod.len() + old.len());

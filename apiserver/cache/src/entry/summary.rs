@@ -29,7 +29,7 @@ pub struct ObjectSummary {
     pub is_terminating: bool,
     /// The node of a bound pod; empty for everything else.
     pub node: Box<str>,
-    /// Whether the object is a pod whose node has reported its containers.
+    /// Whether the object is a pod whose node has reported container statuses.
     pub has_container_statuses: bool,
     /// See [`ObjectSummary::is_healthy`].
     pub is_healthy_pod: bool,
@@ -37,11 +37,12 @@ pub struct ObjectSummary {
     pub has_ephemeral_volumes: bool,
     /// The ConfigMaps, Secrets and PVCs that a bound pod refers to.
     pub references: Box<[Reference]>,
-    /// `None` unless the object is a pod with injected sidecars (`spec.helpers`).
+    /// `None` unless the object is a pod with injected sidecars: containers added by Sidecar or ClusterSidecar objects,
+    /// which the API lists in `spec.helpers`.
     pub helpers: Option<Box<SidecarReferences>>,
-    /// The pod's priority, if a resize of the pod waits for free resources.
+    /// The pod's priority, if it has a resize that is waiting for free resources.
     pub waiting_resize_priority: Option<i32>,
-    /// Whether the object is a node that has a `NoExecute` taint or is marked unreachable.
+    /// Whether the object is a node that has a `NoExecute` taint or is marked unreachable (`silent`).
     pub is_evicting_node: bool,
     /// `None` unless the object is a bound, non-terminal pod with no resize in progress.
     pub scheduling_status: Option<SchedulingStatus>,
@@ -83,7 +84,7 @@ impl SchedulingStatus {
 }
 
 impl ObjectSummary {
-    /// Whether a pod runs, and it and all its containers are ready without a restart. Only its status counts.
+    /// Whether a pod is running, and it and all its containers are ready with no restarts. Considers only the status.
     pub fn is_healthy(pod: &Pod) -> bool {
         let status = pod.status();
         let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);

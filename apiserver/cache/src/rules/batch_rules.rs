@@ -1,7 +1,7 @@
 //! Checks affinity, anti-affinity and topology spread constraints for a *batch*: the pods that one transaction binds,
 //! each to the node that a scheduler has proposed.
 //!
-//! Each rule becomes a limit on the number of certain pods in the node's *domain*, the nodes that share a label's
+//! Each rule becomes a limit on the number of matching pods in the node's *domain*, the nodes that share a label's
 //! value. For example, anti-affinity to `app=db` by zone means: the node's zone must have 0 pods with `app=db`.
 
 use std::{collections::HashMap, sync::Arc};
@@ -43,7 +43,7 @@ enum Rule {
 /// The conditions for one pod.
 #[derive(Debug, Default)]
 struct Conditions {
-    /// Each condition, with the index of the counter that it applies to.
+    /// Each condition, with the index of the counter (matching pods per domain) that it applies to.
     checks: Vec<(usize, Rule)>,
     /// Whether the pod matches all terms of its own affinity.
     matches_own_affinity: bool,
@@ -51,7 +51,7 @@ struct Conditions {
     counted_by: Vec<usize>,
 }
 
-/// The state of the rules for one batch. A placed pod of the batch counts for the pods after it.
+/// The rule state for one batch. Each placed pod is taken into account for the pods after it.
 pub struct BatchRules {
     /// The position of each proposed node in `nodes`, by name.
     positions: HashMap<String, usize>,
@@ -61,7 +61,7 @@ pub struct BatchRules {
 }
 
 impl BatchRules {
-    /// Prepares the check of these pods on any of these nodes.
+    /// Prepares to check these pods against any of these nodes.
     pub fn new(
         batch_pods: &[BatchPod],
         nodes: &[&str],
@@ -76,8 +76,8 @@ impl BatchRules {
         let mut all_conditions: Vec<Conditions> =
             batch_pods.iter().map(|batch_pod| builder.add_own_rules(batch_pod)).collect();
 
-        // The anti-affinity of bound pods also applies to the pods of the batch, so add counters for those terms.
-        // `add_own_rules` has already added the counters for the batch's own rules.
+        // The anti-affinity of bound pods also applies to the pods of the batch, so add counters for those terms (`who`
+        // is a term's pod selector). `add_own_rules` has already added the counters for the batch's own rules.
         let concerns =
             |term: &&Term| batch_pods.iter().any(|batch_pod| builder.query.selects_pod(&term.who, batch_pod.pod));
         let terms: Vec<Term> = builder.query.anti_affinity_terms().filter(concerns).cloned().collect();
@@ -91,17 +91,17 @@ impl BatchRules {
         builder.build(nodes, all_conditions)
     }
 
-    /// Checks whether the pod at `position` in the batch may go to a node.
+    /// Checks whether the pod at `position` in the batch may be bound to a node.
     ///
     /// # Errors
-    /// The rule that the pod would break, as text for users.
+    /// A user-facing description of the rule that the pod would violate.
     pub fn admits(&self, position: usize, node: &str) -> Result<(), String> {
         let Some(conditions) = self.all_conditions.get(position) else { return Ok(()) };
         let affinities = conditions.checks.iter().filter(|(_, rule)| matches!(rule, Rule::Affinity));
         let no_pod_matches =
             affinities.into_iter().all(|(id, _)| self.counters.get(*id).is_none_or(|counter| counter.total() == 0));
 
-        // Pods with affinity to each other could never start unless the first one may go to an empty domain.
+        // Pods with affinity to each other could never start unless the first one may be placed in an empty domain.
         let is_first = conditions.matches_own_affinity && no_pod_matches;
         let node_index = self.positions.get(node).copied();
         for (id, rule) in &conditions.checks {
@@ -143,7 +143,7 @@ impl BatchRules {
     }
 }
 
-/// Describes the rule that the pod would break. `found` has the node's domain and the count in that domain; it is
+/// Describes the rule that the pod would violate. `found` holds the node's domain and the count in that domain; it is
 /// `None` if the node has no domain. `most` is the highest count that the rule allows.
 fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, most: i64) -> String {
     let key = &counter.key;
@@ -214,7 +214,7 @@ impl BatchRulesBuilder<'_> {
         }
 
         for term in &rules.affinity {
-            // As in Kubernetes, a pod counts for one term only if it matches all terms.
+            // As in Kubernetes, a pod counts towards a term only if it matches all terms.
             let id = self.counter(CountedPods::Matching(all.clone()), &term.topology_key);
             conditions.checks.push((id, Rule::Affinity));
         }

@@ -1,3 +1,6 @@
+//! Tests the API server's checks of inter-pod rules (affinity, anti-affinity and topology spread) for a *batch*: the
+//! pods that one transaction binds to the nodes that a scheduler has proposed.
+
 use minipod_proto::{
     Kind as ObjectKind,
     v1::{
@@ -45,7 +48,7 @@ fn pod(name: &str, app: &str) -> Pod {
     pod
 }
 
-/// The results for pods that are proposed in this order, while the pods in `bound` are on their nodes already.
+/// The results of proposing pods in this order, with the pods in `bound` already on their nodes.
 fn outcome(nodes: &[Node], bound: &[(Pod, &str)], proposed: &[(Pod, &str)]) -> Vec<Result<(), String>> {
     let bound: Vec<Arc<CachedObject>> = bound
         .iter()

@@ -22,16 +22,16 @@ use minipod_proto::{
 use super::topology::{NO_DOMAIN, Topology};
 use crate::entry::CachedObject;
 
-/// An object before and after a change. `None`: the object did not exist at that time.
+/// An object before and after a change. `None` means that the object did not exist at that time.
 pub type PodChange = (Option<Arc<CachedObject>>, Option<Arc<CachedObject>>);
 
-/// The changes of pods or nodes since a revision, as the object cache ([`crate`]) reports them.
+/// The changes to pods or nodes since a revision, as reported by the watch cache ([`crate`]).
 #[derive(Debug)]
 pub enum ChangesSince {
     /// The changes in order, and the revision that they lead to.
     Changes(Vec<PodChange>, i64),
-    /// The object cache no longer has the changes. Instead, this has all nodes or all bound pods, and the cache's
-    /// current revision.
+    /// The watch cache no longer has the changes. Holds all nodes or all bound pods instead, and the cache's current
+    /// revision.
     All(Vec<Arc<CachedObject>>, i64),
 }
 
@@ -40,8 +40,8 @@ pub enum ChangesSince {
 pub enum CountedPods {
     /// Pods that match all of these selectors.
     Matching(Vec<Who>),
-    /// For a topology spread constraint: pods that match the selector and are not being deleted. Only pods on the nodes
-    /// that the [`Inclusion`] admits count.
+    /// For a topology spread constraint: pods that match the selector and are not being deleted. Only pods on nodes
+    /// that pass the constraint's node inclusion policies ([`Inclusion`]) count.
     Spread(Who, Box<Inclusion>),
     /// Pods whose own spec has a required anti-affinity with this selector. They keep matching pods out of their
     /// domain.
@@ -59,8 +59,8 @@ pub fn selects_pod(selector: &Who, pod: &Pod, labels_of: &dyn Fn(&str) -> Labels
 }
 
 impl CountedPods {
-    /// Whether a pod matches the selector, regardless of its node. For [`CountedPods::WithAntiAffinity`], a match is a pod that
-    /// the counted pods keep away.
+    /// Whether a pod matches the selector, regardless of its node. For [`CountedPods::WithAntiAffinity`], a match is a
+    /// pod that the counted pods exclude from their domain.
     pub fn selects_pod(&self, pod: &Pod, labels_of: &dyn Fn(&str) -> Labels) -> bool {
         match self {
             CountedPods::Matching(selectors) => selectors.iter().all(|selector| selects_pod(selector, pod, labels_of)),
@@ -79,7 +79,7 @@ impl CountedPods {
         }
     }
 
-    /// Whether a selector chooses namespaces by their labels. A change of these labels then makes the counts invalid.
+    /// Whether a selector matches namespaces by label, so that a namespace label change invalidates the counts.
     fn selects_namespaces(&self) -> bool {
         let selects = |selector: &Who| selector.namespace_selector.is_some();
         match self {
@@ -112,15 +112,15 @@ struct DomainCount {
 pub struct Counter {
     counted: CountedPods,
     topology_key: String,
-    /// All changes of pods up to this revision are counted. -1: the pods must be counted from scratch.
+    /// All pod changes up to this revision are counted. -1 forces a full recount.
     revision: i64,
-    /// The revision of the last change of namespace labels that the counts reflect.
+    /// The revision of the last namespace label change that the counts reflect.
     namespaces_revision: i64,
     /// How many changes in [`Topology::changed`] the counter has applied.
     applied_node_changes: usize,
-    /// By the node's number in the [`Topology`].
+    /// Indexed by the node's id in the [`Topology`].
     by_node: Vec<NodeCount>,
-    /// By the domain's number in the [`Topology`].
+    /// Indexed by the domain's id in the [`Topology`].
     domains: Vec<DomainCount>,
     /// The sum over `domains`.
     pods_in_domains: i64,
@@ -172,8 +172,8 @@ impl Counter {
         self.applied_node_changes = topology.changed().len();
     }
 
-    /// Applies the changes of pods since the last call. `namespaces_revision` is the revision of the last change of any
-    /// namespace's labels.
+    /// Applies the pod changes since the last call. `namespaces_revision` is the revision of the last namespace label
+    /// change.
     pub fn apply_pod_changes<N: AsRef<ChangesSince>>(
         &mut self,
         changes_since: impl FnOnce(i64) -> N,
@@ -297,7 +297,7 @@ impl Counter {
     }
 }
 
-/// Updates the histogram for one domain that has `pods` pods: adds the domain if `is_added`, and else removes it.
+/// Updates the histogram for one domain that has `pods` pods: adds the domain if `is_added`, and removes it otherwise.
 fn update_histogram(histogram: &mut BTreeMap<i64, usize>, pods: i64, is_added: bool) {
     let frequency = histogram.entry(pods).or_insert(0);
     *frequency = if is_added { *frequency + 1 } else { frequency.saturating_sub(1) };
@@ -313,7 +313,7 @@ pub fn bound_pod(entry: Option<&CachedObject>) -> Option<(&str, &Pod)> {
 }
 
 /// A batch's copy of a [`Counter`], limited to the domains of the batch's nodes. The batch adds each pod that it
-/// accepts, so the check of the next pod counts it. The `Counter` stays unchanged, because the transaction may fail.
+/// accepts, so that later pods are checked against it. The `Counter` stays unchanged, because the transaction may fail.
 ///
 /// In the methods, `node` is an index into the list that was passed to [`Counter::counts`].
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Keeps the API server's pod counters between transactions, so that each use only has to count the latest changes.
 //!
-//! A [`Counter`] has the number of certain pods in each topology domain, for example the pods with `app=web` in each
-//! zone. The server needs these numbers to check affinity, anti-affinity and spread constraints when it binds pods.
+//! A [`Counter`] holds the number of pods that match a selector (`Who`) in each topology domain, for example the pods
+//! with `app=web` in each zone. The server needs these numbers to check affinity, anti-affinity and spread constraints
+//! when it binds pods.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -24,19 +25,19 @@ use crate::entry::CachedObject;
 /// Maximum number of counters in the cache. A new counter replaces the least recently used one.
 const COUNTERS_LIMIT: usize = 512;
 
-/// Limits the memory in large clusters. Each counter has an entry of 16 bytes for each node; this is the maximum number
-/// of entries in all counters together.
+/// Maximum number of entries across all counters, which bounds memory use in large clusters. Each counter has one
+/// 16-byte entry per node.
 const NODE_COUNTS_LIMIT: usize = 16 << 20;
 
 /// Access to the cluster's state.
 pub struct ClusterView<'a> {
     /// The labels of a namespace.
     pub labels_of: &'a dyn Fn(&str) -> Labels,
-    /// The revision of the last change of a namespace's labels.
+    /// The revision of the last namespace label change.
     pub namespaces_at: i64,
-    /// Changes of pods since a revision.
+    /// Returns the pod changes since a revision.
     pub pods: &'a dyn Fn(i64) -> ChangesSince,
-    /// Changes of nodes since a revision.
+    /// Returns the node changes since a revision.
     pub nodes: &'a dyn Fn(i64) -> ChangesSince,
 }
 
@@ -55,12 +56,12 @@ impl PodChanges {
 #[derive(Debug)]
 pub struct CounterCache {
     topology: Topology,
-    /// By counted pods and topology key. Each counter comes with the time of its last use, on `use_clock`.
+    /// Keyed by counted pods and topology key. Each counter is stored with the `use_clock` value of its last use.
     counters: HashMap<(CountedPods, String), (Counter, u64)>,
     /// For each required anti-affinity term, counts the bound pods that have the term. The size limits do not apply
     /// here, because every new pod must be checked against all terms.
     anti_affinity: HashMap<Term, Counter>,
-    /// All changes of pods up to this revision are counted in `anti_affinity`.
+    /// All pod changes up to this revision are counted in `anti_affinity`.
     anti_affinity_revision: i64,
     /// A logical clock, which advances by one with each use of a counter.
     use_clock: u64,
@@ -73,7 +74,7 @@ impl Default for CounterCache {
     }
 }
 
-/// Reads the counts for some nodes. It updates each counter before it reads the counter.
+/// Reads the counts for a set of nodes, bringing each counter up to date first.
 pub struct CounterQuery<'a> {
     counter_cache: &'a mut CounterCache,
     cluster_view: ClusterView<'a>,
@@ -82,7 +83,7 @@ pub struct CounterQuery<'a> {
 }
 
 impl CounterCache {
-    /// Applies the latest changes of nodes and of anti-affinity terms, and returns a query for the counts of `nodes`.
+    /// Applies the latest changes to nodes and anti-affinity terms, and returns a query for the counts of `nodes`.
     pub fn query<'a>(&'a mut self, nodes: &[&str], cluster_view: ClusterView<'a>) -> CounterQuery<'a> {
         if self.topology.needs_rebuild() {
             *self = CounterCache::default();
@@ -178,12 +179,12 @@ impl CounterQuery<'_> {
         self.counter_cache.anti_affinity_revision = revision;
     }
 
-    /// Adds `delta` on the pod's node to the counter of each of the pod's anti-affinity terms.
+    /// For each of the pod's anti-affinity terms, adds `delta` to the term's count on the pod's node.
     fn count_anti_affinity(&mut self, pod: Option<(&str, &Pod)>, delta: i64) {
         let Some((node, pod)) = pod else { return };
         let CounterCache { topology, anti_affinity, .. } = &mut *self.counter_cache;
 
-        // Equal terms of a pod count once. Errors can be ignored, because a pod with an invalid term is never bound.
+        // A pod's duplicate terms count once. Errors can be ignored, because a pod with an invalid term is never bound.
         let terms: BTreeSet<Term> = Rules::anti_affinity_of(pod).unwrap_or_default().into_iter().collect();
         let node = topology.id(node);
         for term in terms {

@@ -1,3 +1,6 @@
+//! Tests the cached counters behind the affinity and topology spread checks. A counter holds the number of pods that
+//! match a selector (`Who`) in each topology domain, such as a zone.
+
 use minipod_proto::{
     Kind as ObjectKind,
     rules::Inclusion,
@@ -96,7 +99,7 @@ impl FakeCache {
         }
     }
 
-    /// The changes of the last step for a caller that knows the step before it, and all objects for any other caller.
+    /// Returns the last step's changes if the caller is exactly one step behind, and all objects otherwise.
     fn changes_since(&self, since: i64, now: i64) -> ChangesSince {
         if since == now - 1 {
             return ChangesSince::Changes(self.changes.clone(), now);
@@ -113,7 +116,7 @@ fn all_counts(query: &mut CounterQuery, counted: &CountedPods) -> (Vec<Option<i6
     ((0..NODES.len()).map(|node| counts.of(node)).collect(), counts.total(), counts.domains())
 }
 
-/// After random changes of pods, nodes and namespaces, the kept counters must give the same counts as new ones.
+/// After random changes to pods, nodes and namespaces, incrementally updated counters must agree with fresh ones.
 #[test]
 fn incremental_counters_match_a_full_recount() {
     let mut told = 0;

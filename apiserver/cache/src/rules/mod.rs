@@ -1,17 +1,17 @@
 //! Checks bindings against the inter-pod rules: required affinity, required anti-affinity, and topology spread
-//! constraints (*spreads*) with `DoNotSchedule`. A binding gives a pod its node, and a *batch* is the bindings of one
-//! transaction.
+//! constraints (*spreads*) with `DoNotSchedule`. A binding assigns a pod to a node, and a *batch* is the bindings of
+//! one transaction.
 //!
-//! Each rule limits the number of certain pods in a topology *domain*, which is the set of nodes with the same value of
-//! a label, for example a zone. This module does no I/O; `minipod_apiserver_binding` reads and writes the datastore.
+//! Each rule limits the number of matching pods in a topology *domain*, which is the set of nodes with the same value
+//! of a label, for example a zone. This module does no I/O; `minipod_apiserver_binding` reads and writes the datastore.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | [`registered_rules`] | keeps the selectors of all rules in the datastore, so that every server knows them |
-//! | [`topology`] | numbers the nodes and their domains |
+//! | [`topology`] | assigns integer ids to nodes and their domains |
 //! | [`counter`] | counts the pods that match a selector in each domain, as pods and nodes change |
 //! | [`counter_cache`] | keeps a server's counters from batch to batch |
-//! | [`batch_rules`] | checks the pods of one batch against all rules that concern them |
+//! | [`batch_rules`] | checks the pods of one batch against all rules that apply to them |
 
 pub mod batch_rules;
 pub mod counter;
@@ -31,7 +31,8 @@ use minipod_proto::{
 pub struct PodRules {
     /// The required rules, without preferences and `ScheduleAnyway`.
     pub rules: Rules,
-    /// The nodes that the pod accepts. Some spreads count only the pods on these nodes.
+    /// The pod's node selector, node affinity and tolerations. Some spreads count only the pods on nodes that these
+    /// allow.
     pub placement: Placement,
 }
 
@@ -39,7 +40,7 @@ impl PodRules {
     /// Reads a pod's required rules; `None` if it has none, like most pods.
     ///
     /// # Errors
-    /// When a rule is invalid. Validation refuses such a pod.
+    /// When a rule is invalid. Validation rejects such a pod.
     pub fn of(pod: &Pod) -> Result<Option<Arc<PodRules>>, RuleError> {
         let spec = pod.spec();
         if spec.affinity.is_none() && spec.topology_spread_constraints.is_empty() {
@@ -51,7 +52,7 @@ impl PodRules {
         Ok((!none).then(|| Arc::new(PodRules { rules, placement: Placement::of(spec) })))
     }
 
-    /// The selectors of the rules.
+    /// The rules' pod selectors (`Who`).
     pub fn selectors(&self) -> impl Iterator<Item = &Who> {
         let terms = self.rules.affinity.iter().chain(&self.rules.anti_affinity).map(|term| &term.who);
         terms.chain(self.rules.spread.iter().map(|spread| &spread.who))

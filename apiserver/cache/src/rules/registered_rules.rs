@@ -28,7 +28,7 @@ use prost::Message;
 pub const CONFLICT_KEYS: usize = 16;
 /// After this many new selectors, a server removes the selectors that no pod needs any more.
 const PRUNE_EVERY: usize = 64;
-/// Maximum number of selectors. This many take some tens of kilobytes. Above this limit, the server merges them: first
+/// Maximum number of selectors. This many use a few tens of kilobytes. Above this limit, the server merges them: first
 /// into selectors for all pods of a namespace, and if there are still too many, into one selector for all pods of the
 /// cluster.
 const LIMIT: usize = 512;
@@ -50,12 +50,12 @@ pub struct RuleSelector {
     /// Whether the pods may be in any namespace.
     #[prost(bool, tag = "2")]
     pub anywhere: bool,
-    /// A label selector as text; empty: all pods of these namespaces.
+    /// The label selector in string form; empty matches all pods in these namespaces.
     #[prost(string, tag = "3")]
     pub labels: String,
 }
 
-/// The value of the datastore's key `/minipod/rules/announced`.
+/// The value stored at `/minipod/rules/announced`.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Record {
     #[prost(message, repeated, tag = "1")]
@@ -63,7 +63,8 @@ struct Record {
 }
 
 impl RuleSelector {
-    /// Converts a rule's selector to the stored form; `None` if it has no label selector, and so matches no pod.
+    /// Converts a rule's pod selector (`Who`) to the stored form; `None` if it has no label selector, and so matches no
+    /// pod.
     pub fn of(who: &Who) -> Option<RuleSelector> {
         let labels = who.labels.as_ref()?.to_string();
         let anywhere = who.namespace_selector.is_some();
@@ -71,7 +72,7 @@ impl RuleSelector {
         Some(RuleSelector { namespaces, anywhere, labels })
     }
 
-    /// Whether this selector certainly matches all pods that `other` matches.
+    /// Whether this selector is guaranteed to match all pods that `other` matches.
     fn covers(&self, other: &RuleSelector) -> bool {
         let has_all_namespaces = || {
             !other.anywhere && other.namespaces.iter().all(|namespace| self.namespaces.binary_search(namespace).is_ok())
@@ -83,7 +84,7 @@ impl RuleSelector {
     /// every server and every build.
     pub fn conflict_key(&self) -> ConflictKeys {
         let hash = fnv1a(self.encode_to_vec());
-        // The last step of murmur3. Without it, texts that differ only at their end would map to only a few keys.
+        // The murmur3 finalizer. Without it, strings that differ only in their suffix would map to just a few keys.
         let mixed = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
         1 << ((mixed ^ (mixed >> 33)) % CONFLICT_KEYS as u64)
     }
@@ -117,7 +118,7 @@ impl RegisteredRules {
             }
         }
 
-        // An invalid selector, which no server writes, matches everything. That costs time and breaks no rule.
+        // An invalid selector, which no server writes, matches everything. That costs time but cannot violate a rule.
         let parsed = all
             .iter()
             .map(|rule_selector| {

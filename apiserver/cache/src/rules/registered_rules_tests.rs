@@ -1,3 +1,7 @@
+//! Tests the stored list of inter-pod rule selectors. Each pod selector (`Who`) hashes to a *conflict key*: a
+//! datastore key that the bindings of matching pods compare and write, so that concurrent bindings cannot violate the
+//! rule. One selector *covers* another if it matches at least the same pods.
+
 use super::*;
 
 fn one(namespaces: &[&str], labels: &str) -> RuleSelector {
@@ -107,9 +111,9 @@ fn conflict_keys_are_used_evenly_and_never_change() {
             .for_each(|conflict_key| used[conflict_key] += 1);
     }
     assert!(used.iter().all(|count| (50..200).contains(count)), "{used:?}");
-    // All servers must compute the same key, also those of older versions.
+    // All servers, including older versions, must compute the same key.
     assert_eq!(numbers(one(&["default"], "app=web").conflict_key()).collect::<Vec<_>>(), [CONFLICT_KEY_OF_WEB]);
 }
 
-/// The number of the conflict key when this test was written. It must never change.
+/// The conflict key number for `app=web` in the `default` namespace. It must never change.
 const CONFLICT_KEY_OF_WEB: usize = 7;

@@ -1,5 +1,6 @@
-//! Numbers the nodes and their topology domains. A *domain* is the set of nodes with the same value of a label, for
-//! example a zone. With the numbers, a counter of pods ([`super::counter`]) can use arrays instead of maps by name.
+//! Assigns sequential numbers to nodes and their topology domains, for the API server's affinity and spread checks. A
+//! *domain* is the set of nodes with the same value of a label, for example a zone. With the numbers, a pod counter
+//! ([`super::counter`]) can use arrays instead of maps keyed by name.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -22,13 +23,13 @@ const KEYS_LIMIT: usize = 1_024;
 /// All nodes, with their numbers and domains.
 #[derive(Debug)]
 pub struct Topology {
-    /// All changes of nodes up to this revision are applied.
+    /// All node changes up to this revision are applied.
     revision: i64,
     /// The number of each node, by name.
     ids: HashMap<String, usize>,
-    /// By the node's number. `None`: the node does not exist.
+    /// Indexed by node number. `None` if the node does not exist.
     nodes: Vec<Option<Arc<CachedObject>>>,
-    /// By the key of the label.
+    /// The domains of each label key.
     by_label: HashMap<String, LabelDomains>,
     changed: Vec<usize>,
 }
@@ -67,7 +68,7 @@ impl Default for Topology {
 }
 
 impl Topology {
-    /// Applies changes of nodes. `changes_since` returns the changes since a revision.
+    /// Applies node changes. `changes_since` returns the changes since a revision.
     pub fn follow(&mut self, changes_since: impl FnOnce(i64) -> ChangesSince) {
         match changes_since(self.revision) {
             ChangesSince::Changes(changes, revision) => {
@@ -130,7 +131,7 @@ impl Topology {
         self.entry(id).and_then(|entry| as_node(entry))
     }
 
-    /// The cache's entry of a node.
+    /// A node's watch cache entry.
     pub fn entry(&self, id: usize) -> Option<&Arc<CachedObject>> {
         self.nodes.get(id)?.as_ref()
     }
@@ -162,8 +163,8 @@ impl Topology {
         &self.changed
     }
 
-    /// Whether the topology should be built again, because too much of its data belongs to deleted nodes, old changes,
-    /// or labels that rules may no longer use.
+    /// Whether the topology should be rebuilt, because too much of its data belongs to deleted nodes, old changes, or
+    /// labels that rules may no longer use.
     pub fn needs_rebuild(&self) -> bool {
         let limit = REBUILD_AT.max(2 * self.nodes.iter().flatten().count());
         self.nodes.len() > limit || self.changed.len() > 2 * limit || self.by_label.len() > KEYS_LIMIT

@@ -15,19 +15,19 @@ use minipod_proto::{
     v1::{Node, Pod},
 };
 
-/// A host port that a pod has taken.
+/// A host port in use by a pod.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PortUse {
-    /// The number of the port.
+    /// The port number.
     #[prost(int32, tag = "1")]
     pub port: i32,
     /// TCP, UDP or SCTP.
     #[prost(string, tag = "2")]
     pub protocol: String,
-    /// An address of the node; empty: all addresses.
+    /// The host IP; empty means all addresses.
     #[prost(string, tag = "3")]
     pub host_ip: String,
-    /// The uid of the pod that has taken the port.
+    /// The uid of the pod that uses the port.
     #[prost(string, tag = "4")]
     pub pod_uid: String,
 }
@@ -41,17 +41,17 @@ impl PortUse {
     }
 }
 
-/// The ledger of a node, as stored under `/minipod/ledger/<node>`. CPU is in thousandths of a CPU, memory and storage
-/// are in bytes, and all other resources are in whole units.
+/// The ledger of a node, as stored under `/minipod/ledger/<node>`. CPU is in millicores, memory and storage are in
+/// bytes, and all other resources are in whole units.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Ledger {
     /// Amounts that pods may use, by resource.
     #[prost(btree_map = "string, int64", tag = "1")]
     pub allocatable: BTreeMap<String, i64>,
-    /// Amounts in use, by resource; `pods` is the number of pods. Zeros are left out.
+    /// Amounts in use, by resource; `pods` is the number of pods. Zeros are omitted.
     #[prost(btree_map = "string, int64", tag = "2")]
     pub used: BTreeMap<String, i64>,
-    /// Taken host ports.
+    /// Host ports in use.
     #[prost(message, repeated, tag = "3")]
     pub ports: Vec<PortUse>,
     /// The node's `spec.unschedulable`.
@@ -65,7 +65,7 @@ pub struct Ledger {
     pub not_ready: bool,
 }
 
-/// The resources that one pod takes from its node's ledger.
+/// The resources that one pod uses on its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Charge {
     /// The uid of the pod.
@@ -81,21 +81,21 @@ pub struct Charge {
     pub names_node: bool,
 }
 
-/// Why a node cannot take a pod.
+/// Why a node cannot accept a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeFitError {
-    /// The node is gone.
+    /// The node has been deleted.
     Gone,
-    /// The node takes no new pods. The text has the reason.
+    /// The node accepts no new pods, for the given reason.
     Unschedulable(&'static str),
-    /// The node has too few free resources, or a host port is taken. The text says exactly what is missing.
+    /// The node has insufficient resources, or a host port is in use. The message gives the details.
     NoFit(String),
 }
 
 /// The charge of a pod. It does not depend on the node.
 ///
 /// # Errors
-/// When its quantities cannot be summed (validation refuses such a pod).
+/// When its quantities cannot be summed (validation rejects such a pod).
 pub fn charge(pod: &Pod) -> Result<Charge, ResourceError> {
     let uid = pod.metadata.as_ref().map_or("", |meta| &meta.uid);
     let spec = pod.spec();
@@ -150,7 +150,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks whether the node can take a pod now.
+    /// Checks whether the node can currently accept a pod.
     ///
     /// # Errors
     /// The reason, if it cannot.
@@ -168,12 +168,13 @@ impl Ledger {
         self.check_capacity(None, charge).map_err(|(short, _)| NodeFitError::NoFit(short))
     }
 
-    /// Checks whether a pod may grow from `before` to `after`; `before` is `None` for a pod that comes to the node.
+    /// Checks whether a pod may grow from `before` to `after`; `before` is `None` for a pod that is new to the node.
     /// Only resources that grow are checked, because the node may be overcommitted: its allocatable amounts may have
     /// shrunk since the pods were bound.
     ///
     /// # Errors
-    /// All that is missing, and a flag that is true if the pod would be too large even if it were alone on the node.
+    /// A description of all shortfalls, and a flag that is true if the pod would be too large even if it were alone on
+    /// the node.
     pub fn check_capacity(&self, before: Option<&Charge>, after: &Charge) -> Result<(), (String, bool)> {
         let mut shortfalls = Vec::new();
         let mut never_fits = false;
@@ -192,12 +193,12 @@ impl Ledger {
         if shortfalls.is_empty() { Ok(()) } else { Err((shortfalls.join(", "), never_fits)) }
     }
 
-    /// The message for the first host port of a charge that another pod has.
+    /// The error message for the charge's first host port that another pod uses.
     pub fn taken_port(&self, charge: &Charge) -> Option<String> {
         charge.ports.iter().find_map(|port| self.collision(port))
     }
 
-    /// The message for a port that another pod has.
+    /// The error message if another pod uses this port.
     fn collision(&self, port: &PortUse) -> Option<String> {
         let is_taken = self.ports.iter().any(|taken| taken.pod_uid != port.pod_uid && taken.collides(port));
         is_taken.then(|| format!("host port {}/{} is taken", port.port, port.protocol))

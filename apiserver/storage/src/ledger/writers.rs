@@ -1,7 +1,7 @@
-//! Locks that order this API server's writes of each node's ledger, the record of the node's resources in use.
+//! Locks that serialize this API server's writes to each node's ledger, the record of the node's resources in use.
 //!
 //! Correctness does not depend on the locks: a transaction fails if the ledger has changed since it was read. The locks
-//! only keep the calls of one server from making each other's transactions fail.
+//! only avoid conflicts between this server's own transactions.
 
 use std::{
     collections::HashMap,
@@ -12,22 +12,22 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::Ledger;
 
-/// Above this number of locks, the server removes those that nobody holds, because their nodes may be gone. A removed
-/// lock is created again when it is needed.
+/// Above this number of locks, unheld ones are removed, because their nodes may have been deleted. They are recreated
+/// on demand.
 const LOCKS_LIMIT: usize = 100_000;
 
 /// One lock for each node, and the ledgers that this server wrote last.
 #[derive(Default)]
 pub struct WriteLocks {
     locks: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    /// The last written ledger of each node, with its revision. It stays here until the server's cache of the datastore
-    /// has caught up, so the next write need not read the datastore first.
+    /// The last written ledger of each node, with its revision. It stays here until the watch cache has caught up, so
+    /// the next write need not read the datastore first.
     recent: Mutex<HashMap<String, (Arc<Ledger>, i64)>>,
 }
 
 impl WriteLocks {
-    /// Locks the ledger of a node; waiting callers are served in their order. A caller that locks several ledgers must
-    /// do so in the order of the nodes' names, so that two callers cannot deadlock.
+    /// Locks a node's ledger. Waiters are served in FIFO order. To avoid deadlocks, a caller that locks several ledgers
+    /// must do so in node name order.
     pub async fn lock(&self, node: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
