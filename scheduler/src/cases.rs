@@ -1,9 +1,10 @@
 //! Compares the scheduler's decisions with known results. A *case* is a line of a `*.jsonl` file, with a small cluster,
 //! a pod, and the expected result. `scheduler/testdata/README.md` describes the format.
 //!
-//! The current cases come from the unit tests of Kubernetes' scheduler. There, each *plugin* decides on one concern,
-//! such as resources or taints. If a case names a plugin, the functions here remove everything from its nodes and pods
+//! The current cases come from the unit tests of Kubernetes' scheduler. There, each *plugin* handles one concern, such
+//! as resources or taints. If a case specifies a plugin, the functions here remove everything from its nodes and pods
 //! that this plugin does not read. In names and messages, "ours" is minipod's result, and "theirs" is the expected one.
+//! `Core` is the scheduler's node selection engine.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,7 +20,7 @@ use serde_json::Value;
 
 use crate::plan::{Budget, Core, Event, NodeInfo, PodId, PodInfo, Profile, Reason, Score};
 
-/// The reason why no cases can run.
+/// Why the cases could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum CasesError {
     /// The directory or a file cannot be read.
@@ -27,10 +28,10 @@ pub enum CasesError {
     Read {
         /// The directory or file.
         path: String,
-        /// The error of the file system.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The directory has no case.
+    /// The directory contains no cases.
     #[error("{path}: there is no *.jsonl file with a case in it")]
     Empty {
         /// The directory.
@@ -64,7 +65,7 @@ struct Case {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Args {
-    /// Name of the Kubernetes plugin that the case is about; empty if the case is about the whole decision.
+    /// The Kubernetes plugin that the case tests; empty if it tests the whole decision.
     plugin: String,
     budgets: Vec<BudgetArg>,
     selector: String,
@@ -81,10 +82,10 @@ struct BudgetArg {
     allowed: i64,
 }
 
-/// Runs all cases of a directory, file by file in the order of their names.
+/// Runs all cases of a directory, file by file in name order.
 ///
 /// # Errors
-/// When the directory cannot be read or has no case.
+/// When the directory cannot be read or contains no cases.
 pub fn run_directory(directory: &Path) -> Result<Vec<CaseResult>, CasesError> {
     let read = |path: &Path, source| CasesError::Read { path: path.display().to_string(), source };
     let entries = std::fs::read_dir(directory).map_err(|source| read(directory, source))?;
@@ -202,21 +203,21 @@ impl Case {
         pod
     }
 
-    /// Checks on which nodes the pod fits.
+    /// Checks which nodes the pod fits on.
     fn filter(&self) -> Result<(), String> {
         let expected: BTreeMap<String, bool> =
             serde_json::from_value(self.expect.clone()).map_err(|error| format!("expect: want node: bool, {error}"))?;
         let (core, pod) = match self.core() {
             Ok(known) => known,
-            // minipod places a pod with an invalid field nowhere. That agrees with the case if no node is expected to
+            // minipod never schedules a pod with an invalid field. That agrees with the case if no node is expected to
             // fit.
             Err(_) if expected.values().all(|fits| !fits) => return Ok(()),
             Err(error) => return Err(error),
         };
 
         for reason in core.explain(pod).nodes {
-            // Kubernetes' plugin for spread constraints does not check the pod's node affinity, but minipod does. So a
-            // node that the affinity excludes is not compared.
+            // Kubernetes' PodTopologySpread plugin does not check the pod's node affinity, but minipod does. So a node
+            // that the affinity excludes is not compared.
             let is_excluded =
                 self.args.plugin == "PodTopologySpread" && matches!(reason.reason, Some(Reason::Static(_)));
             if let Some(fits) = expected.get(&reason.node).filter(|_| !is_excluded)
@@ -234,7 +235,7 @@ impl Case {
         Ok(())
     }
 
-    /// Checks the order of the nodes by their scores.
+    /// Checks how the nodes rank by score.
     fn score(&self) -> Result<(), String> {
         let expected: BTreeMap<String, i64> = serde_json::from_value(self.expect.clone())
             .map_err(|error| format!("expect: want node: score, {error}"))?;

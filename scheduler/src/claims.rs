@@ -4,7 +4,8 @@
 //!
 //! The planner, which chooses nodes, knows nothing about PVCs. This module therefore hands it a modified pod: with a
 //! node affinity for the node that has the data, or with a scheduling gate until the PVC is available. The planner also
-//! gets the names of PVCs that have no node yet, because pod group members that share one must run on the same node.
+//! gets the names of PVCs that have no node yet, because members of a pod group (gang) that share one must run on the
+//! same node.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -20,14 +21,14 @@ use crate::volumes::{self, VolumeConstraints, Volumes};
 /// All PVCs, and the pods that use them.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The node with the data of each PVC, by the PVC's `namespace/name`.
+    /// Where each PVC's data is, by `namespace/name`.
     locations: BTreeMap<String, DataLocation>,
     /// For each PVC, the bound pods that use it and have not terminated. The outer key is the PVC's `namespace/name`,
     /// the inner key is the pod's uid, and the value is the pod's name.
     users: BTreeMap<String, BTreeMap<String, String>>,
     /// The PVCs of each pod in `users`, by the pod's uid. The last state of a deleted pod may lack its volumes.
     claims_of_users: HashMap<String, Vec<String>>,
-    /// The waiting pods with PVCs, by uid.
+    /// The pending pods with PVCs, by uid.
     pods: HashMap<String, Waiting>,
     pub(crate) volumes: Volumes,
 }
@@ -39,7 +40,7 @@ enum DataLocation {
     Undecided,
     /// The data is on this node.
     Node(String),
-    /// The data was on this node, but the node is gone or lacks the data.
+    /// The data was on this node, but the node has been deleted or lacks the data.
     Lost(String),
     /// The PVC is being deleted, so no new pod may use it.
     Deleting,
@@ -53,19 +54,19 @@ enum DataLocation {
 #[derive(Debug)]
 struct Waiting {
     pod: Arc<Pod>,
-    /// Why the pod cannot get one of its PVCs, as text for users; empty when it can get all.
+    /// A user-facing message that says why one of the pod's PVCs is unavailable; empty if all are available.
     claim_problem: String,
-    /// Text for users that names the nodes with the data of the pod's PVCs; empty if no node has any data yet.
+    /// A user-facing message that lists the nodes that hold the pod's volume data; empty if there are none yet.
     location: String,
     constraints: VolumeConstraints,
 }
 
-/// A pod in the form that the planner gets.
+/// A pod as it is passed to the planner.
 #[derive(Debug)]
 pub struct PlannerPod<'a> {
     /// The pod, with the node affinity and the scheduling gate that its PVCs require.
     pub pod: Cow<'a, Pod>,
-    /// Why the pod cannot get one of its PVCs, if that was not reported yet.
+    /// Why one of the pod's PVCs is unavailable, unless that has already been reported.
     pub claim_problem: Option<String>,
     /// Names of the pod's PVCs that have no data on any node yet.
     pub undecided: Vec<String>,
@@ -79,7 +80,7 @@ pub(crate) fn has_storage(pod: &Pod) -> bool {
 }
 
 impl Claims {
-    /// Applies a change of a PVC. If its data location has changed, returns the waiting pods that use the PVC.
+    /// Applies a PVC change. If its data location has changed, returns the waiting pods that use the PVC.
     pub fn apply(&mut self, delta: Delta<PersistentVolumeClaim>) -> Vec<Arc<Pod>> {
         self.volumes.apply_claim(&delta);
         let (claim, location) = match delta {
@@ -107,8 +108,8 @@ impl Claims {
         if is_same { Vec::new() } else { self.pods_waiting_for(&[key]) }
     }
 
-    /// Records whether a changed or deleted (`is_deleted`) pod uses its PVCs. If the pod has just taken or released a
-    /// `ReadWriteOncePod` PVC, returns the pods that wait for that PVC.
+    /// Records whether a changed or deleted (`is_deleted`) pod uses its PVCs. If the pod has just acquired or released
+    /// a `ReadWriteOncePod` PVC, returns the pods that wait for that PVC.
     pub fn record_user(&mut self, pod: &Pod, is_deleted: bool) -> Vec<Arc<Pod>> {
         let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_deleted;
         let keys = self.claims_of_users.remove(pod.uid()).unwrap_or_else(|| keys(pod));
@@ -143,7 +144,7 @@ impl Claims {
         self.volumes.has_changed && !self.pods.is_empty()
     }
 
-    /// The waiting pods whose volumes now allow other nodes, or make them wait for another reason.
+    /// The pending pods whose volume constraints have changed: the allowed nodes, or the reason for waiting.
     pub(crate) fn outdated(&mut self) -> Vec<Arc<Pod>> {
         self.volumes.has_changed = false;
         let outdated =
@@ -169,8 +170,8 @@ impl Claims {
         Some(claims::taken(name, user))
     }
 
-    /// Returns the pod with the node affinity or the scheduling gate that follows from its PVCs. If the pod has PVCs
-    /// and no node, also records it as waiting.
+    /// Returns the pod with the node affinity or the scheduling gate that its PVCs require. If the pod has PVCs and no
+    /// node, also records it as waiting.
     pub fn for_planner<'a>(&mut self, pod: &'a Arc<Pod>) -> PlannerPod<'a> {
         if !has_storage(pod) || pod.node_name().is_some() || pod.is_terminal() {
             self.forget(pod.uid());
@@ -258,15 +259,15 @@ impl Claims {
         }
     }
 
-    /// Says how PVCs keep a pod waiting; empty when they do not. The planner's own reasons name a gate or an affinity
-    /// that the user never wrote, so users need this text.
+    /// Explains how PVCs keep a pod pending; empty if they do not. Users need this message, because the planner's own
+    /// reasons refer to a gate or affinity that they never wrote.
     pub fn waiting_reason(&self, uid: &str) -> &str {
         let Some(waiting) = self.pods.get(uid) else { return "" };
         if waiting.claim_problem.is_empty() { &waiting.location } else { &waiting.claim_problem }
     }
 
-    /// For `minictl fit`, which tries pods before they exist: pins a pod to the node that has the data of its PVCs.
-    /// Ignores missing PVCs, because the user may create them together with the pod.
+    /// For `minictl fit`, a scheduling dry run for pods that do not exist yet: pins a pod to the node that has the data
+    /// of its PVCs. Ignores missing PVCs, because the user may create them together with the pod.
     pub fn pin_to_data(&self, pod: &mut Pod) {
         let constraints = self.volumes.constraints(pod, &keys(pod));
         refuse_nodes(pod, &constraints.refusals);
@@ -277,7 +278,7 @@ impl Claims {
         }
     }
 
-    /// Text that says which PVC a waiting pod cannot get, and why; `None` if there is no such PVC.
+    /// A message that says which of a pending pod's PVCs is unavailable, and why; `None` if all are available.
     pub fn missing_claim(&self, uid: &str) -> Option<&str> {
         self.pods
             .get(uid)
@@ -285,7 +286,7 @@ impl Claims {
             .filter(|claim_problem| !claim_problem.is_empty())
     }
 
-    /// Drops a pod that has a node now, or that is gone.
+    /// Stops tracking a pod that has been bound or deleted.
     pub fn forget(&mut self, uid: &str) {
         self.pods.remove(uid);
     }
@@ -302,7 +303,7 @@ fn refuse_nodes(pod: &mut Pod, refusals: &VolumeConflicts) {
     }
 }
 
-/// Restricts the pod to one node. The terms of a node affinity are alternatives, so every term must require the node.
+/// Restricts the pod to one node. Node affinity terms are ORed, so every term must require the node.
 fn require_node(pod: &mut Pod, node: &str) {
     pod.meta_mut().annotations.entry(DATA_NODES.to_owned()).or_default().extend([node, " "]);
     let on_node = NodeSelectorRequirement {

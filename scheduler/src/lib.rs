@@ -11,7 +11,7 @@
 //! | `claims` | keeps a pod on the node that has the data of its PersistentVolumeClaims |
 //! | `volumes`, `storage_watch` | filter nodes by PersistentVolumes and other storage objects |
 //! | `services` | reads Service selectors, for the default topology spread |
-//! | `queries` | serves `minictl why` and `minictl fit` |
+//! | `queries` | serves `minictl why` (why a pod is pending) and `minictl fit` (a scheduling dry run) |
 //! | `spans` | adds the scheduler's spans to pod traces |
 //! | `cases` | checks decisions against test cases from Kubernetes |
 //! | `sim` | a simulator that compares scheduling strategies; the daemon does not use it |

@@ -68,7 +68,7 @@ fn shard(text: &str) -> Result<(u32, u32), String> {
     if index < count { Ok((index, count)) } else { Err(wrong()) }
 }
 
-/// The definition of the command line.
+/// The command-line definition.
 #[must_use]
 pub fn command() -> clap::Command {
     <Flags as clap::CommandFactory>::command()
@@ -95,7 +95,8 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Returns the API server addresses and the scheduler's credentials, if any. Starts the certificate renewal task.
+/// Returns the API server addresses and the scheduler's credentials (`DaemonLogin`), if any. Starts the certificate
+/// renewal task.
 async fn load_credentials(flags: &Flags) -> Result<Options, String> {
     let named = flags.server.clone().map(Options::from);
     let Some(path) = &flags.kubeconfig else { return Ok(named.unwrap_or_default()) };

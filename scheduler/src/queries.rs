@@ -1,6 +1,7 @@
 //! Serves the user queries that API servers forward to the scheduler: why a pod is pending (`minictl why`), and where
 //! new pods would run (`minictl fit`). One task per API server keeps a gRPC stream open. The protocol calls a query a
-//! `SchedulerQuestion`.
+//! `SchedulerQuestion`. A response has a *verdict* for each node (why the pod does not fit there) and a *remedy* (a
+//! suggested fix).
 //!
 //! Only the scheduling loop may use the [`Planner`], which holds the cluster state. So the loop computes each response
 //! in time slices of a few milliseconds, and schedules pods in between.
@@ -27,11 +28,11 @@ use tonic::{Code, Streaming};
 use crate::claims::Claims;
 use crate::plan::{self, Diagnosis, DiagnosisProgress, DiagnosisTask, Planner, PodInfo, PodState, Reason};
 
-/// Maximum number of queries that wait for the main loop, from all API servers together.
+/// Maximum number of queries queued for the scheduling loop, across all API servers.
 const MAX_QUEUED_QUERIES: usize = 16;
 /// Number of node verdicts that one slice converts into API messages. That takes about a millisecond.
 const NODES_PER_SLICE: usize = 500;
-/// Maximum number of responses that wait to be sent, for each API server.
+/// Maximum number of unsent responses per API server.
 const MAX_QUEUED_RESPONSES: usize = 16;
 /// Initial back-off before a broken stream is reopened.
 const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(250);
@@ -46,7 +47,7 @@ pub struct QueryRequest {
     reply: oneshot::Sender<Message>,
 }
 
-/// Keeps a stream open to every API server of the client until shutdown. The returned receiver yields the queries.
+/// Keeps a stream open to each of the client's API servers until shutdown. The returned receiver yields the queries.
 pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receiver<QueryRequest> {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_QUERIES);
     for server in client.each() {
@@ -122,7 +123,7 @@ fn failure(code: Code, message: impl Into<String>) -> Message {
     Message::Failure(Failure { code: code.into(), message: message.into() })
 }
 
-/// A query that the scheduler works on.
+/// A query in progress.
 #[derive(Debug)]
 pub struct RunningQuery {
     work: Work,
@@ -137,7 +138,7 @@ pub struct RunningQuery {
 enum Work {
     /// The planner finds a *verdict* for each node: the reason why the pod does not fit there.
     CheckNodes(DiagnosisTask),
-    /// Converts the verdicts into messages of the API. `verdicts` has the messages that are converted so far.
+    /// Converts the verdicts into API messages. `verdicts` holds those converted so far.
     ConvertVerdicts { diagnosis: Box<Diagnosis>, verdicts: Vec<NodeVerdict> },
     /// Finds nodes for the pods of a `fit` query.
     PlaceCopies(Box<FitRequest>),
@@ -164,8 +165,8 @@ impl RunningQuery {
         RunningQuery { work, key, claims, reply }
     }
 
-    /// Does the next slice of the work, using the planner's current state. `name` is the scheduler's name. Returns
-    /// `None` once the response is sent, or if nobody waits for the response any more.
+    /// Runs the next time slice, using the planner's current state. `name` is the scheduler's name. Returns `None` once
+    /// the response is sent, or if the caller has stopped waiting.
     pub fn step(self, planner: &mut Planner, name: &str) -> Option<RunningQuery> {
         let RunningQuery { work, key, claims, reply } = self;
         if reply.is_closed() {
@@ -215,7 +216,7 @@ impl RunningQuery {
                 let mut response = explanation(name, &why, verdicts, tried);
 
                 // `Claims::for_planner` added a scheduling gate for the unavailable PVC. The user never wrote that
-                // gate, so the response leaves it out.
+                // gate, so the response omits it.
                 if why.gates.contains(&claims) {
                     response.gates.retain(|gate| *gate != claims);
                     response.summary.clone_from(&claims);
@@ -228,7 +229,7 @@ impl RunningQuery {
             Work::PlaceCopies(request) => fit(planner, name, &request),
         };
 
-        // If the receiver is gone, nobody needs the response.
+        // A send error only means that the caller has stopped waiting.
         let _ = reply.send(message);
         None
     }

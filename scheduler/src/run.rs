@@ -42,8 +42,8 @@ use crate::storage_watch::StorageWatch;
 const MAX_IN_FLIGHT: usize = 3;
 /// Maximum number of events that the loop handles before it plans again, so that one cycle takes milliseconds.
 const MAX_EVENTS: usize = 4096;
-/// Maximum number of users' queries (`minictl why` and `fit`) in progress. Between two cycles, the loop works on one of
-/// them for a few milliseconds.
+/// Maximum number of user queries (`minictl why` diagnoses and `minictl fit` dry runs) in progress. Between two cycles,
+/// the loop works on one of them for a few milliseconds.
 const MAX_RUNNING_QUERIES: usize = 8;
 /// The scheduler counts and logs a cycle that takes longer than this, because everything else waits for it.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
@@ -51,14 +51,14 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 const MAX_IDLE: Duration = Duration::from_secs(5);
 /// `/healthz` fails when no cycle has run for this long.
 const STUCK_MS: i64 = 30_000;
-/// The scheduler repeats a failed report after this time.
+/// The delay before a failed report is retried.
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for the initial list of Services. The scheduler must be able to start without it: an old API server
 /// has no Services, and the scheduler may lack permission to list them.
 const SERVICES_WAIT: Duration = Duration::from_secs(1);
 /// The same for storage objects, such as PersistentVolumes. The API server rejects a binding that ignores them.
 const STORAGE_WAIT: Duration = Duration::from_secs(1);
-/// After a check of the volumes of all waiting pods, the loop does other work for this many times as long.
+/// After checking the volumes of all pending pods, the next check is delayed by this multiple of the time it took.
 const VOLUME_CHECK_DELAY_FACTOR: u32 = 10;
 /// At shutdown, the scheduler waits this long for requests that are in flight.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -171,7 +171,7 @@ struct SchedulingLoop {
     failed_reports: JoinSet<Vec<Report>>,
     metrics: Metrics,
     loop_health: Arc<LoopHealth>,
-    /// Pods whose spec the scheduler cannot read, by uid, with the message that it has reported.
+    /// Pods whose spec cannot be parsed, by uid, with the reported message.
     invalid_pods: HashMap<String, String>,
     /// Reports to send with the next cycle, on invalid pods and on pods that lack a PVC.
     next_reports: Vec<Report>,
@@ -255,7 +255,7 @@ pub async fn run(
             }
             () = tokio::time::sleep_until(next_volume_check.into()), if scheduler.claims.may_be_outdated() => {}
             Some(_) = budgets.next() => {
-                // The planner takes the whole list of budgets, whichever of them has changed.
+                // The planner needs the full list of PodDisruptionBudgets, whichever one changed.
                 while budgets.try_next().is_some() {}
                 scheduler.handle_budgets(&known_budgets.list());
             }
@@ -341,7 +341,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Handles the events of a first list, until the list is complete.
+    /// Handles events until the initial list is complete.
     async fn initial_list<K>(&mut self, deltas: &mut Deltas<K>, handle: fn(&mut SchedulingLoop, Delta<K>)) {
         while let Some(delta) = deltas.next().await {
             let synced = matches!(delta, Delta::Synced { .. });
@@ -391,7 +391,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Updates the waiting pods after changes of the storage. Returns the earliest time for the next check.
+    /// Re-evaluates the pending pods after storage objects have changed. Returns the earliest time for the next check.
     fn check_volumes(&mut self) -> Instant {
         let started = Instant::now();
         for pod in self.claims.outdated() {
@@ -415,7 +415,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Passes the state of a pod to the planner, or reports why the scheduler cannot read the pod.
+    /// Passes a pod's state to the planner, or reports why it could not be parsed.
     fn pass_to_planner(&mut self, pod: &Pod, info: Result<PodInfo, RequirementsError>) {
         match info {
             Ok(info) => {
@@ -427,7 +427,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Reports, once, a pod that validation should have refused. The scheduler does not place such a pod.
+    /// Reports, once, a pod that validation should have rejected. The scheduler does not place such a pod.
     fn report_invalid(&mut self, pod: &Pod, error: &RequirementsError) {
         let message = error.to_string();
         let known = self.invalid_pods.insert(pod.uid().to_owned(), message.clone());
@@ -440,7 +440,7 @@ impl SchedulingLoop {
         self.report_later(pod, "SchedulerError", message);
     }
 
-    /// Adds a report for the next cycle, if the pod belongs to this scheduler and waits.
+    /// Adds a report for the next cycle, if the pod belongs to this scheduler and is pending.
     fn report_later(&mut self, pod: &Pod, reason: &str, message: String) {
         if pod.node_name().is_none() && pod.spec().scheduler_name == self.name {
             self.next_reports.push(Report {
@@ -535,7 +535,7 @@ impl SchedulingLoop {
         self.loop_health.record_cycle();
     }
 
-    /// Counts and logs a cycle that took too long, from the loop's waking up to its next wait.
+    /// Counts and logs a cycle that took too long, measured from wake-up to the loop's next wait.
     fn record_stall(&self, woke_at: Instant) {
         let busy = woke_at.elapsed();
         if busy > STALL_THRESHOLD {
@@ -544,7 +544,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Time until the next cycle if no event comes.
+    /// Time until the next cycle if no event arrives.
     fn time_to_next_cycle(&self) -> Duration {
         if self.requests.len() >= MAX_IN_FLIGHT {
             return MAX_IDLE;

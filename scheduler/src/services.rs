@@ -9,14 +9,14 @@ use minipod_proto::{Kind, Resource};
 use crate::plan::{Event, ServiceSelector};
 use crate::storage_watch::Watched;
 
-/// A Service in the form that a reflector wants.
+/// A Service, wrapped for use with a reflector. Its `document` is the JSON-encoded object.
 pub(crate) type Service = Watched<{ Kind::Service as usize }>;
 
-/// The planner's event for a change of a Service.
+/// Converts a Service change into an event for the scheduling queue.
 pub(crate) fn event(delta: Delta<Service>) -> Option<Event> {
     match delta {
         Delta::Added(service) | Delta::Modified { new: service, .. } => {
-            // A selector that cannot be read selects no pod.
+            // A malformed selector selects no pods.
             let parsed = ParsedContent::<minipod_api_types::Service>::of_document(&service.document);
             let is_readable = !parsed.type_errors.iter().any(|fault| fault.is_within("spec.selector"));
             let labels = if is_readable { parsed.value.spec.selector } else { BTreeMap::new() };

@@ -1,5 +1,5 @@
-//! The scheduler's spans in the traces of pods. A pod's span begins when the scheduler first sees the pod, and ends
-//! when the scheduler's watch shows that the pod is bound or gone.
+//! The scheduler's spans in each pod's distributed trace. A pod's span begins when the scheduler first sees the pod,
+//! and ends when the scheduler's watch shows that the pod is bound or deleted.
 
 use std::collections::HashMap;
 
@@ -8,12 +8,12 @@ use minipod_component_base::trace::{self, PodName, Span};
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 
-/// The spans of the pods that wait for a node, by uid. Empty if the scheduler sends no traces.
+/// The spans of pending pods, by uid. Empty if tracing is disabled.
 #[derive(Debug, Default)]
 pub(crate) struct Spans(HashMap<String, Span>);
 
 impl Spans {
-    /// Begins or ends a pod's span. `scheduler` is the name of this scheduler.
+    /// Starts or ends a pod's span in response to a watch event. `scheduler` is this scheduler's name.
     pub fn follow(&mut self, delta: &Delta<Pod>, scheduler: &str) {
         if !trace::is_on() {
             return;
@@ -25,7 +25,7 @@ impl Spans {
         }
     }
 
-    /// Adds an event to the spans of pods. Each item has a pod's uid and the event's message.
+    /// Adds an event to pods' spans. Each item is a pod uid and the event's message.
     pub fn add_events<'a>(&self, name: &'static str, pods: impl Iterator<Item = (&'a str, &'a str)>) {
         if self.0.is_empty() {
             return;

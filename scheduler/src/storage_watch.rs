@@ -1,5 +1,5 @@
 //! Watches the storage objects that volume scheduling needs, such as PersistentVolumes and StorageClasses, for the
-//! scheduler's [`Inventory`].
+//! scheduler's in-memory [`Inventory`] of them.
 
 use minipod_client::cache::{Delta, Deltas, Reflector};
 use minipod_client::{Client, Query};
@@ -7,14 +7,15 @@ use minipod_proto::v1::{Document, Object, ObjectMeta};
 use minipod_proto::{Kind, Resource};
 use minipod_volume_binding::Inventory;
 
-/// A JSON-encoded object of the kind whose discriminant is `INDEX`. A reflector derives the kind from the type.
+/// A JSON-encoded object (`Document`) of the kind whose discriminant is `INDEX`. A reflector derives the kind from the
+/// type.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Watched<const INDEX: usize> {
     #[prost(message, required, tag = "1")]
     pub document: Document,
 }
 
-/// A change of one object.
+/// A change to one object.
 pub(crate) struct Change {
     pub kind: Kind,
     pub key: String,
@@ -48,7 +49,7 @@ impl StorageWatch {
         }
     }
 
-    /// Handles changes until the first lists are complete.
+    /// Handles changes until the initial lists are complete.
     pub(crate) async fn first_lists(&mut self, mut handle: impl FnMut(Change)) {
         for _ in Inventory::KINDS {
             while let Some(change) = self.next().await {

@@ -13,7 +13,8 @@ use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
 use crate::plan::requirements::{GROUP, NodeInfo, Requirements, VolumeConflicts};
 use crate::storage_watch::Change;
 
-/// The storage of the cluster, and its use on each node.
+/// The cluster's storage objects (`inventory`), each node's volume-related properties (`hosts`), and volume usage per
+/// node.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
     inventory: Inventory,
@@ -21,13 +22,15 @@ pub(crate) struct Volumes {
     nodes: HashMap<String, Arc<Node>>,
     /// All PVCs, by `namespace/name`.
     claims: HashMap<String, Arc<PersistentVolumeClaim>>,
-    /// The node and the PVCs of each pod that is bound or has a reservation, by the pod's uid.
+    /// The node and PVCs of each pod that is bound, or has resources reserved while its volumes are provisioned, by
+    /// uid.
     uses: HashMap<String, (String, Vec<String>)>,
     /// Whether previously computed `VolumeConstraints` may be stale.
     pub(crate) has_changed: bool,
 }
 
-/// The scheduling constraints that result from a pending pod's volumes.
+/// The scheduling constraints that result from a pending pod's volumes. `refusals` lists the excluded nodes, each with
+/// the reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct VolumeConstraints {
     /// Why the pod cannot be scheduled on any node yet.
@@ -37,7 +40,8 @@ pub(crate) struct VolumeConstraints {
     pub refusals: VolumeConflicts,
 }
 
-/// A member of a pod group gets no reservation. It would count as placed, and the others would be bound without it.
+/// A member of a pod group (gang) gets no reservation. It would count as placed, and the others would be bound without
+/// it.
 pub(crate) fn may_reserve(pod: &Pod) -> bool {
     !pod.is_terminating() && !pod.meta().annotations.contains_key(GROUP)
 }
@@ -97,7 +101,7 @@ impl Volumes {
         self.claims.get(key).is_some_and(|claim| claim.is_for_one_pod())
     }
 
-    /// Records on which node a pod uses these PVCs, if on any.
+    /// Records the node, if any, on which a pod uses these PVCs.
     pub(crate) fn set_use(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
         let before = match node.filter(|_| !keys.is_empty()) {
             Some(node) => self.uses.insert(uid.to_owned(), (node.to_owned(), keys.to_vec())),
@@ -106,11 +110,11 @@ impl Volumes {
         self.has_changed |= before.as_ref() != self.uses.get(uid);
     }
 
-    /// `keys` are the pod's PVCs. Those that do not exist are left out.
+    /// Computes a pod's volume constraints. `keys` are its PVCs; those that do not exist are ignored.
     pub(crate) fn constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
         let mut constraints = self.storage_constraints(pod, keys);
         if needs_population(pod) {
-            // An older agent would start the pod with empty volumes, which then can never be filled.
+            // An older node agent would start the pod with empty volumes, which could then never be populated.
             let why = "its agent is too old to fill the pod's volumes, and needs an upgrade";
             let old_nodes = self.nodes.iter().filter(|(_, node)| !populates_volumes(node));
             constraints.refusals.extend(old_nodes.map(|(name, _)| (name.clone(), why.to_owned())));

@@ -1,8 +1,6 @@
-//! Compares the scheduler's core with the slow reference (`reference/mod.rs`) on random clusters with all features.
-//! Both get the same events, and all their decisions must be equal.
-//!
-//! The *core* is the fast part of the scheduler that chooses a node for a pod. The *reference* is a simple, independent
-//! implementation of the same rules.
+//! A differential fuzz test. It compares the *core*, the scheduler's optimized node selection engine, with the
+//! *reference*, a slow, independent implementation of the same rules (`World` in `reference/mod.rs`). Both receive the
+//! same events from random clusters that use all features, and all their decisions must match.
 
 use crate::reference;
 use crate::reference::{Labels, World};
@@ -15,7 +13,7 @@ use minipod_proto::v1::{
 };
 use minipod_scheduler::plan::{Budget, Core, Event, NodeInfo, PodInfo, Profile};
 
-/// The generator SplitMix64. Every run of the test gets the same numbers.
+/// A SplitMix64 generator. Every test run gets the same sequence.
 pub struct TestRng(u64);
 
 impl TestRng {
@@ -232,7 +230,7 @@ fn pod(rng: &mut TestRng, number: u64) -> Pod {
         meta.labels.insert("version".into(), rng.pick(&["1", "2"]).into());
     }
 
-    // Start times differ, so that there is only one right order of victims.
+    // Start times differ, so that the order of preemption victims is unambiguous.
     pod.status_mut().start_time = Some(Time::from_unix(rng.next() as i64 >> 24, 0));
     let spec = pod.spec_mut();
     spec.priority = Some(rng.below(4) as i32);
@@ -349,8 +347,8 @@ impl Pair {
         self.core.apply(Event::Pod(PodInfo::new(&seen).unwrap()));
     }
 
-    /// Compares the decisions on a new pod. If it fits, it is charged to its node from then on, with or without an
-    /// event that confirms the binding.
+    /// Compares the decisions for a new pod. If it fits, its requests count against its node from then on, with or
+    /// without an event that confirms the binding.
     fn decide(&mut self, rng: &mut TestRng, pod: Pod) {
         let id = self.core.upsert_pod(PodInfo::new(&pod).unwrap()).unwrap();
         let chosen = self.core.decide(id);
@@ -420,10 +418,10 @@ impl Pair {
         });
         self.core.set_budgets(fast.collect());
 
-        // Compares twice, with a change in between: the core must not use outdated results of the first time.
+        // Compare twice, with a change in between: the core must not reuse stale results.
         for _ in 0..2 {
             // Among equal nodes, the core chooses the one with the lowest id, and the reference the first one. So the
-            // reference gets the nodes in the order of their ids.
+            // reference gets the nodes in id order.
             let mut world = self.world.clone();
             world.nodes.sort_by_key(|node| self.core.node_id(node.name()));
             let truth = world.preempt(pod, &budgets);
@@ -441,7 +439,7 @@ impl Pair {
         }
     }
 
-    /// Tries a waiting pod again. The core remembers that the pod fitted nowhere, and must notice if it fits now.
+    /// Retries a pending pod. The core caches that it was unschedulable, and must notice if it fits now.
     fn retry(&mut self, rng: &mut TestRng) {
         let waiting: Vec<usize> = (0..self.world.pods.len()).filter(|at| self.world.pods[*at].1.is_none()).collect();
         if let Some(at) = waiting.get(rng.below(8) as usize) {
@@ -519,7 +517,7 @@ fn the_fast_core_decides_as_the_reference_does() {
         preemptions += pair.preemptions;
     }
 
-    // If nearly all pods were refused, or nearly all placed, the test would compare little.
+    // If nearly all pods were rejected, or nearly all placed, the test would prove little.
     assert!(placed * 5 > cases && placed * 5 < cases * 4, "{placed} of {cases} placed");
     assert!(preemptions > 1_000, "{preemptions} preemptions");
 }

@@ -1,6 +1,6 @@
 //! The scheduler's integration tests. They share one test binary, because linking is slow.
 
-// Helpers.
+// Support code.
 mod reference;
 
 // Tests.

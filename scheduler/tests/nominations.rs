@@ -1,7 +1,8 @@
 //! Tests that the resources freed by preemption go to the right pod.
 //!
 //! The planner (the scheduling queue) evicts lower-priority *victims* for a pending pod, and records the node in its
-//! `status.nominatedNodeName`. A *gang*, whose pods must be bound together, may preempt on several nodes.
+//! `status.nominatedNodeName`. A *gang*, whose pods must be bound together, may preempt on several nodes. The *gateway*
+//! is a node's built-in ingress proxy, which occupies host ports.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerPort, Node, Pod, ResourceRequirements, Time};
@@ -70,8 +71,8 @@ fn see(planner: &mut Planner, pod: &Pod) {
     planner.observe(Event::Pod(PodInfo::new(pod).unwrap()));
 }
 
-/// Calls `plan`, and formats its bindings as `pod->node` and its preemptions as `end VICTIMS for NAME: pod@node`.
-/// Leaves out the reports of why pods wait.
+/// Calls `plan`, and formats its bindings as `pod->node` and its preemptions as `end VICTIMS for NAME: pod@node`. `end`
+/// means evict. Omits the reports of why pods are pending.
 fn steps(planner: &mut Planner, now_ms: i64) -> Vec<String> {
     let shown = planner.plan(now_ms, 100).into_iter().filter_map(|step| match step {
         Step::Bind(all) => {
@@ -134,7 +135,7 @@ fn a_higher_priority_pod_takes_over_a_nominated_node() {
     all.observe(Event::PodGone("uid-low".into()));
     assert_eq!(steps(&mut all, 20), ["high->a"]);
 
-    // The planner asks the API server once to remove the outdated nomination.
+    // The planner requests the removal of the stale nomination only once.
     let outdated = |all: &mut Planner, now_ms| {
         let reports = all.plan(now_ms, 100).into_iter().filter_map(|step| match step {
             Step::Report(reports) => Some(reports),
@@ -162,7 +163,7 @@ fn a_restarted_scheduler_evicts_no_more_pods_while_victims_terminate() {
     all.observe(Event::PodGone("uid-low-a".into()));
     assert_eq!(steps(&mut all, 1), ["high->a"], "the room was its own");
 
-    // If the victims are gone and another pod has taken the capacity, the planner preempts again.
+    // If the victims have terminated and another pod has taken the capacity, the planner preempts again.
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &nominated(pod("high", "2", 9), "a"));
     see(&mut all, &on(pod("other", "2", 9), "a"));

@@ -144,7 +144,7 @@ fn an_inter_pod_conflict_is_reported_and_the_pod_rescheduled() {
     planner.observe(bound(&pod("other", "4", "1Gi"), "a"));
     assert_eq!(describe(planner.plan(11, 100)), ["one->b"]);
 
-    // The planner does not report the same refusal again, and reports none on a pod that is bound.
+    // The planner does not report the same rejection twice, or any rejection for a bound pod.
     planner.resolve("uid-one", BindOutcome::Refused, 12);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
     assert_eq!(describe(planner.plan(13, 100)), [""; 0]);
@@ -181,12 +181,12 @@ fn an_unconfirmed_binding_is_proposed_again() {
     planner.resolve("uid-one", BindOutcome::Unknown, 10);
     assert_eq!(describe(planner.plan(100, 100)), [""; 0]);
 
-    // After five seconds the planner gives up the proposed binding. It proposes the binding again after a short
+    // After five seconds the planner abandons the proposed binding. It proposes the binding again after a short
     // back-off.
     assert_eq!(describe(planner.plan(5010, 100)), [""; 0]);
     assert_eq!(describe(planner.plan(5020, 100)), ["one->a"]);
 
-    // After a successful binding, the planner waits thirty seconds for the event of the watch.
+    // After a successful binding, the planner waits thirty seconds for the watch event.
     planner.resolve("uid-one", BindOutcome::Bound, 5021);
     assert_eq!(describe(planner.plan(35_019, 100)), [""; 0]);
     assert_eq!(describe(planner.plan(35_020, 100)), [""; 0]);
@@ -365,7 +365,7 @@ fn a_pod_gated_after_its_proposal_blocks_no_other_pod() {
         planner.observe(bound(&with_priority("low", "1", 1), "a"));
         assert_eq!(describe(planner.plan(11, 100)), [""; 0], "nobody is ended for it");
 
-        // Another pod with the same needs does not wait for the gated one.
+        // Another pod with the same requirements does not wait for the gated one.
         planner.observe(pod_event(&twin));
         assert_eq!(bindings(planner.plan(12, 100)), [""; 0]);
 
@@ -500,7 +500,7 @@ fn member(group: &str, name: &str, cpu: &str, min: u32) -> Pod {
     pod
 }
 
-/// The API server binds all pods of a PVC to one node. The first of these pods decides which node.
+/// The API server binds all pods that share a node-local PVC to one node, which the first of them determines.
 #[test]
 fn members_that_share_a_claim_go_to_one_node() {
     for (claims, expected) in
@@ -518,8 +518,8 @@ fn members_that_share_a_claim_go_to_one_node() {
     }
 }
 
-/// The first member of a gang decides the node of a shared claim. So the planner must give it a node with capacity for
-/// all members, even if another node is better for this member alone.
+/// The first member of a gang determines the node of a shared node-local PVC. So the planner must give it a node with
+/// capacity for all members, even if another node is better for this member alone.
 #[test]
 fn a_pvc_shared_by_a_gang_is_placed_where_all_members_fit() {
     let mut planner = planner();
@@ -563,7 +563,7 @@ fn gang_scheduling_is_all_or_nothing() {
     planner.observe(node("b", "4", "40Gi"));
     assert_eq!(describe(planner.plan(20_000, 100)), ["together g1->b g2->b g3->b"]);
 
-    // The API server refuses the whole gang, and the planner tries the whole gang again.
+    // The API server rejects the gang, and the planner retries it as a whole.
     for uid in ["uid-g1", "uid-g2", "uid-g3"] {
         planner.resolve(uid, BindOutcome::Refused, 20_001);
     }
@@ -573,7 +573,7 @@ fn gang_scheduling_is_all_or_nothing() {
         planner.observe(bound(&member("g", name, "1", 3), "b"));
     }
 
-    // A member that comes later is bound alone.
+    // A member that arrives later is bound on its own.
     planner.observe(pod_event(&member("g", "g4", "1", 3)));
     assert_eq!(describe(planner.plan(30_000, 100)), ["g4->b"]);
 }
@@ -591,7 +591,7 @@ fn a_late_member_waits_until_its_gang_is_bound() {
     see(&mut planner, &["g3"]);
     assert_eq!(describe(planner.plan(10, 100)), [""; 0]);
 
-    // The API server refuses the first two members. Had the planner bound g3 meanwhile, g3 would run without its gang.
+    // The API server rejects the first two members. Had the planner bound g3 meanwhile, g3 would run without its gang.
     planner.resolve("uid-g1", BindOutcome::Refused, 11);
     planner.resolve("uid-g2", BindOutcome::Refused, 11);
     assert_eq!(describe(planner.plan(200, 100)), ["together g1->a g2->a g3->a"]);
@@ -714,7 +714,7 @@ fn starve(with_reservation: bool) -> Option<i64> {
 fn a_stream_of_small_pods_does_not_starve_a_large_gang() {
     assert_eq!(starve(false), None, "the stream is dense enough to starve it without a hold");
     // It takes thirty seconds until nodes are reserved, and fifteen until the last small pod on them has terminated.
-    // The rest is for rounding.
+    // The remainder allows for rounding.
     let waited = starve(true);
     assert!(waited.is_some_and(|seconds| seconds <= 50), "{waited:?}");
 }

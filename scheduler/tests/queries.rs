@@ -2,8 +2,9 @@
 //! (`minictl fit`).
 //!
 //! For each node, the diagnosis of a pending pod gives the reason why it does not fit, a suggested fix (*remedy*), and
-//! the *victims* whose eviction would make room. The planner (the scheduling queue) computes it in time slices, and
-//! schedules other pods in between.
+//! the *victims* whose eviction would free enough capacity. The planner (the scheduling queue) computes it in time
+//! slices, and schedules other pods in between. Its *core* is the in-memory model of the cluster, and a *class* is the
+//! pods with identical requirements.
 
 use std::collections::BTreeMap;
 
@@ -30,8 +31,7 @@ fn node(name: &str, cpu: &str, labels: &[(&str, &str)], change: impl FnOnce(&mut
     Event::Node(NodeInfo::new(&node).unwrap())
 }
 
-/// A pod with this name and CPU request. `spec` has further fields of its spec, as YAML in flow style without the
-/// braces.
+/// A pod with this name and CPU request. `spec` holds additional spec fields, as flow-style YAML without the braces.
 fn pod(name: &str, cpu: &str, spec: &str) -> Pod {
     let more = if spec.is_empty() { String::new() } else { format!(", {spec}") };
     let text = format!(
@@ -321,7 +321,7 @@ fn scheduling_is_interleaved_with_query_processing() {
         let PodState::Waits(Diagnosis { why, remedies, tried, .. }) = response else { panic!("{response:?}") };
         assert_eq!((why.nodes.len(), remedies.len()), (5_000, 5_000));
         // The search for victims examines at most 20,000 pods. These are on 1,000 nodes, or on fewer if new pods have
-        // come.
+        // arrived.
         assert!((900..=1_000).contains(&tried), "{tried}");
         assert!(why.nodes.is_sorted_by(|left, right| left.node < right.node));
         assert!(why.nodes.iter().all(|node| node.reason.is_some()));

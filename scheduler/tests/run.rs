@@ -1,5 +1,5 @@
-//! Tests of the scheduler's main loop against a fake API server. The fake binds the pods that fit, refuses some
-//! bindings without a reason, and records every change.
+//! Tests of the scheduler's main loop against a fake API server. The fake binds the pods that fit, rejects some
+//! bindings spuriously, and records every change.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -43,11 +43,11 @@ struct State {
     refused: u64,
     /// The size of each gang that was bound. A gang is a batch of bindings that succeed or fail together.
     gangs: Vec<usize>,
-    /// For each pod, how many of its next bindings are refused because of an inter-pod rule.
+    /// For each pod, how many of its next bindings are rejected because of an inter-pod rule.
     rule_refusals: BTreeMap<String, usize>,
-    /// Number of further `ReportUnschedulable` calls that the server will fail.
+    /// The number of upcoming `ReportUnschedulable` calls that will fail.
     failing_reports: usize,
-    /// Whether the server denies the list of Services.
+    /// Whether the server denies requests to list Services.
     denies_services: bool,
 }
 
@@ -96,7 +96,7 @@ impl State {
             return Code::RuleBroken;
         }
 
-        // Every seventh binding is refused without a reason, as with a busy datastore.
+        // Every seventh binding is rejected spuriously, as happens with a busy datastore.
         if self.attempts.is_multiple_of(7) {
             return Code::Conflict;
         }
@@ -254,7 +254,7 @@ impl Scheduling for Server {
 
         let failed = codes.iter().any(|code| *code != Code::Bound);
         if all && failed {
-            // Undoes all bindings of the batch, in the log too.
+            // Roll back the batch's bindings, including their watch events.
             let keep = state.log.len() - done.len();
             done.iter().for_each(|item| state.unbind(item));
             state.log.truncate(keep);
@@ -278,7 +278,7 @@ impl Scheduling for Server {
         for victim in request.into_inner().victims {
             let request =
                 DeleteRequest { namespace: victim.namespace, name: victim.pod, uid: victim.uid, ..Default::default() };
-            // The victim may be gone already.
+            // The victim may already have been deleted.
             let _ = self.delete(Request::new(request)).await;
         }
         Ok(Response::new(PreemptResponse::default()))

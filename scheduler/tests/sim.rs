@@ -1,12 +1,13 @@
-//! Tests of the simulator that compares scheduling strategies: each strategy with small workloads made by hand, the
-//! accounting of capacity, and the effect of the seed.
+//! Tests of the simulator that compares scheduling strategies: each strategy with small hand-written workloads,
+//! capacity accounting, and the effect of the seed.
 //!
-//! A *job* consists of *units*, and is a *gang* if they must start together. The `hoard` strategies offer free nodes to
-//! jobs, which hold them until they have enough. The `atomic` strategies place a whole gang in one step.
+//! A *job* consists of *units* (pods) made of *parts* (containers), and is a *gang* if they must start together. A
+//! *service* is a long-running job. The `hoard` strategies offer free nodes to jobs, which hold them until they have
+//! enough. The `atomic` strategies place a whole gang in one step.
 //!
 //! In the optimistic (`opt`) strategies, several schedulers decide on their own copies of the cluster and then commit.
-//! A commit conflicts if the node has no room (`fit`) or has changed at all (`seq`). The scheduler then loses its whole
-//! decision (`all`) or only the conflicting units (`inc`).
+//! A commit conflicts if the node lacks capacity (`fit`) or has changed at all (`seq`). The scheduler then loses its
+//! whole decision (`all`) or only the conflicting units (`inc`).
 
 use minipod_scheduler::sim::engine::{self, DecisionTime, Span, Strategy};
 use minipod_scheduler::sim::job::{Amounts, Job, SECOND_US, Workload};
@@ -20,7 +21,7 @@ fn cpus(count: i64) -> Amounts {
     Amounts([count * 1000, count * 100, 0])
 }
 
-/// A job that arrives at the second `at_s` and runs for `run_s` seconds. It has `count` units of one CPU, of which
+/// A job that arrives at second `at_s` and runs for `run_s` seconds. It has `count` units of one CPU, of which
 /// `min_count` must start together.
 fn job(at_s: u64, run_s: u64, count: u32, min_count: u32) -> Job {
     let submit_us = at_s * SECOND_US;
@@ -91,15 +92,14 @@ fn an_incrementally_committed_gang_hoards_resources() {
 
 #[test]
 fn conflicts_are_counted_and_rescheduled() {
-    // Two schedulers decide at the same time, on equal copies. The only node has room for both units.
+    // Two schedulers decide at the same time, on identical copies. The only node has capacity for both units.
     let workload = Workload { nodes: vec![cpus(2)], ..case(0, vec![job(0, 50, 1, 1), job(0, 50, 1, 1)]) };
     let options = Options { schedulers: 2, time: deciding(1000, 0), ..Options::default() };
     let table = [
         // Strategy, transactions with a conflict per job, busy seconds of both schedulers.
         ("opt-fit-all", 0.0, 2.0),
         ("opt-fit-inc", 0.0, 2.0),
-        // The first commit changes the node. The second one is refused although there is room, and its scheduler
-        // decides again.
+        // The first commit changes the node. The second is rejected even though it fits, and its scheduler retries.
         ("opt-seq-all", 0.5, 3.0),
         ("opt-seq-inc", 0.5, 3.0),
     ];
@@ -158,7 +158,7 @@ fn queue_order_determines_which_job_waits() {
 
 #[test]
 fn a_large_gang_starves_only_without_a_reservation() {
-    // Small jobs keep both nodes busy, and never end at the same time.
+    // Small jobs keep both nodes busy, and never finish at the same time.
     let mut jobs: Vec<Job> = (0..400).map(|at| job(at * 5, 10, 1, 1)).collect();
     jobs.push(Job { submit_us: 12 * SECOND_US, ..job(0, 10, 2, 2) });
     jobs.sort_by_key(|job| job.submit_us);
@@ -176,7 +176,7 @@ fn a_large_gang_starves_only_without_a_reservation() {
     assert_eq!(started("atomic-backfill"), None);
 
     // The gang arrives at 12 s. After it has waited 30 s, minipod reserves nodes for it, but the simulation may call
-    // minipod up to 30 s later. Then the last small job must end.
+    // minipod up to 30 s later. Then the last small job must finish.
     assert!(started("minipod").is_some_and(|at| at < 12 + 30 + 30 + 15), "{:?}", started("minipod"));
 }
 
@@ -193,8 +193,8 @@ fn the_two_node_case_deadlocks_only_if_parts_are_placed_independently() {
         stuck.count()
     };
 
-    // A pair is two containers that must share a node, and only one of the two nodes has room for both. A single pair
-    // gets stuck when the smaller node is offered first, which happens in half of the runs.
+    // A pair is two containers that must share a node, and only one of the two nodes has capacity for both. A single
+    // pair gets stuck when the smaller node is offered first, which happens in half of the runs.
     assert!((30..70).contains(&share("hoard", 1)), "{}", share("hoard", 1));
     assert!(share("hoard", 3) > 80);
     assert!(share("hoard-oldest", 3) > 30);

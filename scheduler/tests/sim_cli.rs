@@ -1,4 +1,5 @@
-//! Tests `minipod-scheduler sim` as a user runs it: tables, files, and the messages about bad flags and bad files.
+//! Tests the scheduling simulator, `minipod-scheduler sim`, through its command line: tables, output files, and errors
+//! for invalid flags and input files. Each subcommand is a *study*, an experiment that compares scheduling strategies.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -98,7 +98,7 @@ impl World {
         self.bind();
     }
 
-    /// Lets time pass while no small pod arrives or ends.
+    /// Advances the time without any small pod arriving or finishing.
     fn idle(&mut self, time_ms: i64) {
         for _ in 0..time_ms / TICK_MS {
             self.now_ms += TICK_MS;
@@ -116,7 +116,7 @@ impl World {
                 self.planner.observe(Event::Pod(PodInfo::new(&pod).unwrap()));
                 self.bound.insert(pod.name().to_owned(), self.now_ms);
 
-                // The small pods end at different times, so that a node is never empty by chance.
+                // The small pods finish at different times, so that a node is never empty by chance.
                 if pod.name().starts_with("small") {
                     let end = self.now_ms + RUN_MS - (self.made as i64 % 7) * 1000;
                     let at = self.ends.partition_point(|(other, _)| *other <= end);
@@ -197,7 +197,7 @@ fn several_large_pods_are_scheduled_in_turn() {
         world.add(large);
     }
 
-    // The planner reserves nodes for one pod at a time, so the waits add up. It prefers the node with the most changes,
+    // The planner reserves nodes for one pod at a time, so the waits add up. It prefers the node with the most churn,
     // so it may first reserve a node on which another large pod runs.
     world.until_bound(&names, names.len() as i64 * MAX_WAIT_MS);
 }
@@ -265,7 +265,7 @@ fn near(app: &str, topology_key: &str) -> Affinity {
 #[test]
 fn gang_members_can_have_affinity_to_a_later_member() {
     let mut world = World::of(2);
-    // The planner tries the members in the order of their uids. So the first two need a member that comes after them.
+    // The planner tries the members in uid order, so the first two depend on a later member.
     for (name, app, wants) in
         [("1-worker", "worker", "cache"), ("2-cache", "cache", "leader"), ("3-leader", "leader", "")]
     {
@@ -281,7 +281,8 @@ fn gang_members_can_have_affinity_to_a_later_member() {
     assert_eq!(world.bound.len(), 3, "{:?}", world.bound);
 }
 
-/// The web pods need a db pod on their node. The only node is reserved for them, but the db pod must get in.
+/// The web pods need a db pod on their node. The only node is reserved for them, but the db pod must still be scheduled
+/// there.
 #[test]
 fn a_reservation_does_not_block_a_pod_that_its_owner_needs() {
     for together in [1, 2] {
@@ -331,8 +332,8 @@ fn oversized_pods_do_not_block_reservations_for_others() {
     running.spec_mut().node_name = "n0".into();
     world.add(running);
 
-    // These pods are larger than any node, and each has another size. All of them come before the pod that a
-    // reservation can help.
+    // These pods are larger than any node, and each has a different size. All of them are queued ahead of the pod that
+    // a reservation can help.
     (0..20).for_each(|at| world.add(pod(&format!("huge-{at:02}"), &format!("{}", 100 + at), 0)));
     world.add(pod("large", "3", 0));
     world.idle(RESERVE_AFTER_MS + 5_000);
@@ -382,8 +383,8 @@ fn a_reservation_survives_an_index_rebuild() {
     };
 
     let mut world = World::of(0);
-    // The core numbers resources in the order in which it meets them. It meets this misspelt one first and later
-    // forgets it, so the number of `example.com/gpu` changes while the node is reserved.
+    // The core numbers resources in order of first appearance. It sees this misspelt one first and later forgets it, so
+    // the number of `example.com/gpu` changes while the node is reserved.
     world.add(asking("misspelt", "example.com/gpv"));
     let Event::Node(mut info) = node("n0", "4") else { panic!("a node") };
     info.allocatable.push(("example.com/gpu".into(), 1));
@@ -419,7 +420,7 @@ fn required(values: Vec<String>) -> Affinity {
 #[test]
 fn unschedulable_pods_are_explained_and_block_no_others() {
     let mut world = World::new();
-    // A selector that names more nodes than any cluster has.
+    // A selector that lists more nodes than any cluster has.
     let mut many = pod("many", "1", 0);
     many.spec_mut().affinity = Some(Box::new(required((0..1_000_000).map(|at| format!("host-{at}")).collect())));
 
@@ -449,8 +450,8 @@ fn unschedulable_pods_are_explained_and_block_no_others() {
     assert!(message("many").unwrap().contains("labels do not match"), "{reports:?}");
     assert!(message("unknown").unwrap().contains("has no label no/such-key"), "{reports:?}");
 
-    // This limit is no measure of speed: the scheduler's `/healthz` fails on any machine if planning blocks for thirty
-    // seconds.
+    // This limit is not a performance target: the scheduler's `/healthz` fails on any machine if planning blocks for
+    // thirty seconds.
     assert!(longest < std::time::Duration::from_secs(30), "{longest:?}");
 }
 

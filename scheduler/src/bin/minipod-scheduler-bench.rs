@@ -46,7 +46,7 @@ const WORKLOADS: [&str; 12] = [
     "unschedulable",
     "memory",
 ];
-/// Limit for the number of pods that a measurement places. More pods do not change the result.
+/// Maximum number of pods that a measurement places. More pods do not change the result.
 const PODS: u32 = 400_000;
 /// Number of zones in the cluster.
 const ZONES: u32 = 10;
@@ -84,13 +84,13 @@ fn main() -> std::process::ExitCode {
 struct Bench {
     nodes: u32,
     profile: Profile,
-    /// Time after which a measurement stops, seconds.
+    /// The time limit of a measurement, in seconds.
     limit: f64,
 }
 
-/// The CPU time of this thread, which leaves out other work on the machine.
+/// The CPU time of this thread, which excludes other work on the machine.
 fn cpu_time() -> Duration {
-    // Linux has this clock since version 2.6.12. Without it all times would be 0, and the printed rates infinite.
+    // Linux has had this clock since version 2.6.12. Without it all times would be 0, and the printed rates infinite.
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
@@ -104,7 +104,7 @@ fn place(core: &mut Core, pods: &[PodId]) -> usize {
     pods.iter().filter_map(|pod| core.decide(*pod).map(|node| core.assume(*pod, node))).count()
 }
 
-/// Resident memory of this process, bytes.
+/// This process's resident memory, in bytes.
 fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").ok();
     let pages = pages.and_then(|text| text.split(' ').nth(1).and_then(|field| field.parse::<u64>().ok()));
@@ -121,7 +121,7 @@ impl Bench {
             // Pods of mixed sizes. About 40 fit on a node, so 32 per node fill four fifths of the cluster.
             "basic" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), index))?,
             "identical" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), 0))?,
-            // Large pods take half of every second node. So the emptiest nodes soon all have a replica.
+            // Large pods occupy half of every second node, so the emptiest nodes soon all have a replica.
             "replicas" => self.fill(self.nodes.saturating_mul(10), |index| match index < self.nodes / 2 {
                 true => pod(&format!("p{index}"), "16", "64Gi"),
                 false => replica(index, 0),
@@ -144,7 +144,7 @@ impl Bench {
         Ok(core)
     }
 
-    /// The pods placed per second. `round` places some pods and returns their number. The rounds end at the time limit.
+    /// The pods placed per second. `round` places some pods and returns their number. Rounds stop at the time limit.
     fn rate(&self, rounds: Chunks<'_, PodId>, mut round: impl FnMut(&[PodId]) -> usize) -> f64 {
         let started = cpu_time();
         let seconds = || (cpu_time() - started).as_secs_f64();
@@ -223,7 +223,7 @@ impl Bench {
         }))
     }
 
-    /// Prints the core's memory for each node and each pod.
+    /// Prints the core's memory use per node and per pod.
     fn memory(&self) -> Result<(), RequirementsError> {
         let empty = resident_bytes();
         let mut core = self.cluster()?;

@@ -1,4 +1,4 @@
-//! A set of node ids with one bit for each node. A search can intersect such sets for 64 nodes in one operation.
+//! A bitmap of node ids. It lets the scheduler's node search intersect sets 64 nodes at a time.
 
 /// A growable set of small numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Finds the nodes that have at least a given amount of a resource free, with bitmaps.
+//! A bitmap index with which the scheduler finds the nodes that have at least a given amount of a resource free.
 //!
 //! There are four levels for each power of two, for example 16, 20, 24 and 28. Each level has a bitmap, its *row*, with
 //! the bit of each node whose free amount reaches the level. A query rounds the request down to a level and returns the

@@ -7,6 +7,7 @@
 //! - A *class* is an equivalence class: all pods with identical scheduling requirements.
 //! - A *counter* holds the number of matching pods in each topology domain, for example in each zone.
 //! - A *partition* groups nodes by size and topology domain, so that a search checks a rule once per group.
+//! - A node's *rank* is its score for free CPU and memory. The *profile* selects whether emptier or fuller nodes win.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -37,19 +38,19 @@ const MAX_IDLE_CLASSES: usize = 4096;
 pub enum Event {
     /// A new or changed node.
     Node(NodeInfo),
-    /// A node is gone.
+    /// A node was deleted.
     NodeGone(Arc<str>),
     /// A new or changed pod.
     Pod(PodInfo),
-    /// The pod with this uid is gone.
+    /// The pod with this uid was deleted.
     PodGone(Arc<str>),
     /// A new or changed namespace, with its labels.
     Namespace(Arc<str>, BTreeMap<String, String>),
-    /// A namespace is gone.
+    /// A namespace was deleted.
     NamespaceGone(Arc<str>),
     /// A new or changed Service: its `namespace/name` and its selector.
     Service(Arc<str>, ServiceSelector),
-    /// The Service with this `namespace/name` is gone.
+    /// The Service with this `namespace/name` was deleted.
     ServiceGone(Arc<str>),
     /// The complete list of disruption budgets, which replaces the previous list.
     Budgets(Vec<Budget>),
@@ -71,8 +72,8 @@ pub struct PodEntry {
     pub only_nominated: bool,
 }
 
-/// The nodes that may have improved (more free resources, or changed labels or taints), oldest change first. A pod that
-/// fitted nowhere only needs to try the nodes that were logged since then.
+/// The nodes that may have improved (more free resources, or changed labels or taints), oldest change first. An
+/// unschedulable pod only needs to retry the nodes logged since its last attempt.
 #[derive(Default)]
 pub struct ChangeLog {
     nodes: VecDeque<NodeId>,
@@ -109,7 +110,7 @@ pub struct Core {
     pub(super) static_filter: StaticFilters,
     /// The number of pods in each topology domain.
     pub(super) topology: Topology,
-    /// The number of pods of each owner and Service on each node and in each zone.
+    /// Pod counts per node and zone for each owner and Service, whose pods are *siblings*.
     pub(super) siblings: Siblings,
     /// Indexes that speed up the default topology spread for a few owners or Services with many pods.
     pub(super) spread_indexes: SpreadIndexes,
@@ -123,11 +124,11 @@ pub struct Core {
     orphans: HashMap<Arc<str>, Vec<PodId>>,
     /// The partitions. The first one groups the nodes by size alone, and is never dropped.
     pub(super) partitions: Vec<Partition>,
-    /// Grows when partitions are dropped, so that every class chooses its partition again. Starts at 1.
+    /// Incremented when partitions are dropped, so that every class chooses its partition again. Starts at 1.
     pub(super) partitions_version: u64,
     /// The nodes that may have improved recently.
     pub(super) log: ChangeLog,
-    /// Nodes that are kept free for a pod or gang that has waited long.
+    /// Nodes that are kept free for a long-waiting pod or gang.
     pub(super) reservation: Option<NodeReservation>,
     /// After this many nodes that do not fit, a search stops trying nodes one by one and uses bitmaps (see `decide`).
     pub(super) walk_limit: usize,
@@ -217,7 +218,7 @@ impl Core {
         self.pod(self.pod_id(uid)?)
     }
 
-    /// A number that grows when a rebuild gives the classes new ids.
+    /// Incremented when an index rebuild assigns new class ids.
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -242,7 +243,7 @@ impl Core {
         self.nodes.name(node)
     }
 
-    /// Id of the node of that name.
+    /// Looks up a node id by name.
     pub fn node_id(&self, name: &str) -> Option<NodeId> {
         self.nodes.id(name)
     }
@@ -281,8 +282,7 @@ impl Core {
                 return;
             }
 
-            // Agents often report new allocatable amounts. Such a change does not affect the indexes of labels and
-            // taints.
+            // Node agents often report new allocatable amounts, which do not affect the label and taint indexes.
             let same_otherwise = old.labels == info.labels
                 && old.taints == info.taints
                 && old.gateway_ports == info.gateway_ports
@@ -364,7 +364,7 @@ impl Core {
 
     // -------------------------------------------------------------------------------------------------------- pods
 
-    /// Adds or updates a pod. If the pod is assumed on a node, it stays there until an event names another node.
+    /// Adds or updates a pod. If the pod is assumed on a node, it stays there until an event shows it on another node.
     /// Returns `None` if the pod has terminated.
     pub fn upsert_pod(&mut self, mut info: PodInfo) -> Option<PodId> {
         if info.terminal {
@@ -623,7 +623,7 @@ impl Core {
             }
         };
 
-        // Labels of namespaces change rarely, so the core simply rebuilds all indexes.
+        // Namespace labels change rarely, so the core simply rebuilds all indexes.
         if changed && self.topology.counters.iter().any(by_label) {
             self.rebuild();
         }
@@ -728,8 +728,8 @@ impl Core {
         class.partition_choice.version = partitions_version;
     }
 
-    /// Sum of the versions of all counters in the class's checks. If it has not changed, the checks have the same
-    /// results.
+    /// The sum of the counter versions for the class's checks (its required inter-pod rules). While it is unchanged, so
+    /// are their results.
     pub(super) fn versions(&self, class: &EquivalenceClass) -> u64 {
         class.checks.iter().map(|check| self.topology.counters[check.counter].version).sum()
     }

@@ -1,5 +1,6 @@
 //! Filtering and scoring: finds the best node for an equivalence class (pods with identical scheduling requirements).
-//! Inter-pod rules, such as anti-affinity, depend on the number of matching pods in a node's topology domain.
+//! Inter-pod rules, such as anti-affinity, depend on the number of matching pods in a node's topology domain. [`Core`],
+//! the in-memory model of the cluster, keeps these numbers in *counters*.
 //!
 //! A *tier* is all nodes with the same score for their labels and taints (see `static_filters`). The search tries the
 //! best tier first. A *partition* groups nodes of the same size and topology domains, and sorts each group by *rank*,
@@ -28,10 +29,10 @@ use super::{NodeId, PodId};
 /// After this many nodes of a group that do not fit, a search switches from `walk` to `score_all`. Checking this many
 /// nodes costs about as much as running `score_all` on a few thousand nodes.
 pub(super) const WALK_LIMIT: usize = 48;
-/// Penalty of a node that has no label with the topology key of a soft spread constraint.
+/// The penalty for a node that lacks the topology key of a soft (`ScheduleAnyway`) spread constraint.
 const NO_LABEL_PENALTY: i64 = 1 << 40;
 
-/// The score of a node for a pod; a greater score is better. Scores are compared field by field, from the top.
+/// The score of a node for a pod; a greater score is better. Scores are compared field by field, in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
     /// Score of the node's own properties: taints to avoid and preferred labels.
@@ -41,9 +42,9 @@ pub struct Score {
     pub affinity_weight: i64,
     /// Weighted number of matching pods in the node's domains, for soft spread constraints or the default spread.
     pub spread_penalty: Reverse<i64>,
-    /// Free share of CPU and memory after the pod is placed (profile `spread`), or its negative (profile `pack`).
-    /// Extended resources do not affect the rank. They only decide whether a pod fits, as with the defaults of
-    /// Kubernetes' plugin NodeResourcesFit.
+    /// The free fraction of CPU and memory after the pod is placed (profile `spread`), or its negative (profile
+    /// `pack`). Extended resources do not affect the rank. They only decide whether a pod fits, as with the defaults of
+    /// Kubernetes' NodeResourcesFit plugin.
     pub rank: i64,
     /// Among equal nodes the one with the lowest id wins.
     pub first: Reverse<NodeId>,
@@ -56,8 +57,8 @@ struct DomainScore {
     spread_penalty: Reverse<i64>,
 }
 
-/// A check of the class with its limits for this search: the number of matching pods in the node's domain must be
-/// within `bounds`.
+/// A required inter-pod rule, resolved for this search: the number of matching pods in the node's domain must be within
+/// `bounds`.
 struct DomainCheck<'a> {
     key: usize,
     domains: &'a [u32],
@@ -79,7 +80,8 @@ impl DomainCheck<'_> {
     }
 }
 
-/// A preference of the class for this search: each matching pod in the node's domain changes the score by `weight`.
+/// A preferred inter-pod rule, resolved for this search: each matching pod in the node's domain changes the score by
+/// `weight`.
 struct Preference<'a> {
     key: usize,
     domains: &'a [u32],
@@ -155,7 +157,7 @@ fn domain_preferences<'a>(core: &'a Core, class: &EquivalenceClass) -> Vec<Prefe
     preferences
 }
 
-/// A search for one class at one moment.
+/// One node search for a class, against the current cluster state.
 pub(super) struct Search<'a> {
     core: &'a Core,
     class: &'a EquivalenceClass,
@@ -207,7 +209,8 @@ impl<'a> Search<'a> {
         self
     }
 
-    /// Adds the part of the sibling penalty that `score_group` cannot know. This never improves the candidate.
+    /// Adds the part of the sibling penalty that `score_group` cannot determine per group. This never improves the
+    /// candidate.
     fn with_siblings(&self, mut candidate: Candidate, node: NodeId) -> Candidate {
         let Some(spread_scorer) = &self.spread_scorer else { return candidate };
         let on_node = if self.has_spread_index { 0 } else { spread_scorer.on_node(node) };
@@ -266,7 +269,7 @@ impl<'a> Search<'a> {
                 .all(|check| check.passes_node(node))
     }
 
-    /// Finds the best node of a tier by going through each group from its best node down.
+    /// Finds the best node in a tier by visiting each group's nodes in rank order.
     fn walk(&self, tier: &BitSet) -> Option<NodeId> {
         let nodes = &self.core.nodes;
         let class = self.class;
@@ -285,7 +288,7 @@ impl<'a> Search<'a> {
             let bound = nodes.rank_bound(group.shape, &class.requests);
             let mut failed = 0;
             for (rank, complement) in group.nodes.range(..=(bound, u32::MAX)).rev() {
-                // The group stores `!id`, so that this reverse iteration meets the lowest id first among equal ranks.
+                // The group stores `!id`, so that this reverse iteration yields the lowest id first among equal ranks.
                 let node = !complement;
                 let candidate = Candidate { domain_score, rank: rank.saturating_add(change), node: Reverse(node) };
                 if best.is_some_and(|best| candidate < best) {
@@ -355,7 +358,7 @@ impl<'a> Search<'a> {
         best.map(|Candidate { node: Reverse(node), .. }| node)
     }
 
-    /// The score of a node; `None` if the pod may not go there.
+    /// A node's score; `None` if the node is infeasible.
     pub(super) fn score(&self, node: NodeId) -> Option<Score> {
         let static_score = self.core.static_filter.all[self.class.static_filter].score(node)?;
         let all_pass = self.checks.iter().all(|check| check.passes_node(node));
@@ -412,7 +415,7 @@ impl Core {
 
         let search = Search::new(self, class, reserved_nodes).with_spread_group(spread_group.as_ref(), spread_index);
         let node = match marker.and_then(|marker| self.log.since(marker.at)) {
-            // The class fitted nowhere before, and only these nodes have improved since.
+            // The class was unschedulable last time, and only these nodes have improved since.
             Some(improved) => search.best_of(improved),
             None => search.best(),
         };
@@ -428,7 +431,7 @@ impl Core {
         node
     }
 
-    /// The score of a node for a pod; `None` if the pod may not go there.
+    /// A node's score for a pod; `None` if the node is infeasible.
     pub fn score(&mut self, pod: PodId, node: NodeId) -> Option<Score> {
         let class = self.entry(pod)?.class;
         let spread_group = self.spread_group_of(pod);
@@ -444,7 +447,7 @@ impl Core {
         class.is_some_and(|class| self.static_filter.all[class.static_filter].score(node).is_some())
     }
 
-    /// Whether inter-pod rules limit where this pod may go: its own, or the anti-affinity of other pods against it.
+    /// Whether inter-pod rules constrain this pod: its own, or other pods' anti-affinity against it.
     pub fn has_pod_rules(&self, pod: PodId) -> bool {
         self.entry(pod).is_some_and(|entry| !self.class(entry.class).checks.is_empty())
     }

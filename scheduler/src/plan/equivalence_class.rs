@@ -3,7 +3,8 @@
 //! work.
 //!
 //! Inter-pod rules (affinity, anti-affinity and topology spread) are evaluated with counters (see `topology`). A
-//! counter holds the number of matching pods in each topology domain, for example the pods with `app=web` in each zone.
+//! counter holds the number of pods that match a selector (`who`) in each topology domain, for example the pods with
+//! `app=web` in each zone.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,14 +35,14 @@ pub struct Check {
     pub rule: Rule,
 }
 
-/// Marks the moment at which the pods of a class fitted on no node. The next search only tries the nodes that may have
-/// improved since then, for example because a pod has left.
+/// Records when a class was found unschedulable. The next search only tries the nodes that may have improved since
+/// then, for example because a pod has left.
 #[derive(Debug, Clone, Copy)]
 pub struct UnschedulableMarker {
-    /// The end of `Core::log`, the log of improved nodes, at that moment.
+    /// The end position of the log of improved nodes (`Core::log`) at that time.
     pub at: u64,
-    /// Sum of the versions of the counters in the class's checks. If the sum has changed since, the next search must
-    /// try all nodes.
+    /// The sum of the counter versions for the class's checks. If the sum has changed since, the next search must try
+    /// all nodes.
     pub versions: u64,
 }
 
@@ -51,8 +52,7 @@ pub struct UnschedulableMarker {
 pub struct PartitionChoice {
     /// Index of the partition.
     pub partition: usize,
-    /// `Core::partitions_version` at the time of the choice. If the core has another version now, the choice is
-    /// outdated.
+    /// The scheduler's `Core::partitions_version` when the choice was made. The choice is stale once that changes.
     pub version: u64,
     /// Whether pods of the class avoid zones with other pods of the same owner or Service (see `siblings`).
     pub wants_zones: bool,
@@ -62,9 +62,10 @@ pub struct PartitionChoice {
 pub struct EquivalenceClass {
     /// The requirements that all pods of the class have.
     pub requirements: Arc<Requirements>,
-    /// The requests of one pod, each as the index of the resource and the amount.
+    /// One pod's requests, as (resource index, amount) pairs.
     pub requests: Vec<(usize, i64)>,
-    /// Index into [`StaticFilters::all`]: the nodes that the class's node selector, node affinity and tolerations allow.
+    /// An index into [`StaticFilters::all`]: the nodes that the class's node selector, node affinity and tolerations
+    /// allow.
     pub static_filter: usize,
     /// Indexes of the counters whose selectors match the pods of this class.
     pub counted_by: Vec<usize>,
@@ -81,9 +82,10 @@ pub struct EquivalenceClass {
     pub soft_spreads: Vec<usize>,
     /// Indexes of the per-Service `SiblingCounts` that include the pods of this class.
     pub service_counts: Vec<usize>,
-    /// The spread group (see `siblings`) of the class's pods that have no owner. `None` if no Service selects them.
+    /// For the class's pods without an owner: the pods of their Services, which the default topology spread keeps apart
+    /// (see `siblings`). `None` if no Service selects them.
     pub service_spread_group: Option<SpreadGroup>,
-    /// `Services::version` at the time when `service_spread_group` was found.
+    /// The `Services::version` from which `service_spread_group` was computed.
     pub services_version: u64,
     /// Set if the last search found no node for the class.
     pub no_fit: Option<UnschedulableMarker>,
@@ -205,7 +207,7 @@ impl CounterFinder<'_> {
         let all: Vec<Who> = requirements.affinity.iter().map(|term| term.who.clone()).collect();
         class.matches_own_affinity = all.iter().all(|who| requirements.matches(who, &self.topology.namespaces));
         for term in &requirements.affinity {
-            // As in Kubernetes, another pod counts for a term only if it matches all required affinity terms.
+            // As in Kubernetes, another pod counts towards a term only if it matches all required affinity terms.
             let counter = self.counter(CountedPods::Matching(all.clone()), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::Affinity });
             // A required affinity also works in the other direction, as a preference with weight 1: this pod attracts

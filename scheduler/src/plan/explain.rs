@@ -1,7 +1,8 @@
 //! Explains why a pod is unschedulable: for each node, the first filter that fails, with the exact shortfall.
 //!
 //! A node's *domain* is all nodes with the same value for a topology key, such as `zone`. An [`EquivalenceClass`] holds
-//! the scheduling requirements that a set of identical pods share.
+//! the scheduling requirements that a set of identical pods share. [`Core`] is the scheduler's in-memory model of the
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,30 +16,31 @@ use super::static_filters::{self, StaticReason};
 use super::topology::NO_DOMAIN;
 use super::{NodeId, PodId};
 
-/// In a cluster of up to this many nodes, a summary names each node. In a larger cluster, it counts the nodes for each
+/// In a cluster of up to this many nodes, a summary lists each node. In a larger cluster, it counts the nodes for each
 /// kind of reason.
 const MAX_NAMED_NODES: usize = 8;
 
-/// The reason why a pod cannot go to a node.
+/// Why a pod cannot be placed on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// The node is not ready, is marked unschedulable, or does not match the pod by its labels and taints.
+    /// A reason that does not depend on other pods: the node is not ready, is cordoned, or its labels or taints exclude
+    /// the pod.
     Static(StaticReason),
-    /// The data of one of the pod's PVCs is on this other node.
+    /// One of the pod's PVCs is a node-local directory on this other node.
     DataOn(String),
     /// The pod's volumes are not available on the node. The string gives the reason.
     Volumes(String),
-    /// The scheduler keeps the node free for a pod or pod group that has waited long.
+    /// The scheduler is keeping the node free for a long-waiting pod or pod group (gang).
     Reserved,
     /// Another pod uses this host port, as `port/protocol`.
     Port(String),
     /// The node's gateway (minipod's built-in ingress proxy) listens on this host port.
     GatewayPort(i32),
-    /// The node has too little of these resources free.
+    /// The node has insufficient free capacity for these resources.
     Insufficient(Vec<Shortfall>),
     /// The node has no label with this topology key.
     NoLabel(String),
-    /// The pod would break a spread constraint.
+    /// The pod would violate a spread constraint.
     Spread {
         /// The topology key.
         key: String,
@@ -49,7 +51,7 @@ pub enum Reason {
         /// Maximum number of matching pods in the domain before this pod is added.
         limit: i64,
     },
-    /// The node's domain has no pod that the required affinity asks for.
+    /// No pod in the node's domain satisfies the required affinity.
     Affinity {
         /// The topology key.
         key: String,
@@ -115,7 +117,7 @@ impl Reason {
         }
     }
 
-    /// The reason in the words of Kubernetes' scheduler. Empty if Kubernetes has no single phrase for the reason.
+    /// The reason as kube-scheduler phrases it. Empty if it has no single equivalent phrase.
     fn kubernetes_phrases(&self) -> Vec<String> {
         let phrase = match self {
             Reason::Insufficient(all) => {
@@ -154,19 +156,19 @@ impl Reason {
     }
 }
 
-/// A node with the reason against it.
+/// The filter result for one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeReason {
     /// Name of the node.
     pub node: String,
-    /// The reason why the node is unsuitable; `None` if the pod may go there.
+    /// Why the node is unsuitable; `None` if the pod fits there.
     pub reason: Option<Reason>,
 }
 
-/// The reasons why a pod waits.
+/// Why a pod is pending.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Explanation {
-    /// Names of the pod's scheduling gates. If there are any, the explanation's text names only the gates.
+    /// Names of the pod's scheduling gates. If there are any, the message mentions only the gates.
     pub gates: Vec<String>,
     /// All nodes, sorted by name.
     pub nodes: Vec<NodeReason>,
@@ -276,7 +278,7 @@ impl Core {
     }
 
     /// Finds the first failed filter for one node, with the current state of the cluster. `None` if the node or the pod
-    /// is gone.
+    /// has been deleted.
     pub(super) fn explain_on(&self, pod: PodId, node: NodeId) -> Option<NodeReason> {
         let class = self.class(self.entry(pod)?.class);
         self.nodes.alive.contains(node).then(|| self.evaluate_node(class, pod, node))
@@ -288,7 +290,7 @@ impl Core {
         NodeReason { node: self.nodes.name(node).to_owned(), reason }
     }
 
-    /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores node
+    /// The first reason why a pod of the class cannot be placed on the node; `None` if there is none. Ignores node
     /// reservations.
     pub(super) fn reason(&self, class: &EquivalenceClass, node: NodeId) -> Option<Reason> {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;

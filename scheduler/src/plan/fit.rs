@@ -1,5 +1,6 @@
 //! Implements `minictl fit`, a scheduling dry run that shows where pods would run. The scheduler adds temporary pods to
-//! its in-memory state, places them one by one, and removes them again. A *copy* is one set of all the given pods.
+//! its in-memory model of the cluster ([`Core`]), places them one by one, and removes them again. A *copy* is one set
+//! of all the given pods.
 
 use super::PodId;
 use super::core::Core;
@@ -7,14 +8,14 @@ use super::explain::Explanation;
 use super::remedy::Remedy;
 use super::requirements::PodInfo;
 
-/// The nodes that the pods would get.
+/// Where the pods would be placed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FitResult {
     /// For each placed pod: the number of its copy (from 0), its index among the given pods, and the node's name.
     pub placements: Vec<(usize, usize, String)>,
     /// The first pod that fits on no node.
     pub unplaced: Option<Unplaced>,
-    /// Text about a pod group of which too few pods fit. The scheduler would bind no pod of that group.
+    /// A message about a pod group (gang) with too few members that fit. The scheduler would bind none of them.
     pub group: Option<String>,
 }
 
@@ -29,7 +30,7 @@ pub struct Unplaced {
     pub why: Explanation,
     /// For each node, a change that would make the pod fit there.
     pub remedies: Vec<Remedy>,
-    /// Number of nodes on which the search for remedies checked whether evicting pods would help.
+    /// The number of nodes that were checked for whether evicting pods would help.
     pub tried: usize,
 }
 
@@ -78,7 +79,7 @@ impl Core {
         fit
     }
 
-    /// Puts a pod on its best node. Returns `false` if it fits on none.
+    /// Places a pod on its best node. Returns `false` if it fits on none.
     fn place_temporary_pod(&mut self, pod: PodId, (copy, position): (usize, usize), fit: &mut FitResult) -> bool {
         let Some(node) = self.decide(pod) else { return false };
         self.assume(pod, node);

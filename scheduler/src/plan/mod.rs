@@ -66,12 +66,12 @@ pub use requirements::{NodeInfo, PodGroup, PodInfo};
 pub use services::ServiceSelector;
 pub use static_filters::StaticScore;
 
-/// Index of a node. The indexes are small numbers from 0. A new node may reuse the index of a deleted node.
+/// A node's index. Indexes are small integers starting at 0, and those of deleted nodes may be reused.
 pub type NodeId = u32;
 /// Index of a pod. Pod indexes are assigned and reused in the same way as a [`NodeId`].
 pub type PodId = u32;
 
-/// The nodes that the scheduler prefers among those that fit.
+/// The scoring profile: which feasible nodes the scheduler prefers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Profile {
     /// Nodes and zones with fewer pods of the same owner or Service, and then emptier nodes.

@@ -2,7 +2,7 @@
 //! (*column*) per resource.
 //!
 //! A node's *rank* is its resource score: the free fraction of its CPU plus the free fraction of its memory, negated
-//! with the `pack` profile. Higher is better.
+//! with the `pack` (bin-packing) profile. Higher is better.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub const MEMORY_INDEX: usize = 1;
 
 /// The fixed-point value of a share of 100%. Ranks are integers, and the sum of two such shares fits in an `i64`.
 const ONE: i64 = 1 << 60;
-/// Limit for the part that each resource adds to a rank, so that sums cannot overflow.
+/// The cap on each resource's contribution to a rank, so that sums cannot overflow.
 const RANK_LIMIT: i128 = 1 << 60;
 
 /// The amounts of one resource on all nodes.
@@ -38,8 +38,8 @@ pub struct Column {
     pub levels: CapacityIndex,
 }
 
-/// The size of a node in CPU and memory, rounded. A pod takes the same share of all nodes of one shape, and would
-/// change all their ranks by the same amount. So the order of these nodes does not depend on the pod.
+/// A node's rounded CPU and memory size. A pod uses the same fraction of every node of one shape, and would change
+/// their ranks equally. So the order of these nodes does not depend on the pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Shape {
     /// How much one millicore and one byte of memory add to the rank.
@@ -82,7 +82,7 @@ pub struct Nodes {
     /// The amounts of each resource, by the resource's index.
     pub columns: Vec<Column>,
     resource_ids: HashMap<String, usize>,
-    /// Free CPU and memory of each node, as ranks use them. A pod without a request counts with a small default here,
+    /// Free CPU and memory of each node, as used for ranking. A pod without a request is charged a small default here,
     /// so this can be less than [`Column::free`].
     score_free: [Vec<i64>; 2],
     /// Index into `shapes`, by node.
@@ -95,7 +95,7 @@ pub struct Nodes {
     shape_ids: HashMap<Shape, u32>,
     /// The rank of each node.
     pub rank: Vec<i64>,
-    /// For each node: a number that starts at 1 and grows with every change of the node or of its pods.
+    /// Each node's version, which starts at 1 and increases whenever the node or its pods change.
     pub version: Vec<u64>,
     /// The pods that use resources on each node, including those whose binding is only planned.
     pub pods: Vec<Vec<PodId>>,
@@ -104,7 +104,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts without nodes.
+    /// Creates an empty table.
     pub fn new(profile: Profile) -> Nodes {
         let mut nodes = Nodes { profile, ..Nodes::default() };
         for name in [CPU, MEMORY, EPHEMERAL_STORAGE, PODS] {
@@ -113,7 +113,7 @@ impl Nodes {
         nodes
     }
 
-    /// Id of the node of that name.
+    /// Looks up a node id by name.
     pub fn id(&self, name: &str) -> Option<NodeId> {
         self.ids.get(name).copied()
     }
@@ -129,8 +129,8 @@ impl Nodes {
             return *index;
         }
 
-        // The levels cover 16 millicores to 1,000 CPUs, and 16 MiB to 16 TiB. The upper ends are more than machines
-        // have.
+        // The index thresholds cover 16 millicores to 1,000 CPUs, and 16 MiB to 16 TiB. The upper bounds exceed real
+        // machine sizes.
         let levels = match name {
             CPU => CapacityIndex::new(4, 16),
             MEMORY | EPHEMERAL_STORAGE => CapacityIndex::new(24, 20),
@@ -180,13 +180,13 @@ impl Nodes {
         self.free_ids.push(id);
     }
 
-    /// Frees an id that `Core::rebuild` took only to keep the ids of the other nodes unchanged.
+    /// Frees a placeholder id, which an index rebuild (`Core::rebuild`) allocated only to keep other node ids stable.
     pub fn free_id(&mut self, id: NodeId) {
         self.ids.retain(|_, other| *other != id);
         self.free_ids.push(id);
     }
 
-    /// Sets the node's allocatable amounts. The amounts in use stay.
+    /// Sets the node's allocatable amounts. The amounts in use are unchanged.
     pub fn set_allocatable(&mut self, id: NodeId, allocatable: &[(String, i64)]) {
         let index = id as usize;
         let mut sizes = vec![0; self.columns.len()];
@@ -276,7 +276,7 @@ impl Nodes {
         };
     }
 
-    /// The change of a node's rank when it gets a pod. `weight` is the pod's CPU and memory for scoring.
+    /// How much a node's rank changes when a pod is added. `weight` is the pod's CPU and memory for scoring.
     pub fn rank_change(&self, shape: u32, weight: [i64; 2]) -> i64 {
         let share = self.shapes[shape as usize].rank(weight);
         match self.profile {

@@ -1,14 +1,14 @@
 //! In-memory nominations, like kube-scheduler's pod nominator. When preemption evicts pods from a node, the preemptor
 //! is nominated for it (`status.nominatedNodeName` in the API). From then on the pod is *charged to* the node: its
 //! requests are subtracted from the node's free resources, so that no other pod takes them. Higher-priority pods ignore
-//! the nomination.
+//! the nomination. [`Core`] is the scheduler's in-memory model of the cluster.
 
 use std::sync::Arc;
 
 use super::core::Core;
 use super::{NodeId, PodId};
 
-/// A pod that [`Core::remove_for_dry_run`] took off its node for a calculation.
+/// A pod that [`Core::remove_for_dry_run`] has temporarily removed from its node.
 pub(super) struct RemovedPod {
     /// The pod.
     pub(super) pod: PodId,
@@ -50,7 +50,7 @@ impl Core {
         suspended
     }
 
-    /// Takes a pod off its node, only to see what would fit without it. [`Core::undo_removal`] puts it back.
+    /// Temporarily removes a pod from its node, to see what would fit without it. [`Core::undo_removal`] restores it.
     pub(super) fn remove_for_dry_run(&mut self, pod: PodId) -> Option<RemovedPod> {
         let entry = self.entry(pod)?;
         let removed = RemovedPod { pod, node: entry.node?, assumed: entry.assumed };

@@ -1,5 +1,5 @@
-//! Sorts the nodes by *rank*, their score for free CPU and memory, so that a search can stop at the first node that
-//! fits.
+//! Sorts the nodes by *rank*, their score for free CPU and memory, so that the scheduler's node search can stop at the
+//! first node that fits.
 //!
 //! A *partition* divides all nodes into groups. The nodes of a *group* have the same *shape* (rounded size), and the
 //! same values (*domains*) of the partition's node labels (*topology keys*). For example, a partition by zone has the
@@ -20,11 +20,11 @@ pub struct NodeGroup {
     pub shape: u32,
     /// Domain of the nodes for each topology key of the partition.
     pub domains: Box<[u32]>,
-    /// In a spread index (see `spread_index`): the number of pods of the same owner or Service on each node. Otherwise
-    /// 0.
+    /// The number of *siblings* (pods of the same owner or Service) on each node, if the partition serves the default
+    /// topology spread (see `spread_index`). Otherwise 0.
     pub siblings: i64,
-    /// The nodes as pairs of the rank and the complement (`!`) of the id. The last pair is the best node. Among equal
-    /// ranks, that is the node with the lowest id.
+    /// The nodes as `(rank, !id)` pairs. The last pair is the best node. Among equal ranks, that is the node with the
+    /// lowest id.
     pub nodes: BTreeSet<(i64, u32)>,
 }
 

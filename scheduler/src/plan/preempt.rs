@@ -5,7 +5,8 @@
 //! the rest by descending priority. The remaining pods are the victims. The node whose victims cost least wins.
 //!
 //! A pod that is only nominated for the node loses its resources to a higher-priority pod, but is never a victim,
-//! because it is not running yet. A dry run works on copies and does not change [`Core`].
+//! because it is not running yet. A dry run works on copies and does not change [`Core`], the scheduler's in-memory
+//! model of the cluster.
 //!
 //! An [`EquivalenceClass`] represents all pods with identical requirements. Its *checks* are its inter-pod rules. Each
 //! limits the number of matching pods in the node's topology domain.
@@ -25,8 +26,8 @@ use super::requirements::HostPort;
 use super::topology::{CountedPods, NO_DOMAIN};
 use super::{NodeId, PodId};
 
-/// Maximum number of entries in [`DryRunCache::fit_nowhere`]. This many entries take a few megabytes, and a real cluster has
-/// fewer kinds of waiting pods.
+/// Maximum number of entries in [`DryRunCache::fit_nowhere`]. This many entries use a few megabytes, and a real cluster
+/// has fewer distinct kinds of pending pods.
 const MAX_FIT_NOWHERE: usize = 16_384;
 
 /// A PodDisruptionBudget, with the number of evictions that it currently allows.
@@ -34,7 +35,7 @@ const MAX_FIT_NOWHERE: usize = 16_384;
 pub struct Budget {
     /// Namespace of the pods.
     pub namespace: String,
-    /// Selects the pods. An empty selector selects all of the namespace.
+    /// Selects the pods. An empty selector selects all pods in the namespace.
     pub selector: LabelSelector,
     /// Number of these pods that may be evicted now.
     pub allowed: i64,
@@ -66,16 +67,16 @@ pub struct Preemption {
     pub violations: usize,
 }
 
-/// The cost of a preemption; less is better. Costs are compared field by field, from the top.
+/// The cost of a preemption; lower is better. Fields are compared in declaration order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     violations: usize,
     highest_priority: i64,
-    /// Sum of the victims' priorities. Each is raised by 2^31 so that none is negative, and an additional victim never
+    /// Sum of the victims' priorities. Each is offset by 2^31 so that none is negative, and an additional victim never
     /// makes the sum smaller.
     priorities: i64,
     victims: usize,
-    /// Start of the longest-running victim among those of the highest priority. A later start costs less.
+    /// The start time of the longest-running victim among those of the highest priority. A later start costs less.
     started: Reverse<i64>,
     node: NodeId,
 }
@@ -126,7 +127,7 @@ struct DryRun<'a> {
     /// Free resources, in the order of the class's requests.
     free: Vec<i64>,
     ports: Vec<HostPort>,
-    /// For each check of the class: the change of the count in the node's domain.
+    /// For each of the class's checks: how much the pod count in the node's domain has changed.
     counts: Vec<i64>,
 }
 
@@ -205,7 +206,7 @@ impl Core {
         budgets.sort_by(|left, right| left.namespace.cmp(&right.namespace));
         if self.budgets != budgets {
             self.budgets = budgets;
-            // The known costs were calculated with the old budgets.
+            // The cached costs are based on the old budgets.
             self.dry_run_cache.requirements = None;
         }
     }
@@ -280,16 +281,16 @@ impl Core {
         found.map(|(_, preemption)| preemption)
     }
 
-    /// Whether a pod that preemption could not help still cannot be helped. Only nodes that have changed or lost a pod
-    /// need a new dry run: an added pod never makes more room.
+    /// Whether preemption still cannot help a pod. Only nodes that have changed or lost a pod need a new dry run,
+    /// because adding a pod never frees capacity.
     fn still_fits_nowhere(&self, class: &EquivalenceClass, no_fit: &UnschedulableMarker) -> bool {
-        // If the log has more changes than there are nodes, checking all nodes again is cheaper.
+        // If the log of changed nodes has more entries than there are nodes, rechecking every node is cheaper.
         let is_worth_it = self.log.end() - no_fit.at <= self.node_count() as u64;
         let improved = self.log.since(no_fit.at).filter(|_| is_worth_it && no_fit.versions == self.versions(class));
         improved.is_some_and(|mut nodes| !nodes.any(|node| self.fits_without_lower(class, node)))
     }
 
-    /// Whether a pod of the class would fit on a node without the node's pods of lower priority.
+    /// Whether a pod of the class would fit on a node once its lower-priority pods are removed.
     fn fits_without_lower(&self, class: &EquivalenceClass, node: NodeId) -> bool {
         let is_allowed = self.static_filter.all[class.static_filter].score(node).is_some();
         is_allowed && self.start_dry_run(class, i64::from(class.requirements.priority), node).0.fits()

@@ -3,6 +3,9 @@
 //! or a different label, toleration or affinity term.
 //!
 //! Finding the pods to evict takes a preemption dry run per node. Dry runs are slow, so their number is limited.
+//!
+//! [`Core`] is the scheduler's in-memory model of the cluster, and a `class` holds the requirements that identical pods
+//! share. The *gateway* is each node's built-in ingress proxy.
 
 use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::scheduling;
@@ -21,10 +24,10 @@ const MAX_TRIED_NODES: usize = 2000;
 /// tried even if it alone exceeds the limit.
 const MAX_TRIED_PODS: usize = 20_000;
 
-/// A node on which the scheduler looks for pods to evict. The nodes that lack the fewest resources sort first.
+/// A node to search for pods to evict. Nodes with the smallest resource shortfall sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EvictionCandidate {
-    /// Missing amount of the scarcest resource, in thousandths of the request.
+    /// The shortfall of the scarcest resource, in thousandths of the request.
     lack: i64,
     /// Position of the node in the explanation.
     pub(super) index: usize,
@@ -43,7 +46,7 @@ pub struct Remedy {
 }
 
 impl Core {
-    /// Returns a remedy for every node of an explanation, and the number of nodes on which it looked for pods to evict.
+    /// Returns a remedy for every node in an explanation, and the number of nodes that it searched for pods to evict.
     pub fn remedies(&self, pod: PodId, explanation: &Explanation) -> (Vec<Remedy>, usize) {
         let mut all = Vec::with_capacity(explanation.nodes.len());
         let mut candidates = Vec::new();
@@ -100,7 +103,7 @@ impl Core {
         let Some(entry) = self.entry(pod).filter(|_| self.nodes.alive.contains(candidate.node)) else { return };
         let class = self.class(entry.class);
 
-        // A priority above all real ones: the user may evict any pod, not only those that preemption may.
+        // Use a priority above all real ones, because the user can evict any pod, not only preemptible ones.
         let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, candidate.node) else { return };
         let lower =
             |pod: &PodId| self.pod(*pod).is_some_and(|info| info.requirements.priority < class.requirements.priority);
@@ -156,7 +159,7 @@ impl Core {
         }
     }
 
-    /// Names the first pod for which the scheduler reserves nodes, and counts the others: `default/a and 3 more`.
+    /// Formats the long-waiting pods for which the scheduler keeps nodes free, as in `default/a and 3 more`.
     fn reservation_owner_names(&self) -> String {
         let keys = self.reservation_owners().iter().filter_map(|uid| self.pod_by_uid(uid));
         let mut keys = keys.map(super::requirements::PodInfo::key);
@@ -186,7 +189,7 @@ impl Core {
     }
 }
 
-/// The missing amount in thousandths of the request, for the scarcest resource.
+/// The shortfall of the scarcest resource, in thousandths of the request.
 fn lack(reason: &Reason) -> i64 {
     let Reason::Insufficient(all) = reason else { return 0 };
     let share = |short: &Shortfall| {
@@ -237,7 +240,7 @@ fn missing_resource(taint: &str) -> Option<&'static str> {
     }
 }
 
-/// Says which label or name the pod wants, and what the node has.
+/// Describes the node label or name that the pod requires, and the node's actual value.
 fn describe_mismatch(placement: &Placement, node: &NodeInfo) -> String {
     let spec = &placement.spec;
     let found = |key: &str| match node.labels.get(key) {
@@ -249,7 +252,7 @@ fn describe_mismatch(placement: &Placement, node: &NodeInfo) -> String {
     }
 
     let terms = scheduling::required_node_affinity(spec).map_or(&[][..], |selector| &selector.node_selector_terms);
-    // The term with the fewest mismatches tells the user most.
+    // The term with the fewest mismatches is the most useful to report.
     let failing = terms.iter().map(|term| {
         let labels = term.match_expressions.iter().filter(|one| !scheduling::requirement_matches(one, &node.labels));
         let fields = term.match_fields.iter().filter(|one| !scheduling::field_matches(one, &node.name));

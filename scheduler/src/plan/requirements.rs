@@ -12,6 +12,7 @@ use minipod_proto::rules::{RuleError, Rules};
 use minipod_proto::v1::{self, Node, Pod, PodSpec, Taint};
 
 // The API server checks bindings with the same types, so it interprets a pod's rules exactly as the scheduler does.
+// `Who` is a rule's pod selector, and `Inclusion` selects the nodes that a spread constraint counts.
 pub use minipod_proto::rules::{Inclusion, Placement, Spread, Term, Who};
 
 /// Annotation: the name of the group (gang) that a pod belongs to, within its namespace.
@@ -19,8 +20,8 @@ pub const GROUP: &str = "minipod.dev/pod-group";
 /// Annotation: how many pods of the group must be placed together for any of them to be placed.
 pub const GROUP_MIN_COUNT: &str = "minipod.dev/pod-group-min-count";
 
-/// Annotation that only the scheduler's own copy of a pod has: the nodes with the data of the pod's PVCs, separated by
-/// spaces. No stored pod can have an annotation with this name.
+/// An annotation that exists only on the scheduler's own copy of a pod: a space-separated list of the nodes that hold
+/// its node-local volumes. No stored pod can have an annotation with this name.
 pub const DATA_NODES: &str = "nodes with data";
 /// Another such annotation: the pod's [`VolumeConflicts`], as JSON.
 pub const VOLUME_CONFLICTS: &str = "nodes without volumes";
@@ -34,10 +35,10 @@ pub const AMOUNT_LIMIT: i64 = 1 << 52;
 
 /// CPU that scoring assumes for a pod that requests none, in millicores. Otherwise such pods would all go to one node.
 const ASSUMED_CPU_MILLI: i64 = 100;
-/// Memory that scoring assumes for a pod that asks for none (bytes).
+/// Memory that scoring assumes for a pod that requests none, in bytes.
 const ASSUMED_MEMORY: i64 = 200 * 1024 * 1024;
 
-/// A pod or node that validation should have refused.
+/// A pod or node that validation should have rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum RequirementsError {
     /// A quantity is invalid.
@@ -51,7 +52,7 @@ pub enum RequirementsError {
     /// An inter-pod rule is invalid.
     #[error(transparent)]
     Rule(#[from] RuleError),
-    /// The group's minimum count is not a whole number from 1 to 100,000.
+    /// The group's minimum count is not an integer from 1 to 100,000.
     #[error("pod {pod}: annotation {GROUP_MIN_COUNT} is {value:?}: want a whole number from 1 to 100000")]
     MinCount {
         /// The pod, as `namespace/name`.
@@ -66,9 +67,9 @@ pub enum RequirementsError {
 pub struct HostPort {
     /// TCP, UDP or SCTP.
     pub protocol: String,
-    /// The port's number.
+    /// The port number.
     pub port: i32,
-    /// The node's address on which the port is taken. `0.0.0.0` stands for all addresses.
+    /// The host IP. `0.0.0.0` means all addresses.
     pub ip: String,
 }
 
@@ -87,20 +88,19 @@ pub struct Requirements {
     pub namespace: String,
     /// The pod's labels, which selectors of other pods may match.
     pub labels: BTreeMap<String, String>,
-    /// The effective requests that are above 0, by resource name. They include 1 of the resource `pods`. CPU is in
-    /// millicores.
+    /// The effective non-zero requests, by resource name, including `pods: 1`. CPU is in millicores.
     pub requests: Vec<(String, i64)>,
     /// CPU (millicores) and memory (bytes) for scoring: the requests, or a small default where the pod requests none.
     pub weight: [i64; 2],
-    /// Host ports that the pod takes on its node.
+    /// The pod's host ports.
     pub ports: Vec<HostPort>,
     /// The pod's node selector, node affinity and tolerations.
     pub placement: Placement,
-    /// The nodes with the data of the pod's PVCs, for explanations. `placement` already requires them.
+    /// The nodes that hold the pod's node-local volumes, for explanations. `placement` already requires them.
     pub data_nodes: Vec<String>,
     /// Nodes that the pod's volumes rule out. Kept apart from `placement`, because spread constraints still count them.
     pub volume_conflicts: Option<Arc<VolumeConflicts>>,
-    /// Required affinity: the node's domains must have pods that match all of these terms.
+    /// Required affinity: the node's topology domains must have pods that match all of these terms.
     pub affinity: Vec<Term>,
     /// Required anti-affinity.
     pub anti_affinity: Vec<Term>,
@@ -138,14 +138,14 @@ pub struct PodInfo {
     pub node: Option<Arc<str>>,
     /// status.nominatedNodeName: the node on which pods are being preempted for this pod.
     pub nominated: Option<Arc<str>>,
-    /// metadata.creationTimestamp, milliseconds since 1970.
+    /// metadata.creationTimestamp, in milliseconds since the Unix epoch.
     pub created_ms: i64,
-    /// The pod's sequence number in the watch; 0 if unknown. The planner keeps a pod's first value.
+    /// The pod's sequence number in the watch; 0 if unknown. The scheduling queue keeps a pod's first value.
     pub arrival: u64,
     /// The uid of the pod's ReplicaSet, ReplicationController or StatefulSet.
     pub owner: Option<Arc<str>>,
-    /// status.startTime, or else the creation, milliseconds since 1970. Preemption spares the pods that have run
-    /// longest.
+    /// status.startTime, or else the creation time, in milliseconds since the Unix epoch. Preemption spares the pods
+    /// that have run longest.
     pub started_ms: i64,
     /// Whether the pod is marked for deletion.
     pub terminating: bool,
@@ -178,7 +178,7 @@ pub struct NodeInfo {
     pub taints: Vec<Taint>,
     /// spec.unschedulable.
     pub unschedulable: bool,
-    /// Whether the node is not marked for deletion, and its condition Ready is True or missing.
+    /// Whether the node is not marked for deletion, and its Ready condition is True or missing.
     pub ready: bool,
     /// The TCP ports on which the node's gateway (the built-in ingress proxy) listens.
     pub gateway_ports: Vec<i32>,
@@ -187,7 +187,7 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
-    /// Reads a node of the API.
+    /// Parses a Node object.
     ///
     /// # Errors
     /// When one of the node's allocatable amounts is not a valid quantity.
@@ -214,7 +214,7 @@ fn amounts(all: &Resources, limit: i64) -> Vec<(String, i64)> {
 }
 
 impl PodInfo {
-    /// Reads a pod of the API.
+    /// Parses a Pod object.
     ///
     /// # Errors
     /// When a quantity, a selector or the group's annotation is invalid.
@@ -258,7 +258,7 @@ impl PodInfo {
             started_ms: millis(status.start_time).unwrap_or(created_ms),
             terminating: pod.is_terminating(),
             terminal: pod.is_terminal(),
-            // The API server has set the default of `restartPolicy`.
+            // The API server has already defaulted `restartPolicy`.
             long_running: spec.restart_policy == "Always" && spec.active_deadline_seconds.is_none(),
             gates: spec.scheduling_gates.iter().map(|gate| gate.name.clone()).collect(),
             group: group(pod)?,
@@ -303,7 +303,7 @@ fn group(pod: &Pod) -> Result<Option<PodGroup>, RequirementsError> {
 }
 
 impl Requirements {
-    /// Reads the requirements of a pod of the API.
+    /// Parses the requirements of a Pod object.
     ///
     /// # Errors
     /// When a quantity or a selector is invalid.
@@ -336,7 +336,7 @@ impl Requirements {
         Ok(requirements)
     }
 
-    /// The host ports for which the pod would compete with a gateway.
+    /// The pod's host ports that would conflict with the node's gateway: TCP 80 and 443.
     pub fn web_ports(&self) -> impl Iterator<Item = i32> {
         let public = self.ports.iter().filter(|it| it.protocol == "TCP" && !it.ip.starts_with("127."));
         public.map(|it| it.port).filter(|port| [80, 443].contains(port))

@@ -7,7 +7,7 @@
 //! the scheduler reserves another. Only preemption can free the resources of long-running pods.
 //!
 //! There is one reservation at a time, so two reservations cannot deadlock. A `class` is an equivalence class: pods
-//! with identical scheduling requirements.
+//! with identical scheduling requirements. [`Core`] is the scheduler's in-memory model of the cluster.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,17 +25,17 @@ pub struct NodeReservation {
     pub nodes: BitSet,
     /// Uids of the pods that may use the nodes.
     pub owners: Vec<Arc<str>>,
-    /// Namespace and name of the owners' group. A pod that replaces a member may use the nodes too.
+    /// Namespace and name of the owners' pod group. A pod that replaces a member may use the nodes too.
     group: Option<(String, String)>,
     /// The highest priority of the owners. Pods of a higher priority may use the nodes too.
     pub priority: i32,
     /// The amounts that the owners will need on each node.
     planned: HashMap<NodeId, Amounts>,
-    /// Nodes that were reserved for these owners before and did not become free.
+    /// Nodes that were previously reserved for these owners and did not drain.
     excluded: BitSet,
 }
 
-/// Pairs of a resource's index and an amount.
+/// (resource index, amount) pairs.
 type Amounts = Vec<(usize, i64)>;
 
 impl NodeReservation {
@@ -65,7 +65,7 @@ impl Core {
 
     /// Like [`Core::reserve_nodes_for`], but never chooses one of the `excluded` nodes.
     fn reserve_nodes_except(&mut self, pods: &[PodId], excluded: BitSet) -> bool {
-        // A node on which preemption is making room stays reserved for the preempting pod.
+        // A node on which preemption is freeing capacity stays reserved for the preempting pod.
         let mut unavailable = excluded.clone();
         for (_, pod) in &self.nominated_pods {
             if let Some(node) = self.node_of(*pod) {
@@ -102,8 +102,8 @@ impl Core {
         true
     }
 
-    /// A number that grows as the reserved nodes get emptier. It is a sum over all reserved nodes and resources. Each
-    /// term says how much of the amount that the owners need is free, in thousandths (0 to 1,000).
+    /// How far the reserved nodes have drained. For each reserved node and resource, it adds the fraction of the
+    /// owners' demand that is free, in thousandths (0 to 1,000).
     pub fn reservation_progress(&self) -> i64 {
         let Some(reservation) = &self.reservation else { return 0 };
         reservation.planned.iter().map(|(node, planned)| self.free_permille(*node, planned)).sum()

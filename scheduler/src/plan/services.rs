@@ -1,4 +1,5 @@
-//! The scheduler's index of Service selectors. It finds the Services of a pod, for the default topology spread.
+//! The scheduler's index of Service selectors. It finds the Services that select a pod, for the default topology
+//! spread.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,7 +12,7 @@ use super::requirements::Requirements;
 pub struct ServiceSelector {
     /// The namespace of the Service.
     pub namespace: String,
-    /// spec.selector. A Service without labels here selects no pod.
+    /// spec.selector. An empty selector selects no pods.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -40,8 +41,8 @@ pub struct Selection {
     pub selector: ServiceSelector,
     /// Number of Services with this selector.
     pub services: usize,
-    /// Index of the `SiblingCounts` for the selected pods. They are created on first use, and kept until the next
-    /// rebuild.
+    /// Index of the `SiblingCounts`, which count the selected pods per node and zone. They are created on first use,
+    /// and kept until the scheduler next rebuilds its indexes.
     pub sibling_counts: Option<usize>,
 }
 
@@ -101,7 +102,7 @@ impl Services {
         }
     }
 
-    /// The same Services without their pod counts, for a core that rebuilds its indexes.
+    /// The same Services without their pod counts, for an index rebuild.
     pub fn without_sibling_counts(self) -> Services {
         let mut fresh = Services::default();
         for (key, selector) in self.selectors {

@@ -17,9 +17,10 @@ use super::services::{ServiceSelector, Services};
 use super::topology::{TopologyKey, soft_weight};
 use super::{NodeId, PodId, Profile};
 
-/// The label of a node's zone.
+/// The node label for the zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-/// Index of [`ZONE`] among the topology keys. A new core adds this key first.
+/// Index of [`ZONE`] among the topology keys. [`Core`], the scheduler's in-memory model of the cluster, adds this key
+/// first.
 pub const ZONE_KEY: usize = 0;
 
 /// Identifies a set of pods that the default topology spread keeps apart.
@@ -37,7 +38,7 @@ pub enum SpreadGroup {
 #[derive(Default)]
 struct SiblingCounts {
     by_node: BTreeMap<NodeId, i64>,
-    /// The nodes without the label [`ZONE`] are one zone together.
+    /// Nodes without the [`ZONE`] label count as a single zone.
     by_zone: BTreeMap<u32, i64>,
 }
 
@@ -153,7 +154,7 @@ impl<'a> SpreadScorer<'a> {
 
 impl Core {
     /// The pod's spread group. `None` if no sibling has a node, if the pod has its own spread constraints, or with the
-    /// `pack` profile.
+    /// `pack` (bin-packing) profile.
     pub(super) fn spread_group_of(&mut self, pod: PodId) -> Option<SpreadGroup> {
         let entry = self.entry(pod)?;
         let class_id = entry.class;
@@ -180,7 +181,7 @@ impl Core {
         Some(spread_group)
     }
 
-    /// Finds the Services of a pod's class, and creates their counts if they are missing.
+    /// Finds the Services that select a pod's class, and creates their counts if they are missing.
     fn find_services(&mut self, pod: PodId, class_id: u32) {
         let requirements = Arc::clone(&self.class(class_id).requirements);
         let Siblings { of_services, services, .. } = &mut self.siblings;
@@ -215,7 +216,7 @@ impl Core {
             selected_pods += class.pods;
         }
 
-        // Saves the scan of all pods when the first pod of a new Service arrives.
+        // Avoids scanning all pods when a new Service's first pod arrives.
         if selected_pods == 1 && self.node_of(pod).is_none() {
             return;
         }

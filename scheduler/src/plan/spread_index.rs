@@ -5,6 +5,9 @@
 //! to score every node. A group that causes such full scans repeatedly gets a *spread index*: the nodes with capacity
 //! for its next pod, also partitioned by their number of siblings. An index affects how long a decision takes, never
 //! its result.
+//!
+//! A *partition* groups nodes by size and topology domain, and a *static filter* is the set of nodes that a pod's
+//! selectors and tolerations allow. [`Core`] is the scheduler's in-memory model of the cluster.
 
 use std::collections::HashMap;
 

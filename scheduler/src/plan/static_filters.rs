@@ -12,7 +12,7 @@ use super::NodeId;
 use super::bit_set::BitSet;
 use super::requirements::{NodeInfo, Placement, Requirements, VolumeConflicts};
 
-/// Score of a node's own properties; a greater score is better. `preference` only breaks ties of `untolerated`.
+/// Score of a node's own properties; a greater score is better. `preference` only breaks ties in `untolerated`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct StaticScore {
     /// Number of PreferNoSchedule taints that the pod does not tolerate. Fewer are better.
@@ -37,7 +37,7 @@ pub enum StaticReason {
 /// Checks whether pods with this placement may run on the node, and returns the node's score.
 ///
 /// # Errors
-/// The first failed filter for the node.
+/// The first filter that the node fails.
 pub fn evaluate(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, StaticReason> {
     let spec = &placement.spec;
     if !node.ready {
@@ -66,12 +66,14 @@ pub fn evaluate(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, S
     Ok(StaticScore { untolerated: Reverse(untolerated as u32), preference })
 }
 
-/// The nodes that one placement allows, with their scores.
+/// The nodes that one placement allows, with their scores. It also excludes nodes that cannot provide the pod's volumes
+/// (`refusals`), and nodes whose gateway (the built-in ingress proxy) listens on one of the pod's host ports 80 or 443
+/// (`web_ports`).
 pub struct AllowedNodes {
     placement: Placement,
     refusals: Option<Arc<VolumeConflicts>>,
     web_ports: Vec<i32>,
-    /// The allowed nodes in sets of equal score, the best score first.
+    /// The allowed nodes grouped by score, best first.
     pub tiers: Vec<(StaticScore, BitSet)>,
 }
 
@@ -101,7 +103,7 @@ impl AllowedNodes {
 /// The fields of [`AllowedNodes`] that come from the pods.
 type Key = (Placement, Option<Arc<VolumeConflicts>>, Vec<i32>);
 
-/// All placements that pods have.
+/// The filter results for every distinct placement.
 #[derive(Default)]
 pub struct StaticFilters {
     ids: HashMap<Key, usize>,

@@ -1,12 +1,12 @@
-//! Counts pods in topology domains, for affinity, anti-affinity and spread constraints.
+//! Counts pods per topology domain, for the scheduler's affinity, anti-affinity and spread constraints.
 //!
 //! A *topology key* is a node label, such as `zone`. A *domain* is all nodes with the same value of that label. A
-//! [`Counter`] has a number of pods for each domain of one key.
+//! [`Counter`] holds a pod count for each domain of one key.
 //!
-//! Anti-affinity works in both directions, so one *term* (a selector with a topology key) needs two counters. Take the
-//! term "not in a zone with `app=db`". The first counter counts the pods with `app=db`, and keeps pods that have the
-//! term out of their zones. The second counter counts the pods that have the term, and keeps new `app=db` pods out of
-//! their zones.
+//! Anti-affinity works in both directions, so one *term* (a pod selector, `Who`, with a topology key) needs two
+//! counters. Take the term "not in a zone with `app=db`". The first counter counts the pods with `app=db`, and keeps
+//! pods that have the term out of their zones. The second counter counts the pods that have the term, and keeps new
+//! `app=db` pods out of their zones.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub const NO_DOMAIN: u32 = u32::MAX;
 /// The label whose domains are single nodes.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// A key with more domains than this has high cardinality, and so does `HOSTNAME`. Rules on such keys are checked per
-/// node, not per node group.
+/// node, rather than once per group of similar nodes.
 const MAX_PARTITION_DOMAINS: usize = 512;
 
 /// Weight of one pod for a soft spread constraint: `ln(domains + 2)`, in thousandths. The more domains there are, the
@@ -50,7 +50,7 @@ impl TopologyKey {
         self.of_node.get(node as usize).copied().unwrap_or(NO_DOMAIN)
     }
 
-    /// Number of values that the label has had on any node.
+    /// The number of distinct values seen for the label.
     pub fn domain_count(&self) -> usize {
         self.values.len()
     }
@@ -92,8 +92,8 @@ pub enum CountedPods {
     Spread(Who, usize),
     /// Pods whose own spec has a required anti-affinity term with this selector.
     WithAntiAffinity(Who),
-    /// Pods whose own spec has a preferred term, or a required affinity term, with this selector. Each counts with the
-    /// weight of its term; a required term has the weight 1.
+    /// Pods whose own spec has a preferred term, or a required affinity term, with this selector. Each contributes its
+    /// term's weight, which is 1 for a required term.
     WithAffinity(Who),
 }
 
@@ -112,14 +112,14 @@ pub struct Counter {
     pub counts: Vec<i64>,
     /// Sum of the counts of all domains.
     pub total: i64,
-    /// Number of domains with a count other than 0.
+    /// The number of domains with a non-zero count.
     pub nonzero: usize,
     /// Incremented on every change.
     pub version: u64,
     /// For each domain, the number of nodes that the spread constraint includes (spread only).
     included: Vec<u32>,
-    /// For each count, the number of domains that have it, among the domains with included nodes (spread only). So the
-    /// first entry has the lowest count.
+    /// A histogram of the domains with included nodes: the number of domains per pod count (spread only). Its first
+    /// entry is the lowest count.
     domains_by_count: BTreeMap<i64, u32>,
     /// Number of domains with included nodes (spread only).
     pub domains: usize,
@@ -289,7 +289,7 @@ impl Topology {
         self.keys[counter.key].domain(node)
     }
 
-    /// Adds, updates or removes (`None`) a node. Before that, the caller must take the node's pods out of the counters.
+    /// Adds, updates or removes (`None`) a node. The caller must first subtract the node's pods from the counters.
     pub fn place_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
         self.include_node(node, false);
         for key in &mut self.keys {

@@ -1,6 +1,6 @@
-//! Draws charts as SVG: lines, dots, stacked bars, areas, and bars in panels. The colours are those of Okabe and Ito,
-//! which colour-blind readers can tell apart. Lines also differ by dashes and marks. Every chart has a title and a
-//! description for screen readers.
+//! Draws the scheduling simulator's charts as SVG: lines, dots, stacked bars, areas, and bars in panels. The colours
+//! are those of Okabe and Ito, which colour-blind readers can tell apart. Lines also differ by dash pattern and marker.
+//! Every chart has a title and a description (`about`) for screen readers.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ const WIDTH: f64 = 760.0;
 const INK: &str = "#222222";
 const FAINT: &str = "#dddddd";
 
-/// The name of the chart's file, without its extension, and the SVG.
+/// The chart's file name without extension, and its SVG.
 pub type Chart = (String, String);
 
 /// An SVG that is being written.
@@ -71,7 +71,7 @@ impl Svg {
         let _ = writeln!(self.body, "<path d=\"{d}\" fill=\"{fill}\" {stroke}/>");
     }
 
-    /// Draws a mark. `which` chooses its shape.
+    /// Draws a data point marker. `which` selects its shape.
     fn mark(&mut self, (x, y): (f64, f64), which: usize, colour: &str) {
         let r = 4.0;
         let corners: &[(f64, f64)] = match which % 4 {
@@ -130,7 +130,7 @@ fn number(value: f64) -> String {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
-/// Formats a whole number with a space between thousands.
+/// Formats an integer with spaces as thousands separators.
 fn grouped(value: f64) -> String {
     let digits = format!("{:.0}", value.abs());
     let mut text = if value < 0.0 { "-".to_owned() } else { String::new() };
@@ -223,7 +223,7 @@ fn step(range: f64) -> f64 {
 /// The name of a line, and its points.
 pub type Series = (String, Vec<(f64, f64)>);
 
-/// Draws a line with marks for each series.
+/// Draws a line with markers for each series.
 pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> String {
     let mut svg = Svg::new(title, about);
     let left = 70.0;
@@ -280,7 +280,7 @@ fn legend(svg: &mut Svg, y: f64, names: &[(&str, &str)], marks: bool) {
     }
 }
 
-/// Width of the column with the names of the rows.
+/// Width of the row label column.
 const NAMES: f64 = 150.0;
 
 /// Draws a stacked bar for each row. The shares of a row add up to 1.
@@ -318,7 +318,7 @@ pub fn stacked(title: &str, about: &str, parts: &[(&str, &str)], rows: &[(String
 /// The colour of free capacity.
 pub const FREE: &str = "#e4e4e4";
 
-/// Draws the values of each row as marks on a line.
+/// Draws the values of each row as markers on a line.
 pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String, Vec<f64>)]) -> String {
     let mut svg = Svg::new(title, about);
     let colours: Vec<(&str, &str)> = names.iter().zip(COLOURS).map(|(name, colour)| (*name, colour)).collect();
@@ -407,7 +407,7 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
 pub struct Bars {
     /// The panel's title, with the unit.
     pub title: String,
-    /// Upper end of the panel's axis. With `None`, the axis ends at the greatest value of the rows.
+    /// The axis maximum. Defaults to the largest row value.
     pub end: Option<f64>,
     /// Name and value of each row.
     pub rows: Vec<(String, f64)>,

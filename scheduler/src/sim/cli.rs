@@ -1,4 +1,9 @@
-//! The command line of `minipod-scheduler sim`: reads the flags, runs a study, prints its table, and writes its files.
+//! The command line of `minipod-scheduler sim`, the scheduling simulator. It parses the flags, runs a *study* (an
+//! experiment that compares scheduling strategies), prints its table, and writes its files.
+//!
+//! A simulated job consists of identical *units* (pods), and is *rigid* if all must start together. The `hoard`
+//! strategies hold partial allocations until a job is complete. The optimistic ones run several schedulers in parallel
+//! and retry on conflict, as in Google's Omega. minipod's *core* is the real scheduler's node selection engine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -253,7 +258,7 @@ fn read_file(file: &Path) -> Result<String, String> {
     fs::read_to_string(file).map_err(|error| format!("read {}: {error}", file.display()))
 }
 
-/// Runs all studies with the defaults of their own flags, and with these common flags.
+/// Runs all studies with these common flags, and the defaults for their own flags.
 fn all(common: &Common) -> Result<Findings, String> {
     let rigid = Rigid { common: common.clone(), ..default_flags() }.run()?;
     let mix = Mix { common: common.clone(), ..default_flags() }.run()?;
@@ -404,7 +409,7 @@ impl Mix {
         let times: Vec<f64> = self.service_decisions.iter().map(|at| *at as f64 / SECOND_US as f64).collect();
         let counts: Vec<usize> = self.scheduler_counts.iter().map(|count| usize::from(*count)).collect();
 
-        // The runs by decision time need a scheduler that handles only services. minipod's schedulers handle both
+        // The decision time sweep needs a scheduler that handles only services. minipod's schedulers handle both
         // services and batch jobs, so only the optimistic strategies take part.
         let mut kinds = setup.clone();
         kinds.options.schedulers = setup.options.schedulers.max(2);

@@ -1,18 +1,19 @@
 //! The simulator's event loop, and the trait that all strategies implement.
 //!
 //! The simulator compares scheduling strategies in virtual time. A *workload* has nodes, and jobs that arrive over
-//! time. Each job consists of equal *units* (pods).
+//! time. Each job consists of identical *units* (pods), and is either a batch job or a long-running *service*. The
+//! `World` is the simulated cluster.
 
 use super::job::{SECOND_US, Workload};
 use super::outcome::Outcome;
 use super::world::{World, WorldEvent};
 
-/// A scheduling strategy: decides which nodes the units of each job get.
+/// A scheduling strategy, which assigns each job's units to nodes.
 pub trait Strategy {
     /// Name of the strategy, for tables.
     fn name(&self) -> String;
 
-    /// Handles an event. The strategy may allocate resources on nodes, start units, and give resources back.
+    /// Handles an event. The strategy may allocate resources on nodes, start units, and release resources.
     fn handle(&mut self, event: WorldEvent, world: &mut World);
 }
 
@@ -40,16 +41,17 @@ impl DecisionTime {
 /// The duration of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Span {
-    /// Time at which the run ends at the latest, microseconds.
+    /// The run's time limit, in microseconds.
     pub end_us: u64,
     /// Whether the run ends before `end_us` once all jobs have finished.
     pub stop_when_done: bool,
-    /// Number of equal time intervals into which the run is divided. The mean use of the nodes is recorded for each.
+    /// Number of equal time intervals into which the run is divided. Mean node utilization is recorded for each.
     pub intervals: usize,
 }
 
 impl Span {
-    /// The run ends when the last job arrives. After that the cluster drains, which says nothing about it under load.
+    /// The run ends when the last job arrives. After that the cluster drains, which is not representative of its
+    /// behaviour under load.
     pub fn arrivals(workload: &Workload) -> Span {
         Span { end_us: workload.last_submit_us().max(SECOND_US), stop_when_done: false, intervals: 200 }
     }

@@ -1,4 +1,7 @@
-//! Draws the charts of the scheduling simulator. Each public function plots one experiment of [`super::study`].
+//! Draws the charts of the scheduling simulator. Each public function plots one experiment from [`super::study`].
+//!
+//! Capacity is *useful* while pods run on it, *held* while it is allocated to pods that have not started, and *wasted*
+//! if it is released before they start. A *service* is a long-running job, and a *filler* is a placement algorithm.
 
 use super::chart::{self, Axis, Bars, COLOURS, Chart, FREE, Series};
 use super::outcome::Outcome;
@@ -9,7 +12,7 @@ const DAY_S: f64 = 86_400.0;
 /// Shortest wait on a logarithmic axis, in seconds. Shorter waits are drawn at this value.
 const LEAST_WAIT_S: f64 = 0.1;
 
-/// Charts of the use of capacity, in total and over time, and of the jobs' waiting times.
+/// Charts of capacity usage, in total and over time, and of job wait times.
 pub fn comparison(prefix: &str, workload: &str, outcomes: &[Outcome]) -> Vec<Chart> {
     let Some(first) = outcomes.first() else { return Vec::new() };
     let resource = first.main_resource;
@@ -87,7 +90,7 @@ fn series(points: &[Point], metric: impl Fn(&Outcome) -> f64) -> Vec<Series> {
     all
 }
 
-/// Charts of conflicts and of the load on the services' scheduler, by the time that a decision on a service takes.
+/// Charts of conflicts and of the service scheduler's load, by decision time per service.
 pub fn decision_time(workload: &str, points: &[Point]) -> Vec<Chart> {
     let x = Axis::log("seconds to decide on a service (logarithmic)");
     let y = Axis::log("conflicted tries per service (logarithmic)");

@@ -9,7 +9,7 @@ pub const NAMES: [&str; RESOURCES] = ["cpu", "memory", "gpu"];
 /// A second, in the simulator's unit of time.
 pub const SECOND_US: u64 = 1_000_000;
 
-/// An amount of each resource: CPU (thousandths), memory (MiB), GPU (thousandths of a device).
+/// An amount of each resource: CPU (millicores), memory (MiB), GPU (thousandths of a device).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Amounts(pub [i64; RESOURCES]);
 
@@ -58,23 +58,23 @@ impl std::iter::Sum for Amounts {
     }
 }
 
-/// Work that arrives at one time. A job has equal units (pods). Each unit has one or more parts (containers), which
-/// must be on one node.
+/// Work that arrives at one time. A job consists of identical units (pods). Each unit has one or more parts
+/// (containers), which must be on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
-    /// Whether the job is a service instead of a batch job. A service runs long, and a scheduler may take more time to
-    /// place it.
+    /// Whether the job is a service instead of a batch job. A service is long-running, and a scheduler may take more
+    /// time to place it.
     pub service: bool,
-    /// Time of arrival, microseconds.
+    /// The arrival time, in microseconds.
     pub submit_us: u64,
-    /// How long each unit runs, microseconds.
+    /// How long each unit runs, in microseconds.
     pub duration_us: u64,
-    /// The request of each part of a unit. A strategy that places parts one by one takes them in this order.
+    /// Each part's resource request. A strategy that places parts one by one does so in this order.
     pub parts: Vec<Amounts>,
     /// Number of units.
     pub count: u32,
-    /// Number of units that must have a node before any of them starts: `count` for a rigid job, 1 for independent
-    /// tasks.
+    /// Number of units that must have a node before any of them starts: `count` for a rigid job (a gang), 1 for
+    /// independent tasks.
     pub min_count: u32,
 }
 
@@ -92,7 +92,7 @@ pub struct Workload {
     pub name: String,
     /// Capacity of each node.
     pub nodes: Vec<Amounts>,
-    /// The jobs, in the order of their arrival.
+    /// The jobs, in arrival order.
     pub jobs: Vec<Job>,
 }
 
@@ -102,7 +102,7 @@ impl Workload {
         self.nodes.iter().copied().sum()
     }
 
-    /// Time when the last job arrives, microseconds.
+    /// When the last job arrives, in microseconds.
     pub fn last_submit_us(&self) -> u64 {
         self.jobs.last().map_or(0, |job| job.submit_us)
     }

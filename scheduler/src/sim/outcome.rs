@@ -1,8 +1,8 @@
 //! The statistics of one run of the scheduling simulator, for tables, charts and JSON.
 //!
-//! A simulated *job* consists of equal *units* (pods). A unit *holds* resources on a node while it waits for the rest
-//! of its job. A transaction has a *conflict* if the cluster refuses a unit because its node has changed since the
-//! decision.
+//! A simulated *job* consists of identical *units* (pods), and is either a batch job or a long-running *service*. A
+//! unit *holds* resources on a node while it waits for the rest of its job. A transaction has a *conflict* if the
+//! cluster rejects a unit because its node has changed since the decision.
 
 use serde::Serialize;
 
@@ -33,15 +33,15 @@ impl Wait {
     }
 }
 
-/// How one resource was used over the whole run. Each field is a share of capacity times time, and the four add up to
-/// 1.
+/// How one resource was used over the whole run. Each field is a fraction of the capacity integrated over time, and the
+/// four add up to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
 pub struct Shares {
     /// Used by running units.
     pub useful: f64,
     /// Held by units that had not started yet.
     pub held: f64,
-    /// Held, and given back before the unit started.
+    /// Held, and released before the unit started.
     pub wasted: f64,
     /// Free.
     pub free: f64,
@@ -61,13 +61,13 @@ impl Shares {
 pub struct Outcome {
     /// Name of the strategy.
     pub strategy: String,
-    /// Virtual time that passed, seconds.
+    /// Elapsed virtual time, in seconds.
     pub time_s: f64,
     /// Number of jobs that arrived.
     pub jobs: usize,
     /// Number of jobs whose units have all started.
     pub started: usize,
-    /// Number of jobs whose units have all ended.
+    /// Number of jobs whose units have all finished.
     pub finished: usize,
     /// The time when a unit last started or finished, in seconds. Only set if the run ended stuck: jobs were still
     /// waiting, and nothing was running.
@@ -78,27 +78,28 @@ pub struct Outcome {
     pub shares: Shares,
     /// How each resource was used, in the order of [`NAMES`].
     pub shares_by_resource: [Shares; RESOURCES],
-    /// Time from a job's arrival until all its units have started. Jobs that still wait count with the time so far.
+    /// Time from a job's arrival until all its units have started. Jobs that are still pending contribute their wait so
+    /// far.
     pub wait: Wait,
-    /// Number of transactions with a conflict, divided by the number of started jobs. With 1, a job needed two
-    /// decisions on average.
+    /// Number of transactions with a conflict, divided by the number of started jobs. A value of 1 means that a job
+    /// needed two decisions on average.
     pub conflict_fraction: f64,
     /// Like `conflict_fraction`, but only for services.
     pub conflict_fraction_service: f64,
     /// Number of transactions with a conflict, divided by the number of all transactions.
     pub conflict_share: f64,
-    /// Number of refused units.
+    /// Number of rejected units.
     pub refused_units: u64,
-    /// Number of times that a job gave back the resources that it held.
+    /// Number of times that a job released the resources that it held.
     pub give_backs: u64,
-    /// Share of the time that a scheduler spent on decisions, as the mean of all schedulers. It can be above 1 with the
-    /// `hoard` strategies, because there several jobs decide at the same time and all count as one scheduler.
+    /// The fraction of time spent on decisions, averaged over all schedulers. It can exceed 1 with the Mesos-style
+    /// `hoard` strategies, where several jobs decide on resource offers concurrently but count as one scheduler.
     pub busyness: f64,
     /// Like `busyness`, but for each scheduler separately. If one scheduler handles only services, it comes first.
     pub busyness_by_scheduler: Vec<f64>,
-    /// Share of the decision time that went into proposals of which nothing was accepted.
+    /// The fraction of decision time spent on proposals that were rejected entirely.
     pub decisions_lost: f64,
-    /// The use of the main resource over time. Each entry has the middle of an interval in seconds, the share that
+    /// Usage of the main resource over time. Each entry has the midpoint of an interval in seconds, the share that
     /// running units used, and the share that was held.
     pub series: Vec<(f64, [f64; 2])>,
 }

@@ -1,5 +1,5 @@
-//! Measures how full nodes get when pods arrive one by one and never end. A *filler* is an algorithm that chooses the
-//! node for each pod.
+//! The scheduling simulator's bin-packing study: measures how full nodes get when pods arrive one by one and never
+//! terminate. A *filler* is a placement algorithm, which chooses the node for each pod.
 
 use serde::Serialize;
 
@@ -8,13 +8,13 @@ use super::rng::Rng;
 use super::strategy::{node_info, pod_info};
 use crate::plan::{Core, Event, Profile};
 
-/// Loads (used shares of the capacity) at which the study looks for the largest pod that still fits.
+/// The loads (fractions of capacity in use) at which the study measures the largest pod that still fits.
 pub const LOADS: [f64; 4] = [0.5, 0.7, 0.8, 0.9];
 
 /// The algorithm that chooses the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlacementAlgorithm {
-    /// minipod's core with this profile.
+    /// The real scheduler's node selection (`Core`), with a profile that prefers emptier or fuller nodes.
     Core(Profile),
     /// The first node on which the pod fits.
     FirstFit,
@@ -23,7 +23,7 @@ pub enum PlacementAlgorithm {
 }
 
 impl PlacementAlgorithm {
-    /// All fillers, in the order of the tables.
+    /// All placement algorithms, in table order.
     pub const ALL: [PlacementAlgorithm; 4] = [
         PlacementAlgorithm::Core(Profile::Pack),
         PlacementAlgorithm::Core(Profile::Spread),
@@ -109,7 +109,7 @@ impl Filling {
         }
     }
 
-    /// The used share of the resource that is used most.
+    /// The utilization of the most heavily used resource.
     fn load(&self) -> f64 {
         let all = self.capacity.iter().copied().sum::<Amounts>();
         let free = self.free.iter().copied().sum::<Amounts>();
@@ -141,14 +141,14 @@ fn share(part: i64, all: i64) -> f64 {
     if all > 0 { part as f64 / all as f64 } else { 0.0 }
 }
 
-/// The results of one filler.
+/// The results of one placement algorithm.
 #[derive(Debug, Clone, Serialize)]
 pub struct Packing {
-    /// Name of the filler.
+    /// The algorithm's name.
     pub filler: &'static str,
     /// Number of nodes that all pods needed, divided by [`lower_bound`]. `None` if the nodes differ in size.
     pub nodes_over_bound: Option<f64>,
-    /// Load at the moment when a pod first fitted on no node. The load is the used share of the most used resource.
+    /// The load (utilization of the most heavily used resource) when the first pod failed to fit.
     pub load_at_first_refusal: f64,
     /// For each resource: the free amount on the nodes where the median pod does not fit, as a share of the capacity of
     /// all nodes. It is measured at the end, when the requests of all offered pods are 1.5 times the capacity.
@@ -160,7 +160,7 @@ pub struct Packing {
     pub largest: [Option<f64>; LOADS.len()],
 }
 
-/// A lower bound for the number of equal nodes that the pods need, computed from the sums of their requests.
+/// A lower bound for the number of identical nodes that the pods need, computed from the sums of their requests.
 pub fn lower_bound(pods: &[Amounts], node: Amounts) -> usize {
     let all: Amounts = pods.iter().copied().sum();
     let need = |resource: usize| {
@@ -239,7 +239,7 @@ fn median(pods: &[Amounts]) -> Amounts {
     }))
 }
 
-/// The mean of each result over the runs of one filler; `None` if there are no runs.
+/// The mean of each result over the runs of one algorithm; `None` if there are no runs.
 pub fn mean(all: &[Packing]) -> Option<Packing> {
     let first = all.first()?;
     let count = all.len() as f64;
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn spreading_fragments_capacity_that_packing_preserves() {
-        // With four small pods, the profile `spread` puts one on each node, so no node is left for a large pod.
+        // With four small pods, the `spread` profile puts one on each node, so no node is left for a large pod.
         let filling = |filler| {
             let mut filling = Filling::new(filler, &[NODE; 4], 1);
             (0..4).for_each(|_| assert!(filling.place(Amounts([1000, 1000, 0]))));

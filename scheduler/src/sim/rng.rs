@@ -1,6 +1,7 @@
-//! Random numbers from a seed, the same on every machine, and the distributions that the workloads need.
+//! A seeded random number generator that gives the same sequence on every machine, and the distributions that the
+//! scheduling simulator's workloads need.
 
-/// The generator xoshiro256++ (Blackman and Vigna), seeded by SplitMix64.
+/// The xoshiro256++ generator (Blackman and Vigna), seeded by SplitMix64.
 #[derive(Debug, Clone)]
 pub struct Rng([u64; 4]);
 
@@ -41,14 +42,14 @@ impl Rng {
         low + (high - low) * self.unit()
     }
 
-    /// Returns a whole number below `limit`, or 0 if `limit` is 0. Numbers are slightly biased, which does not matter
-    /// for limits far below 2^64.
+    /// Returns an integer below `limit`, or 0 if `limit` is 0. Numbers are slightly biased, which does not matter for
+    /// limits far below 2^64.
     pub fn below(&mut self, limit: usize) -> usize {
         let product = u128::from(self.bits()) * limit as u128;
         (product >> 64) as usize
     }
 
-    /// Puts the elements into a random order.
+    /// Shuffles the elements.
     pub fn shuffle<T>(&mut self, all: &mut [T]) {
         for last in (1..all.len()).rev() {
             all.swap(last, self.below(last + 1));

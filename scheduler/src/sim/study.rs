@@ -1,5 +1,6 @@
 //! The experiments (*studies*) of the scheduling simulator. Each runs workloads with several scheduling strategies, to
-//! answer one question.
+//! answer one question. A *service* is a long-running job, and *decision time* is the virtual time that a scheduler
+//! takes to place a job.
 
 use serde::Serialize;
 
@@ -29,8 +30,8 @@ impl Setup {
         strategies.map(|mut strategy| engine::run(workload, strategy.as_mut(), span, self.seed)).collect()
     }
 
-    /// Runs a workload with each strategy and with these options. The names of the strategies leave out the number of
-    /// schedulers, so that the points of one strategy form one series.
+    /// Runs a workload with each strategy and with these options. Strategy names omit the number of schedulers, so that
+    /// the points of one strategy form one series.
     fn points(&self, at: f64, options: Options, workload: &Workload) -> Vec<Point> {
         let outcomes = Setup { options, ..self.clone() }.compare(workload, Span::arrivals(workload));
         let named = self.strategies.iter().cloned().zip(outcomes);
@@ -38,7 +39,7 @@ impl Setup {
     }
 }
 
-/// One strategy's results in the two-node case, over many runs with different orders of events. In the two-node case, a
+/// One strategy's results in the two-node case, over many runs with different event orderings. In the two-node case, a
 /// *pair* of containers must share a node, and only one of two nodes is large enough (see `workload/two_node.rs`).
 #[derive(Debug, Clone, Serialize)]
 pub struct TwoNode {
@@ -50,11 +51,11 @@ pub struct TwoNode {
     pub runs: u64,
     /// Number of runs in which a pair had not finished at the time limit.
     pub stuck: u64,
-    /// Mean number of pairs that ran to their end.
+    /// Mean number of pairs that ran to completion.
     pub ran: f64,
-    /// Mean time until all pairs had finished, seconds, over the runs in which they did.
+    /// Mean time until all pairs had finished, in seconds, over the runs in which they did.
     pub done_s: Option<f64>,
-    /// Mean share of memory that was held without being used.
+    /// The mean fraction of memory that was allocated but unused.
     pub idle_or_wasted: f64,
 }
 
@@ -96,13 +97,13 @@ pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Vec
 /// One run of a series in which one parameter varies.
 #[derive(Debug, Clone, Serialize)]
 pub struct Point {
-    /// The parameter's value: the seconds for a decision on a service, or the number of schedulers.
+    /// The parameter value: the decision time per service in seconds, or the number of schedulers.
     pub at: f64,
     /// The result of the run.
     pub outcome: Outcome,
 }
 
-/// Runs a workload with each strategy and each of these times for a decision on a service, in seconds.
+/// Runs a workload with each strategy and each of these per-service decision times, in seconds.
 pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> Vec<Point> {
     let options = |at: f64| {
         let time = DecisionTime { service_us: (at * SECOND_US as f64) as u64, ..setup.options.time };
@@ -127,8 +128,8 @@ pub fn packing(pods: &[Amounts], nodes: &[Amounts], runs: u64, seed: u64) -> Vec
     PlacementAlgorithm::ALL.iter().filter_map(mean).collect()
 }
 
-/// Creates pods for the packing study. Most are units of the workload `mix`. About one in twenty is a large pod
-/// instead, which takes 20 to 100 % of a node.
+/// Creates pods for the packing study. Most come from the `mix` workload of services and batch jobs. About one in
+/// twenty is a large pod instead, which takes 20 to 100 % of a node.
 pub fn pods_to_pack(count: usize, node: Amounts, seed: u64) -> Vec<Amounts> {
     let mut rng = Rng::new(seed);
     let jobs = workload::mix(1, count, seed).jobs;

@@ -4,8 +4,8 @@ use super::outcome::Outcome;
 use super::packing::{LOADS, Packing, shares_text};
 use super::study::{Point, TwoNode};
 
-/// Formats rows in columns that are as wide as their widest cell. The first column is aligned to the left, the others
-/// to the right.
+/// Formats rows in columns that are as wide as their widest cell. The first column is left-aligned, and the others are
+/// right-aligned.
 fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
@@ -41,7 +41,8 @@ fn seconds(value: f64) -> String {
     if value < 100.0 { format!("{value:.1}") } else { format!("{value:.0}") }
 }
 
-/// A table that compares the strategies on one workload, with one line for each strategy.
+/// Compares the scheduling strategies on one workload, one per line. Capacity is *useful* while pods run on it, *held*
+/// while it is allocated to pods that have not started, and *wasted* if it is released before they start.
 pub fn comparison(outcomes: &[Outcome]) -> String {
     let layout: &[Column<Outcome>] = &[
         ("STRATEGY", |run| run.strategy.clone()),
@@ -61,7 +62,8 @@ pub fn comparison(outcomes: &[Outcome]) -> String {
     table(outcomes, layout)
 }
 
-/// The table of the two-node study, with one line for each strategy and number of pairs.
+/// The results of the two-node deadlock experiment, with one line per strategy and pair count. A *pair* is two
+/// containers that must share a node, and only one of the two nodes fits both.
 pub fn two_node(all: &[TwoNode]) -> String {
     let layout: &[Column<TwoNode>] = &[
         ("STRATEGY", |case| case.strategy.clone()),
@@ -74,7 +76,8 @@ pub fn two_node(all: &[TwoNode]) -> String {
     table(all, layout)
 }
 
-/// A table with one line for each strategy and each value of a parameter. `parameter` is the heading of that column.
+/// A table with one line for each strategy and each value of a parameter. `parameter` is the heading of that column. A
+/// *service* is a long-running job, and a decision is *lost* if conflicts reject all of it.
 pub fn points(parameter: &str, points: &[Point]) -> String {
     let layout: &[Column<Point>] = &[
         ("STRATEGY", |point| point.outcome.strategy.clone()),
@@ -91,7 +94,8 @@ pub fn points(parameter: &str, points: &[Point]) -> String {
     table(points, layout)
 }
 
-/// The table of the packing study, with one line for each placement algorithm.
+/// The results of the bin-packing experiment, with one line per placement algorithm (`filler`). *Stranded* capacity is
+/// free, but on nodes where the median pod does not fit.
 pub fn packing(all: &[Packing]) -> String {
     let row = |one: &Packing| {
         let mut cells = vec![

@@ -1,7 +1,7 @@
 //! The simulated cluster in virtual time: its nodes, the jobs' allocations on them, and a record of capacity usage.
 //!
-//! A *job* consists of equal *units* (pods), and a unit consists of *parts* (containers), which must share a node. The
-//! scheduling strategy under test allocates resources for the parts. A unit is *placed* when all its parts have
+//! A *job* consists of identical *units* (pods), and a unit consists of *parts* (containers), which must share a node.
+//! The scheduling strategy under test allocates resources for the parts. A unit is *placed* when all its parts have
 //! resources, and starts when enough units of its job are placed. Until then its resources are *held*: allocated but
 //! idle. Resources released before the unit starts count as *wasted*.
 
@@ -19,16 +19,16 @@ pub type JobId = u32;
 pub enum WorldEvent {
     /// A job has arrived.
     Submitted(JobId),
-    /// The unit with this index has run to its end, and its resources are free.
+    /// The unit with this index has run to completion, and its resources are free.
     Ended(JobId, u32),
     /// A timer has expired. The strategy chose the number when it set the timer.
     Timer(u64),
 }
 
-/// The reason why an allocation fails.
+/// Why an allocation failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AllocationError {
-    /// The node has too few free resources.
+    /// The node has insufficient free resources.
     #[error("the node has no room")]
     NoRoom,
     /// The unit's first part is on another node, and all parts must be on one.
@@ -42,9 +42,9 @@ pub enum AllocationError {
 /// The state of a unit.
 #[derive(Debug, Clone)]
 enum Unit {
-    /// The unit has not started. `since` has the time of each part's allocation, microseconds.
+    /// The unit has not started. `since` holds each part's allocation time, in microseconds.
     Open { node: u32, since: Vec<u64> },
-    /// The unit has been running since this time, microseconds.
+    /// The unit has been running since this time, in microseconds.
     Running { node: u32, since: u64 },
     /// The unit has finished.
     Done,
@@ -72,7 +72,7 @@ pub struct CapacityUsage {
     pub useful: Integral,
     /// Held by units before they started, or still held at the end.
     pub held: Integral,
-    /// Held, and given back before the unit started.
+    /// Held, and released before the unit started.
     pub wasted: Integral,
     /// Free. This comes from the nodes' free amounts and not from the other three fields, so tests can check the sum of
     /// all four.
@@ -82,17 +82,17 @@ pub struct CapacityUsage {
 /// How long decisions took, and how many had conflicts.
 #[derive(Debug, Clone, Default)]
 pub struct Decisions {
-    /// Time that each scheduler has spent deciding, microseconds.
+    /// Time that each scheduler has spent deciding, in microseconds.
     pub busy_us: Vec<u64>,
-    /// The part of the total decision time that went into proposals of which nothing was accepted, in microseconds.
+    /// Decision time spent on placement proposals that were rejected entirely, in microseconds.
     pub lost_us: u64,
     /// Number of proposals that placed at least one unit, or tried to.
     pub transactions: u64,
-    /// Number of proposals of which at least one unit was refused: first for batch jobs, then for services.
+    /// The number of proposals with at least one rejected unit: first for batch jobs, then for long-running services.
     pub conflicts: [u64; 2],
-    /// Number of refused units.
+    /// Number of rejected units.
     pub refused_units: u64,
-    /// Number of times that a job gave back the resources that it held.
+    /// Number of times that a job released the resources that it held.
     pub give_backs: u64,
 }
 
@@ -195,7 +195,7 @@ impl World {
 
     // --------------------------------------------------------------------------------------------------------- time
 
-    /// The current virtual time, microseconds.
+    /// The current virtual time, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
@@ -252,7 +252,7 @@ impl World {
         self.free_total
     }
 
-    /// A number that grows with every change of the node's free resources.
+    /// A version that increases whenever the node's free resources change.
     pub fn version(&self, node: u32) -> u64 {
         self.version[node as usize]
     }
@@ -290,7 +290,7 @@ impl World {
         self.progress[job as usize].ended == self.job(job).count
     }
 
-    /// Time when a unit last started or finished, microseconds.
+    /// When a unit last started or finished, in microseconds.
     pub fn last_progress_us(&self) -> u64 {
         self.last_progress_us
     }
@@ -300,8 +300,8 @@ impl World {
         self.running_total == Amounts::default()
     }
 
-    /// The use of the main resource over time. For each interval: its middle in seconds, the share of the capacity that
-    /// running units used, and the share that was held.
+    /// Usage of the most loaded resource over time. For each interval: its midpoint in seconds, the share of the
+    /// capacity that running units used, and the share that was held.
     pub fn series(&self) -> Vec<(f64, [f64; 2])> {
         let width_us = self.series.width_us as f64;
         let capacity_time = self.capacity.0[self.main].max(1) as f64 * width_us;
@@ -315,7 +315,8 @@ impl World {
     /// Allocates resources on a node for the next `parts` parts of a unit.
     ///
     /// # Errors
-    /// When the node has too few free resources, or the unit cannot allocate resources there. Then nothing changes.
+    /// When the node has insufficient free resources, or the unit cannot allocate resources there. The state is then
+    /// unchanged.
     pub fn allocate(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), AllocationError> {
         let all_parts = &self.jobs[job as usize].parts;
         let now_us = self.now_us;
@@ -415,7 +416,7 @@ impl World {
         self.version[node as usize] += 1;
     }
 
-    /// Gives back all resources of the job's units that have not started. Returns `false` if those units held nothing.
+    /// Releases all resources of the job's units that have not started. Returns `false` if those units held nothing.
     pub fn give_back(&mut self, job: JobId) -> bool {
         let mut any = false;
         for unit in 0..self.jobs[job as usize].count {
@@ -444,8 +445,7 @@ impl World {
 
     // ------------------------------------------------------------------------------------------------------- account
 
-    /// How the capacity was used until now. This includes the units that are running or holding resources at this
-    /// moment.
+    /// Capacity usage so far, including the units that are currently running or holding resources.
     pub fn account(&self) -> CapacityUsage {
         let mut account = self.account;
         for (job, progress) in self.jobs.iter().zip(&self.progress) {
@@ -468,7 +468,7 @@ impl World {
     /// Checks that the nodes' free amounts agree with the resources that the units use or hold now.
     ///
     /// # Errors
-    /// When a node is overcommitted, or the sums differ. The text says which.
+    /// When a node is overcommitted, or the sums differ. The message says which.
     pub fn check(&self) -> Result<(), String> {
         let mut used = vec![Amounts::default(); self.free.len()];
         for (job, progress) in self.jobs.iter().zip(&self.progress) {

@@ -35,7 +35,7 @@ fn service(namespace: &str, app: &str) -> Event {
     Event::Service(format!("{namespace}/{app}").into(), selector)
 }
 
-/// Equal nodes a, b, c and so on, in these zones. Each is a little fuller than the one before.
+/// Identical nodes a, b, c and so on, in these zones. Each is a little fuller than the one before.
 fn cluster(profile: Profile, zones: &[Option<&str>]) -> Core {
     let mut core = Core::new(profile);
     for (index, (name, zone)) in ["a", "b", "c", "d"].into_iter().zip(zones).enumerate() {
@@ -45,7 +45,7 @@ fn cluster(profile: Profile, zones: &[Option<&str>]) -> Core {
     core
 }
 
-/// Places a pod without a confirmation, as within one batch, and returns its node.
+/// Places a pod without waiting for a confirmed binding, as within one batch, and returns its node.
 fn place(core: &mut Core, pod: &Pod) -> String {
     let id = core.upsert_pod(PodInfo::new(pod).unwrap()).unwrap();
     let node = core.decide(id).expect("a node");
@@ -193,7 +193,7 @@ impl Model {
         self.pods.push(pod);
     }
 
-    /// Removes a pod, marks it for deletion, or takes its owner away.
+    /// Removes a pod, marks it for deletion, or orphans it.
     fn change_pod(&mut self, rng: &mut Rng) {
         let mut pod = self.pods.swap_remove(rng.below(self.pods.len()));
         match rng.below(3) {
@@ -243,7 +243,8 @@ fn every_search_method_finds_the_least_crowded_node() {
                 5..=8 if !model.pods.is_empty() => model.change_pod(&mut rng),
                 _ => {
                     let mut pod = replica(&format!("p{step}"), ["ReplicaSet", ""][rng.below(2)], app);
-                    // As in a StatefulSet, pods of one owner may be of different classes.
+                    // As in a StatefulSet, one owner's pods may have different labels, and so different equivalence
+                    // classes.
                     pod.meta_mut().labels.insert("index".into(), rng.below(8).to_string());
                     model.place(pod, &format!("seed {seed}, step {step}"));
                 }

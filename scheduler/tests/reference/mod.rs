@@ -1,8 +1,9 @@
-//! The reference: a slow and simple scheduler. Tests compare it with the *core*, the real scheduler's fast code for
-//! choosing nodes.
+//! A slow, simple reference scheduler. Tests compare it with the *core*, the real scheduler's fast code for choosing
+//! nodes.
 //!
-//! It only has lists of nodes and pods, and goes through all of them for each query. It shares no code with the core:
-//! selectors, tolerations, requests and ranks are written again here, as directly as possible.
+//! It keeps only lists of nodes and pods, and scans all of them for each query. It shares no code with the core:
+//! selectors, tolerations, requests and ranks (scores for free resources) are reimplemented here, as directly as
+//! possible.
 #![allow(dead_code)]
 
 mod order;
@@ -22,7 +23,7 @@ pub type Labels = BTreeMap<String, String>;
 /// among the victims of highest priority, and the node's index.
 type Cost = (usize, i32, i64, usize, i64, usize);
 
-/// The cluster as lists.
+/// The cluster state, as plain lists. With `pack`, scoring prefers fuller nodes instead of emptier ones.
 #[derive(Default, Clone)]
 pub struct World {
     pub nodes: Vec<Node>,
@@ -32,9 +33,9 @@ pub struct World {
     pub pack: bool,
 }
 
-/// How good a node is for a pod; greater is better. It equals the core's score without the tie-break between equal
-/// nodes. The fields, most important first, come from `PreferNoSchedule` taints, preferred node affinity, affinity
-/// between pods, `ScheduleAnyway` spread constraints, and free resources.
+/// A node's score for a pod; higher is better. It equals the core's score without the tie-break between equal nodes.
+/// The fields, most important first, come from `PreferNoSchedule` taints, preferred node affinity, inter-pod affinity,
+/// `ScheduleAnyway` spread constraints, and free resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
     pub untolerated: Reverse<u32>,
@@ -206,7 +207,7 @@ impl World {
         value.is_some() && value == other.meta().labels.get(key)
     }
 
-    /// The reason why the pod cannot go to the node; `None` if it can.
+    /// Why the pod cannot be placed on the node; `None` if it can.
     pub fn refusal(&self, pod: &Pod, node: &Node) -> Option<&'static str> {
         let ready = node.condition("Ready").is_none_or(|condition| condition.status == "True");
         if !ready || node.meta().deletion_timestamp.is_some() {
@@ -325,7 +326,7 @@ impl World {
         count + i64::from(itself) - emptiest <= i64::from(constraint.max_skew)
     }
 
-    /// How good the node is for the pod.
+    /// The node's score for the pod.
     pub fn score(&self, pod: &Pod, node: &Node) -> Score {
         let soft = node.spec().taints.iter().filter(|taint| taint.effect == "PreferNoSchedule");
         let untolerated = soft.filter(|taint| !tolerated(pod, taint)).count() as u32;

@@ -1,5 +1,6 @@
-//! Checks the bindings of one transaction. They are valid if the pods could be bound one by one in some order without
-//! breaking a scheduling rule. A search with backtracking looks for such an order.
+//! Validates the pod bindings of one transaction against `World`, the tests' simple reference scheduler. They are valid
+//! if the pods could be bound one by one, in some order, without violating a scheduling rule. A backtracking search
+//! looks for such an order.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ impl World {
     /// bound them together.
     ///
     /// # Errors
-    /// When there is no such order, or the search has taken too long. The error names the pods that are missing from
+    /// When there is no such order, or the search has taken too long. The error lists the pods that are missing from
     /// the longest valid order found.
     pub fn bind_in_some_order(&mut self, bindings: &[(Pod, String)]) -> Result<(), String> {
         let before = self.pods.len();

@@ -1,4 +1,5 @@
-//! The planner's side of `minictl why` (why a pod is pending) and `minictl fit` (where new pods would run).
+//! Implements `minictl why` (why a pod is pending) and `minictl fit` (where new pods would run) in the planner, which
+//! is the scheduling queue. Its `core` is the in-memory model of the cluster.
 //!
 //! In a large cluster, a diagnosis for `minictl why` takes long enough to delay scheduling. So the work is divided into
 //! time slices of a few milliseconds, between which the planner handles events and schedules pods. A [`DiagnosisTask`]
@@ -17,25 +18,25 @@ const SLICE_NODES: usize = 500;
 /// A slice that looks for pods to evict stops once it has considered this many pods, which takes a millisecond or two.
 const SLICE_PODS: usize = 1_000;
 
-/// The state of a pod, which is the result of [`Planner::start_diagnosis`].
+/// A pod's scheduling state: the result of the diagnosis that [`Planner::start_diagnosis`] begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodState {
-    /// The pod has a node, or is about to get one. The text says which node.
+    /// The pod is bound, or about to be. The message identifies the node.
     Placed(String),
-    /// The pod has no node.
+    /// The pod is pending.
     Waits(Diagnosis),
 }
 
-/// Why a pod has no node.
+/// Why a pod is pending.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnosis {
     /// The reason why each node is unsuitable.
     pub why: Explanation,
     /// For each node, a change that would make the pod fit there.
     pub remedies: Vec<Remedy>,
-    /// Number of nodes on which the planner looked for pods to evict.
+    /// The number of nodes that were searched for pods to evict.
     pub tried: usize,
-    /// The last message about the pod's group; empty if there is none.
+    /// The latest status message of the pod's gang; empty if there is none.
     pub note: String,
 }
 
@@ -46,15 +47,15 @@ pub struct DiagnosisTask {
     stage: Stage,
 }
 
-/// The three stages of the work, in their order. Each one takes one or more slices.
+/// The three stages of a diagnosis, in order. Each one takes one or more slices.
 #[derive(Debug)]
 enum Stage {
-    /// Finds the reason why each node is unsuitable. `nodes` has the nodes that are not checked yet.
+    /// Determines why each node is unsuitable. `nodes` holds the nodes still to be checked.
     Reasons { nodes: std::vec::IntoIter<NodeId>, reasons: Vec<NodeReason> },
     /// Finds, for each node, a change that would make the pod fit there.
     Remedies { why: Explanation, remedies: Vec<Remedy>, candidates: Vec<EvictionCandidate> },
-    /// Looks for pods to evict, on the nodes that lack the fewest resources. `tried` is the total number of these
-    /// nodes, and `candidates` has the nodes that are not checked yet.
+    /// Searches the nodes with the smallest resource shortfall for pods to evict. `tried` is the total number of these
+    /// nodes, and `candidates` holds those still to be checked.
     Victims { why: Explanation, remedies: Vec<Remedy>, candidates: std::vec::IntoIter<EvictionCandidate>, tried: usize },
 }
 
@@ -153,10 +154,11 @@ impl Planner {
         }))
     }
 
-    /// Finds the nodes that `count` copies of these pods would get.
+    /// Finds where `count` copies of these pods would be placed.
     pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> FitResult {
         let fit = self.core.fit(pods, count);
-        // The copies may have added classes, and then the core may have rebuilt its indexes.
+        // The copies may have added equivalence classes (sets of pods with identical requirements), which can trigger
+        // an index rebuild that changes the class ids.
         self.renumber_classes();
         fit
     }

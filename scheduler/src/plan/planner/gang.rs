@@ -1,12 +1,12 @@
-//! Gang scheduling: at least the *minimum count* of a pod group must get nodes, or none of its pods starts. The API
-//! server binds them in one transaction.
+//! Gang scheduling in the planner (the scheduling queue): at least the *minimum count* of a pod group must get nodes,
+//! or none of its pods starts. The API server binds them in one transaction.
 //!
 //! A scheduling attempt places the members one by one in the in-memory model of the cluster (`Core::assume`), and rolls
 //! them back (`Core::forget`) if too few fit. The gang may then preempt other pods. While the victims terminate, each
 //! member is nominated for its node (see `preemption`).
 //!
 //! An *unplaced* PersistentVolumeClaim (PVC) is a node-local volume that has no node yet. A `class` is an equivalence
-//! class: pods with identical scheduling requirements.
+//! class: pods with identical scheduling requirements. A *report* writes a message to a pod's `PodScheduled` condition.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use super::{BindOutcome, Binding, Planner, QueuePosition, Step, queue_position};
 use crate::plan::requirements::{AMOUNT_LIMIT, PodInfo, Requirements};
 use crate::plan::{NodeId, PodId};
 
-/// Minimum time between two scheduling attempts for a gang, in milliseconds. An attempt is costly: it searches a node
-/// for every member.
+/// Minimum time between two scheduling attempts for a gang, in milliseconds. An attempt is costly: it runs a node
+/// search for every member.
 const RETRY_MS: i64 = 100;
 
 /// Namespace and name of a group.
@@ -36,17 +36,17 @@ pub(super) struct Gang {
     min_counts: HashMap<Arc<str>, usize>,
     /// Uids of the members that are bound, or whose binding the planner has proposed.
     placed: BTreeSet<Arc<str>>,
-    /// Time since which the gang has been unschedulable.
+    /// When the gang became unschedulable.
     pub(super) waits_since_ms: Option<i64>,
-    /// Whether the gang needs another attempt, usually because an event has come since the last attempt.
+    /// Whether the gang needs another attempt, usually because an event has arrived since the last attempt.
     needs_retry: bool,
     /// Earliest time of the next attempt.
     try_at_ms: i64,
     /// Time of the last attempt.
     tried_ms: i64,
-    /// The planner tries no preemption for the gang before this time.
+    /// The earliest time at which the gang may attempt preemption.
     preempt_at_ms: i64,
-    /// The last message about the gang, which its waiting members get.
+    /// The gang's latest status message, which is reported on its pending members.
     message: Arc<str>,
     explain_at_ms: i64,
     /// Whether the gang was too large for one transaction. If so, the first transaction binds only the minimum count.
@@ -120,7 +120,8 @@ impl Planner {
         gang.filter(|gang| gang.waits_since_ms.is_some()).map_or_else(String::new, |gang| gang.message.to_string())
     }
 
-    /// Resets the waiting time of these pods' gangs, so that others get the next node reservation (see `reservations`).
+    /// Resets the waiting time of these pods' gangs, so that others get the next chance to have nodes kept free for
+    /// them (see `reservations`).
     pub(super) fn requeue_gangs(&mut self, uids: &[Arc<str>], now_ms: i64) {
         let keys: BTreeSet<GangKey> = uids.iter().filter_map(|uid| self.gang_of(uid)).collect();
         for key in keys {
@@ -130,7 +131,7 @@ impl Planner {
         }
     }
 
-    /// Takes a pod out of its gang.
+    /// Removes a pod from its gang.
     pub(super) fn remove_from_gang(&mut self, info: &PodInfo) {
         let Some(key) = key(info) else { return };
         let Some(gang) = self.gangs.get_mut(&key) else { return };
@@ -148,7 +149,7 @@ impl Planner {
     pub(super) fn wake_gangs(&mut self, changed: bool, now_ms: i64) {
         for gang in self.gangs.values_mut().filter(|gang| gang.waits_since_ms.is_some()) {
             let Some(first) = gang.pending.first() else {
-                // The pending pods are gone, or another scheduler has bound them.
+                // The pending pods have been deleted, or another scheduler has bound them.
                 gang.waits_since_ms = None;
                 continue;
             };
@@ -175,8 +176,8 @@ impl Planner {
         let complete = gang.is_complete();
         let confirmed = gang.placed.iter().filter(|uid| !self.in_flight.contains_key(*uid)).count();
 
-        // The bindings of the minimum count are proposed, but the API server may still refuse them. So additional
-        // members wait for the confirmation.
+        // Enough bindings for the minimum count have been proposed, but the API server may still reject them. So
+        // additional members wait for confirmation.
         if missing == 0 && confirmed < gang.min_count() {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             return None;
@@ -204,7 +205,7 @@ impl Planner {
         let (mut placed, refused) =
             if complete { self.try_gang(&pods, missing, is_report_due) } else { (Vec::new(), None) };
         if !complete || placed.len() < missing {
-            // Compute the explanation before the placed members are taken back, because they also use resources.
+            // Compute the explanation before the placed members are rolled back, because they also use resources.
             let why = if is_report_due { refused.map(|pod| self.explain_member(pod, &pods)) } else { None };
 
             for (pod, _) in &placed {
@@ -305,7 +306,7 @@ impl Planner {
     fn may_preempt_now(&mut self, key: &GangKey, now_ms: i64) -> bool {
         let Some(gang) = self.gangs.get_mut(key) else { return false };
         if gang.preempt_at_ms > now_ms {
-            // The planner tries the gang again at that time, even if no event comes until then.
+            // The planner tries the gang again at that time, even if no event arrives before then.
             gang.needs_retry = true;
             gang.try_at_ms = gang.preempt_at_ms;
             return false;
@@ -314,9 +315,9 @@ impl Planner {
         true
     }
 
-    /// Handles a gang that is too large for one transaction of the API server. If the transaction had more pods than
-    /// the gang needs for its minimum count, the next transaction binds only the needed pods. Otherwise the planner
-    /// reports the problem on the pods.
+    /// Handles a gang that is too large for one API server transaction. If the transaction had more pods than the gang
+    /// needs for its minimum count, the next transaction binds only the needed pods. Otherwise the planner reports the
+    /// problem on the pods.
     pub fn gang_too_large(&mut self, uids: &[Arc<str>], why: &str, now_ms: i64) {
         for uid in uids {
             self.resolve(uid, BindOutcome::Refused, now_ms);
@@ -334,11 +335,11 @@ impl Planner {
         self.report_on_gang(&key, message, now_ms);
     }
 
-    /// Places as many of these pods as fit, in their order. Returns the placed pods with their nodes, and the first pod
-    /// that fits nowhere.
+    /// Places as many of these pods as fit, in order. Returns the placed pods with their nodes, and the first pod that
+    /// fits nowhere.
     ///
     /// The gang takes the resources of lower-priority nominated pods only if `missing` pods then fit. A hopeless
-    /// attempt ends early, unless a report is due: the report must say how many pods fit.
+    /// attempt is abandoned early, unless a report is due: the report must say how many pods fit.
     fn try_gang(
         &mut self,
         pods: &[PodId],
@@ -369,7 +370,8 @@ impl Planner {
         (placed, refused)
     }
 
-    /// The node of a placed member that shares an unplaced PVC with this pod. All pods of a PVC must go to one node.
+    /// The node of a placed member that shares an unplaced PVC with this pod. All pods that use such a PVC must run on
+    /// the same node.
     fn node_of_shared_claim(&self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         let own = &self.core.pod(pod)?.unplaced_claims;
         if own.is_empty() {
@@ -411,14 +413,14 @@ impl Planner {
 
         let requests = requests.into_iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
 
-        // Search a node for a temporary pod that requests as much as all these members together.
+        // Find a node for a temporary pod with the combined requests of these members.
         let requirements = Arc::new(Requirements { requests, ..Requirements::clone(&info.requirements) });
         let uid: Arc<str> = format!("{} and others", info.uid).into();
         let placeholder = PodInfo { uid: Arc::clone(&uid), requirements, ..info.clone() };
         let node = self.core.upsert_pod(placeholder).and_then(|placeholder| self.core.decide(placeholder));
         self.core.remove_pod(&uid);
 
-        // The temporary pod may have added a class, and then the core may have rebuilt its indexes.
+        // The temporary pod may have added a class, which can trigger an index rebuild that changes the class ids.
         self.renumber_classes();
         node
     }

@@ -51,7 +51,7 @@ const REPORTED_FAILURES: u32 = 8;
 /// If no event has confirmed a binding for this many milliseconds, the planner retries the pod. A second binding is
 /// harmless, because the API server's transaction binds a pod only once.
 const CONFIRM_MS: i64 = 30_000;
-/// Minimum time between two explanations for a waiting class, milliseconds.
+/// Minimum interval between explanations for a waiting class, in milliseconds.
 const EXPLAIN_MS: i64 = 5_000;
 /// Minimum interval between explanations, in milliseconds per waiting pod: 1,000 pods give 10 s. Each new message costs
 /// one datastore write per pod, and the numbers in it change constantly. This limits the writes to 100 per second.
@@ -69,12 +69,12 @@ const EXPLAIN_NODES: usize = 10_000;
 pub struct Settings {
     /// The scheduler handles the pods with this `schedulerName`.
     pub name: String,
-    /// The scheduler handles the pods of this shard only (index, number of shards). The pod's group decides the shard,
-    /// so that one scheduler has the whole gang. For a pod without a group, the uid decides.
+    /// The only shard that this scheduler handles, as (index, shard count). Pods are sharded by group, so that one
+    /// scheduler sees a whole gang, or by uid if they have no group.
     pub shard: (u32, u32),
     /// Whether the scheduler prefers emptier or fuller nodes.
     pub profile: Profile,
-    /// The planner reserves nodes for a pod or gang that has waited this long, milliseconds.
+    /// The planner reserves nodes for a pod or gang that has waited this long, in milliseconds.
     pub reserve_after_ms: i64,
 }
 
@@ -93,7 +93,7 @@ pub struct Binding {
     pub node: String,
 }
 
-/// The reason why a pod waits, for its condition and an event.
+/// Why a pod is pending, for its `PodScheduled` condition and an Event.
 pub type Report = report_unschedulable_request::Item;
 
 /// A request for the API server.
@@ -105,7 +105,7 @@ pub enum Step {
     BindAll(Vec<Binding>),
     /// Evict pods so that another pod, or a gang, fits.
     Evict(PreemptRequest),
-    /// Report why these pods wait.
+    /// Report why these pods are pending.
     Report(Vec<Report>),
 }
 
@@ -145,14 +145,14 @@ struct WaitingClass {
     has_unreported_pods: bool,
     /// The last explanation; empty before the first one.
     message: Arc<str>,
-    /// The planner tries no preemption before this time.
+    /// The earliest time of the next preemption attempt.
     preempt_at_ms: i64,
 }
 
-/// A pod whose last attempt has failed: the API server refused the binding, for example.
+/// The back-off state of a pod whose last attempt failed, for example because the API server rejected the binding.
 #[derive(Debug, Clone, Copy)]
 struct Backoff {
-    /// End of the delay. Set to `i64::MAX` once the delay is over.
+    /// When the back-off expires. Set to `i64::MAX` once it has.
     until_ms: i64,
     /// Number of failed attempts so far.
     failures: u32,
@@ -170,12 +170,11 @@ pub struct Planner {
     /// A lower bound for the deadlines in `in_flight`. It saves a scan of thousands of bindings in each call of `plan`.
     next_expiry_ms: i64,
     delayed: HashMap<Arc<str>, Backoff>,
-    /// The message of the last report on each pod, by uid.
+    /// The last reported message for each pod, by uid.
     reported: HashMap<Arc<str>, Arc<str>>,
-    /// Messages for single pods that the planner has not reported yet, by uid. The explanations of classes are in
-    /// `waiting`.
+    /// Per-pod messages that have not been reported yet, by uid. Per-class explanations are in `waiting`.
     unsent_messages: BTreeMap<Arc<str>, Arc<str>>,
-    /// Time since which a pod has been unschedulable, by uid.
+    /// When each pod became unschedulable, by uid.
     waits_since: HashMap<Arc<str>, i64>,
     /// The preemptors that are waiting for their victims to terminate, by uid.
     pending_preemptions: HashMap<Arc<str>, PendingPreemption>,
@@ -183,20 +182,20 @@ pub struct Planner {
     /// planner itself has cleared the pod's pending preemption.
     stale_nominations: HashMap<Arc<str>, Option<Arc<str>>>,
     gangs: HashMap<GangKey, Gang>,
-    /// Time of the next check of the reservation.
+    /// When to check the reservation next.
     reservation_check_ms: i64,
     /// Deadline of the current reservation.
     reservation_until_ms: i64,
-    /// The highest value of [`Core::reservation_progress`] for the nodes that are reserved now.
+    /// How far the reserved nodes have drained: their highest [`Core::reservation_progress`] so far.
     reservation_progress: i64,
     /// Time at which `reservation_progress` was last set.
     reservation_progress_ms: i64,
-    /// Time since which the reserved nodes have had all the free resources that the owners need.
+    /// When the reserved nodes gained enough free resources for the pods that they are reserved for.
     reservation_free_ms: Option<i64>,
     /// The next search for a pod that needs a reservation begins after this queue position. With `None` it begins at
     /// the front.
     reservation_search_cursor: Option<QueuePosition>,
-    /// Whether an event has come since the planner last tried the waiting classes.
+    /// Whether an event has arrived since the planner last tried the waiting classes.
     changed: bool,
     /// The value of `Core::generation` for which the class ids in `waiting` are valid.
     generation: u64,
@@ -271,7 +270,7 @@ impl Planner {
     fn observe_other_pod(&mut self, info: PodInfo) {
         let uid = Arc::clone(&info.uid);
 
-        // If a proposed pod was deleted before its binding, free its resources now: the API server will refuse the
+        // If a proposed pod was deleted before its binding, free its resources now: the API server will reject the
         // binding, and finalizers may keep the pod for a long time.
         if info.node.is_none()
             && self.in_flight.contains_key(&uid)
@@ -332,8 +331,7 @@ impl Planner {
         let position = queue_position(&info);
         self.core.apply(Event::Pod(info));
 
-        // The planner's own reports come back as events with unchanged requirements. They are no reason to try the pod
-        // again.
+        // The planner's own reports come back as events with unchanged requirements, which must not trigger a retry.
         if unchanged || gated {
             return;
         }
@@ -351,7 +349,7 @@ impl Planner {
     }
 
     /// Reserves resources for another scheduler's pod on the node for which the pod is nominated. Releases the
-    /// reservation if the nomination is gone or names another node.
+    /// reservation if the nomination has been cleared or points to another node.
     fn apply_nomination(&mut self, uid: &str) {
         let Some(pod) = self.core.pod_id(uid) else { return };
         let Some(info) = self.core.pod(pod) else { return };
@@ -403,8 +401,8 @@ impl Planner {
         }
     }
 
-    /// Decides on up to `max_decisions` pods and gangs, and returns the steps to do now. The next call does not
-    /// repeat them.
+    /// Schedules up to `max_decisions` pods and gangs, and returns the steps to execute. The next call does not repeat
+    /// them.
     pub fn plan(&mut self, now_ms: i64, max_decisions: usize) -> Vec<Step> {
         self.expire(now_ms);
         self.expire_preemptions(now_ms);
@@ -426,7 +424,7 @@ impl Planner {
             }
 
             self.clear_preemption(&uid);
-            // The pod got a gate after it became ready. It becomes ready again when the gate is removed.
+            // The pod was gated after it became ready. It becomes ready again when the gate is removed.
             if self.is_gated(pod) {
                 continue;
             }
@@ -500,7 +498,7 @@ impl Planner {
         Some(binding)
     }
 
-    /// Records a proposed binding. If no event has confirmed it by `at_ms`, the planner gives it up.
+    /// Records a proposed binding. If no event has confirmed it by `at_ms`, the planner abandons it.
     fn track_proposal(&mut self, uid: Arc<str>, at_ms: i64) {
         self.next_expiry_ms = if self.in_flight.is_empty() { at_ms } else { self.next_expiry_ms.min(at_ms) };
         self.in_flight.insert(uid, at_ms);
@@ -524,7 +522,7 @@ impl Planner {
         waiting.queue.insert(position);
     }
 
-    /// If an event has come since the last call, tries one pod of each waiting class. Also wakes the gangs that are
+    /// If an event has arrived since the last call, tries one pod of each waiting class. Also wakes the gangs that are
     /// due.
     fn wake(&mut self, now_ms: i64) {
         let changed = std::mem::take(&mut self.changed);
@@ -568,7 +566,7 @@ impl Planner {
         }
 
         match outcome {
-            // The proposal stays in flight until its event comes. Without the event the planner tries it again.
+            // The proposal stays in flight until its watch event arrives. If it never does, the planner retries.
             BindOutcome::Bound => {
                 self.delayed.remove(uid);
             }
@@ -579,14 +577,14 @@ impl Planner {
         }
     }
 
-    /// Reports on a waiting pod that the API server refused its binding because of an inter-pod rule.
+    /// Reports on a pending pod that the API server rejected its binding because of an inter-pod rule.
     pub fn report_broken_rule(&mut self, uid: &str, why: &str) {
         self.report_if_waiting(uid, || {
             format!("pods that were bound meanwhile stand against the decision, it is made anew: {why}")
         });
     }
 
-    /// Reports on a pod why the API server does not bind it, but only after `REPORTED_FAILURES` failed attempts.
+    /// Reports why the API server is not binding a pod, but only after `REPORTED_FAILURES` failed attempts.
     pub fn report_failures(&mut self, uid: &str, why: &str) {
         if self.delayed.get(uid).is_some_and(|delayed| delayed.failures >= REPORTED_FAILURES) {
             self.report_if_waiting(uid, || format!("the API server refuses the binding again and again: {why}"));
@@ -651,7 +649,7 @@ impl Planner {
         }
     }
 
-    /// Queues the last report on a pod again, if the pod still waits. Call this when sending the report has failed.
+    /// Requeues a pod's last report after it failed to send, if the pod is still pending.
     pub fn repeat_report(&mut self, uid: &str) {
         let Some((uid, message)) = self.reported.remove_entry(uid) else { return };
         let info = self.core.pod_by_uid(&uid);
@@ -698,7 +696,7 @@ impl Planner {
         }
     }
 
-    /// Time between two explanations, milliseconds.
+    /// The interval between explanations, in milliseconds.
     fn explain_interval_ms(&self) -> i64 {
         let write_limit_ms = self.reported.len() as i64 * EXPLAIN_POD_MS;
         let cpu_limit_ms = self.waiting.len() * self.core.node_count() / EXPLAIN_CHECKS_PER_MS;

@@ -24,7 +24,7 @@ pub(super) const PREEMPTION_TIMEOUT_MS: i64 = 10 * 60_000;
 /// While a pod waits for its victims, the planner checks whether it fits on another node. This is the minimum time
 /// between two such checks, in milliseconds.
 const SEARCH_INTERVAL_MS: i64 = 1_000;
-/// Time between two attempts at preemption for pods with equal requirements, milliseconds.
+/// The interval between preemption attempts for pods with identical requirements, in milliseconds.
 pub(super) const PREEMPT_INTERVAL_MS: i64 = 1_000;
 
 /// The state of a preemptor while its victims terminate.
@@ -34,7 +34,7 @@ pub(super) struct PendingPreemption {
     pub(super) victims: BTreeSet<Arc<str>>,
     /// Deadline of the preemption.
     pub(super) until_ms: i64,
-    /// Time of the next check whether the pod fits on another node.
+    /// When to check next whether the pod fits on another node.
     search_at_ms: i64,
 }
 

@@ -1,6 +1,7 @@
-//! Decides when the scheduler starts, moves and releases a node reservation. A reservation prevents starvation: it
-//! keeps new pods off some nodes until they have drained for its *owner*, a long-waiting pod or gang (pods that must
-//! start together). There is one reservation at a time. `plan/reservation.rs` chooses the nodes.
+//! Decides when the planner (the scheduling queue) starts, moves and releases a node reservation. A reservation
+//! prevents starvation: it keeps new pods off some nodes until they have drained for its *owner*, a long-waiting pod or
+//! gang (pods that must start together). There is one reservation at a time. `core`, the in-memory model of the
+//! cluster, chooses the nodes (see `plan/reservation.rs`).
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use crate::plan::PodId;
 
 /// Maximum duration of a reservation, in milliseconds. After that, another pod or gang can become the owner.
 const MAX_RESERVATION_MS: i64 = 10 * 60_000;
-/// Time between two searches for an owner, milliseconds.
+/// The interval between searches for an owner, in milliseconds.
 const RESERVATION_CHECK_MS: i64 = 1_000;
 /// Maximum number of pods and gangs that one search considers. The first of them that a reservation can help becomes
 /// the owner.
@@ -61,7 +62,7 @@ impl Planner {
 
         let mut node_checks = 0;
         for pods in waiters {
-            // Preemption is already making room for these pods.
+            // Preemption is already freeing capacity for these pods.
             if pods.iter().any(|pod| self.core.node_of(*pod).is_some()) {
                 continue;
             }
@@ -81,9 +82,9 @@ impl Planner {
         self.reservation_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
     }
 
-    /// Checks whether the owners still wait although the reserved nodes have enough free resources, and the planner has
-    /// tried the owners since. Then the owners lack something else, for example a pod that their affinity needs, and
-    /// the reservation may even keep that pod away. Also records when the resources became free.
+    /// Checks whether the owners are still pending even though they were retried after the reserved nodes had drained
+    /// enough. If so, they lack something else, such as a pod that their affinity requires, and the reservation may
+    /// even be blocking that pod. Also records when the resources became free.
     fn check_reservation_useless(&mut self, now_ms: i64) -> bool {
         if !self.core.is_reservation_free() {
             self.reservation_free_ms = None;
@@ -123,8 +124,8 @@ impl Planner {
         }
     }
 
-    /// Up to `CANDIDATES` pods and gangs that have waited long enough for a reservation, in the order of the queue. The
-    /// list begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
+    /// Up to `CANDIDATES` pods and gangs that have waited long enough for a reservation, in queue order. The list
+    /// begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
     fn long_waiters(&self, now_ms: i64) -> Vec<Vec<PodId>> {
         let has_waited_long = |since: i64| since.saturating_add(self.settings.reserve_after_ms) <= now_ms;
         let gangs = self

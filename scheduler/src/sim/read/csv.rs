@@ -1,9 +1,8 @@
-//! Reads CSV files as operators of GPU clusters publish them. The first line has the names of the columns. There are
-//! two forms of pod lists and two forms of node lists:
+//! Reads published CSV traces of GPU clusters for the scheduling simulator. The first line contains the column names.
+//! There are two forms of pod lists and two forms of node lists:
 //!
-//! - pods: `cpu_milli, memory_mib, num_gpu, gpu_milli` (`gpu_milli` is for each device), or `cpu_request,
-//!   memory_request, gpu_request` (whole CPUs and GPUs, GiB). Both may have `creation_time` and `deletion_time`
-//!   (seconds).
+//! - pods: `cpu_milli, memory_mib, num_gpu, gpu_milli` (`gpu_milli` is per device), or `cpu_request, memory_request,
+//!   gpu_request` (whole CPUs and GPUs, GiB). Both may have `creation_time` and `deletion_time` (seconds).
 //! - nodes: `cpu_milli, memory_mib, gpu`, or `cpu_num, gpu_capacity_num`. The second form has no memory column, so its
 //!   nodes get practically unlimited memory.
 
@@ -67,8 +66,8 @@ struct Column {
 }
 
 impl Column {
-    /// Reads a number that is 0 or more. An empty cell gives the value of `empty`, or is a problem if `empty` is
-    /// `None`. For an invalid cell, adds a problem and returns 0.
+    /// Parses a non-negative number. An empty cell yields `empty`, or is invalid if that is `None`. For an invalid
+    /// cell, appends an error to `problems` and returns 0.
     fn number(self, line: usize, row: &[&str], empty: Option<f64>, problems: &mut Vec<Problem>) -> f64 {
         let text = row[self.at];
         let number = match text {
@@ -88,7 +87,7 @@ impl Column {
 pub struct Nodes {
     /// Capacity of each node.
     pub nodes: Vec<Amounts>,
-    /// Whether the file has the nodes' memory.
+    /// Whether the file has a memory column.
     pub has_memory: bool,
 }
 
@@ -122,8 +121,8 @@ pub fn nodes(text: &str) -> Result<Nodes, ReadError> {
     into_result(std::mem::take(problems), Nodes { nodes, has_memory: columns[1].is_some() })
 }
 
-/// Reads a list of pods, as jobs with one unit each, in the order of their arrival. A pod without a creation time
-/// exists from the beginning. A pod without a deletion time runs until the end of the trace.
+/// Reads a list of pods, as single-pod jobs in arrival order. A pod without a creation time exists from the beginning.
+/// A pod without a deletion time runs until the end of the trace, and counts as a long-running `service`.
 ///
 /// # Errors
 /// When the header matches neither form, or rows are invalid. In the second case, the error lists all problems.
@@ -184,7 +183,7 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
 
 impl Nodes {
     /// Creates a workload of these nodes and `jobs`, without the jobs that fit on no node. Also returns the number of
-    /// jobs that were left out.
+    /// jobs that were dropped.
     pub fn workload(self, jobs: Vec<Job>) -> (Workload, usize) {
         let name = format!("{} pods of a trace, {} nodes", jobs.len(), self.nodes.len());
         let mut workload = Workload { name, nodes: self.nodes, jobs };

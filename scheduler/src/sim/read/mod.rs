@@ -1,4 +1,4 @@
-//! Reads jobs and nodes from files.
+//! Reads the scheduling simulator's jobs and nodes from trace files.
 
 mod csv;
 mod swf;
@@ -6,14 +6,14 @@ mod swf;
 pub use csv::{Nodes, nodes, pods};
 pub use swf::{Record, Swf, swf};
 
-/// Maximum number of problems that an error message lists. A file in the wrong format has a problem in every line.
+/// Maximum number of invalid values that an error message lists. A file in the wrong format has one on every line.
 const MAX_LISTED_PROBLEMS: usize = 10;
 
 /// An invalid value in a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {field}: {value:?}: want {want}")]
 pub struct Problem {
-    /// Number of the line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// Name of the field.
     pub field: String,
@@ -23,7 +23,7 @@ pub struct Problem {
     pub want: &'static str,
 }
 
-/// All problems of a file.
+/// All invalid values in a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", list(.0))]
 pub struct ReadError(pub Vec<Problem>);

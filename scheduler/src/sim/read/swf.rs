@@ -1,11 +1,11 @@
-//! Reads logs of parallel computers in the Standard Workload Format (SWF), version 2. Each line is a job with 18
-//! fields, separated by spaces. Comments and the header begin with `;`. Feitelson's Parallel Workloads Archive
-//! describes the format: <https://www.cs.huji.ac.il/labs/parallel/workload/swf.html>.
+//! Reads supercomputer job logs for the scheduling simulator, in the Standard Workload Format (SWF), version 2. Each
+//! line is a job with 18 fields, separated by spaces. Comments and the header begin with `;`. Feitelson's Parallel
+//! Workloads Archive describes the format: <https://www.cs.huji.ac.il/labs/parallel/workload/swf.html>.
 
 use super::{Problem, ReadError, into_result};
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 
-/// Names of the fields, in their order.
+/// The field names, in file order.
 const FIELDS: [&str; 18] = [
     "job number",
     "submit time",
@@ -32,7 +32,7 @@ const FIELDS: [&str; 18] = [
 pub struct Record([Option<f64>; FIELDS.len()]);
 
 impl Record {
-    /// The record as a job of the simulator. `None` if the job did not run (as with many cancelled jobs), or if its
+    /// Converts the record to a simulated job. `None` if the job did not run (as with many cancelled jobs), or if its
     /// size or its arrival time is unknown.
     fn job(&self) -> Option<Job> {
         let [_, submit_s, _, run_s, allocated_processors, _, _, requested_processors, ..] = self.0;
@@ -57,7 +57,7 @@ const PROCESSOR: Amounts = Amounts([1000, 1024, 0]);
 /// A log in the Standard Workload Format.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Swf {
-    /// Number of processors of the computer: `MaxProcs` in the header, or else `MaxNodes`.
+    /// The machine's processor count: `MaxProcs` in the header, or else `MaxNodes`.
     pub processors: Option<u32>,
     /// The jobs.
     pub records: Vec<Record>,
@@ -66,7 +66,7 @@ pub struct Swf {
 /// Reads a log.
 ///
 /// # Errors
-/// When a line does not have 18 fields, or a field is not a number. The error has all problems.
+/// When a line does not have 18 fields, or a field is not a number. The error lists every occurrence.
 pub fn swf(text: &str) -> Result<Swf, ReadError> {
     let mut records = Vec::new();
     let mut problems = Vec::new();
@@ -116,7 +116,7 @@ fn record(line: usize, text: &str) -> Result<Record, Vec<Problem>> {
 impl Swf {
     /// Creates a workload with one simulated node for each processor. `nodes` is the number of nodes. With `None`, the
     /// number comes from the header, or else from the size of the largest job. Also returns the number of jobs that are
-    /// left out because they did not run or need more nodes than there are.
+    /// dropped because they did not run or need more nodes than there are.
     pub fn workload(&self, nodes: Option<u32>) -> (Workload, usize) {
         let mut jobs: Vec<Job> = self.records.iter().filter_map(Record::job).collect();
         jobs.sort_by_key(|job| job.submit_us);

@@ -1,8 +1,9 @@
-//! A simulated scheduling strategy: minipod's core places whole pods and whole gangs. There is one scheduler with a
-//! simple queue.
+//! A simulated scheduling strategy that places pods and whole gangs atomically, using [`Core`], the real scheduler's
+//! node selection engine. There is one scheduler with a simple queue.
 //!
-//! A simulated *job* consists of equal *units* (pods). A *gang* is a set of units that must start together. An *open*
-//! unit has no node yet. [`Core`] is the part of the real scheduler that chooses nodes.
+//! A simulated *job* consists of identical *units* (pods). A *gang* is a set of units that must start together. An
+//! *open* unit has no node yet. The *world* is the simulated cluster, and *decision time* is the virtual time that a
+//! placement takes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -18,7 +19,7 @@ use crate::sim::world::{JobId, World, WorldEvent};
 pub enum Order {
     /// The oldest job. While it does not fit, all others wait.
     Strict,
-    /// The oldest job that fits. So younger jobs may overtake older ones.
+    /// The oldest job that fits, so newer jobs may overtake older ones.
     Backfill,
 }
 
@@ -28,8 +29,8 @@ pub struct Atomic {
     time: DecisionTime,
     core: Core,
     waiting: VecDeque<JobId>,
-    /// The job whose decision time is not over yet. It has already allocated its resources, and starts when the time is
-    /// over.
+    /// The job whose decision time is still running. Its resources are already allocated, and it starts once that time
+    /// has elapsed.
     binding: Option<JobId>,
 }
 

@@ -1,13 +1,14 @@
-//! A simulated scheduling strategy: hoarding, as frameworks on Mesos do with resource offers (Hindman and others, NSDI
+//! A simulated scheduling strategy: hoarding, as frameworks on Mesos do with resource offers (Hindman et al., NSDI
 //! 2011).
 //!
-//! A simulated *job* consists of equal *units* (pods). Each unit has *parts* (containers). A job gets *offers*: each
-//! offer is the free resources of one node. The job allocates the resources that it can use, and holds them. It starts
-//! when it holds resources for all units that must start together. While a job decides on an offer, no other job gets
-//! an offer of that node.
+//! A simulated *job* consists of identical *units* (pods). Each unit has *parts* (containers). A job gets *offers*:
+//! each offer is the free resources of one node. The job allocates the resources that it can use, and holds them. It
+//! starts when it holds resources for all units that must start together. While a job decides on an offer, no other job
+//! gets an offer of that node.
 //!
 //! All parts of a unit must be on one node. A job sees only the free resources of a node, not the node's size. So it
-//! may hold resources for the first part of a unit on a node that can never take the whole unit.
+//! may hold resources for the first part of a unit on a node that can never fit the whole unit. The `World` is the
+//! simulated cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +21,10 @@ use crate::sim::world::{JobId, World, WorldEvent};
 pub enum HoardingPolicy {
     /// The job holds its resources without a time limit. The offers go to the jobs in random order.
     Endless,
-    /// The job gives everything back if it still waits this many microseconds after its first allocation. Then it takes
-    /// no offers for a random back-off time, which doubles with each failure.
+    /// The job releases everything if it is still waiting this many microseconds after its first allocation. It then
+    /// declines offers for a random back-off, which doubles with each failure.
     Timeout(u64),
-    /// The job holds its resources without a time limit. The oldest job gets all offers first, and younger jobs get the
+    /// The job holds its resources without a time limit. The oldest job gets all offers first, and newer jobs get the
     /// rest.
     OldestFirst,
 }
@@ -33,12 +34,12 @@ pub enum HoardingPolicy {
 enum Timer {
     /// The job has decided on the offer of this node.
     Answer(JobId, u32),
-    /// The job gives back its resources. The number is the job's `failures` when the timer was set. If `failures` has
-    /// changed since, the job has already given those resources back, and the timer does nothing.
+    /// The job releases its resources. The number is the job's `failures` when the timer was set. If `failures` has
+    /// changed since, the job has already released those resources, and the timer does nothing.
     Timeout(JobId, u32),
-    /// The job takes offers again.
+    /// The back-off has expired, and the job accepts offers again.
     Return(JobId),
-    /// All events of this moment are handled, so the next offers can be made.
+    /// All events at the current virtual time have been handled, so the next offers can be made.
     Offer,
 }
 
@@ -49,7 +50,7 @@ struct Framework {
     open_offers: u32,
     /// Whether the job holds any resources.
     holds_resources: bool,
-    /// Number of times that the job has given back its resources.
+    /// Number of times that the job has released its resources.
     failures: u32,
     /// Whether the job is currently declining offers.
     is_backing_off: bool,
@@ -63,7 +64,7 @@ pub struct Hoarding {
     waiting: BTreeMap<JobId, Framework>,
     /// Nodes with an offer on which a job has not decided yet.
     offered: BTreeSet<u32>,
-    /// The purposes of all timers. A timer's number is the index.
+    /// The purpose of each timer, indexed by timer number.
     timers: Vec<Timer>,
     /// Whether a [`Timer::Offer`] is set. It fires after all other events with the same virtual time, so that jobs
     /// which arrive together take turns at getting offers.

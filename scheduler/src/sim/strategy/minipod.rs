@@ -1,8 +1,9 @@
-//! A simulated scheduling strategy: minipod's real [`Planner`]. Younger jobs that fit may overtake older ones, but
-//! nodes are reserved for a job that has waited long.
+//! A simulated scheduling strategy: minipod's real scheduling queue, the [`Planner`]. Newer jobs that fit may overtake
+//! older ones, but nodes are reserved for a job that has waited long.
 //!
 //! Several planners may run at once, each with its own view of the cluster. In each cycle, a planner reads its events
-//! and proposes nodes for pods. After a simulated *decision time*, the pods that still fit are bound.
+//! and proposes nodes for pods. After a simulated *decision time*, the pods that still fit are bound. The `World` is
+//! the simulated cluster, and a *unit* is one pod of a job.
 
 use super::Options;
 use super::objects::{node_info, node_name, pod_info, unit_of};
@@ -14,9 +15,9 @@ use crate::sim::world::{JobId, World, WorldEvent};
 /// While pods wait, the simulation calls a planner at least once in this many microseconds, so that the planner can
 /// start and release node reservations.
 const CHECK_US: u64 = 30_000_000;
-/// A planner may ask to be called again after a delay (for the next attempt of a gang, or a retry after a conflict).
-/// The simulation respects delays up to this many microseconds. It ignores longer delays, because those calls would
-/// only refresh the explanations for users.
+/// A planner may request another call after a delay (for the next attempt of a gang, or a retry after a conflict). The
+/// simulation respects delays up to this many microseconds. It ignores longer delays, because those calls would only
+/// refresh the messages that explain why pods are pending.
 const MAX_DELAY_US: u64 = 1_000_000;
 
 /// Each scheduler has two timer numbers. `CYCLE_TIMER_BASE + index` starts its cycle, after all other events with the
@@ -35,18 +36,18 @@ struct Proposal {
 /// One of the schedulers, with its planner.
 struct Scheduler {
     planner: Planner,
-    /// Events that came while the scheduler was deciding.
+    /// Events that arrived while the scheduler was deciding.
     inbox: Vec<Event>,
     /// The results of the last cycle. They are committed when the decision time is over.
     proposals: Vec<Proposal>,
-    /// Time at which the decision time, or the wait for the next cycle, ends; microseconds.
+    /// When the decision time or the wait for the next cycle elapses, in microseconds.
     due_us: Option<u64>,
     /// Number of the scheduler's pods without a node.
     waiting: usize,
-    /// The job on which the scheduler has decided last.
+    /// The job that the scheduler handled last.
     last_job: Option<JobId>,
     /// Whether a timer for the scheduler's cycle is set. The cycle comes after all other events with the same virtual
-    /// time, because the pods of a job end together and the planner should see all of them gone.
+    /// time, because a job's pods finish together and the planner should see all their deletions.
     is_cycle_scheduled: bool,
 }
 
@@ -203,8 +204,8 @@ fn scheduler_name(index: usize) -> String {
     format!("scheduler-{index}")
 }
 
-/// Simulates the binding transaction. It refuses the pods that do not fit. With `proposal.together`, one such pod makes
-/// it refuse all. Returns, for each binding, whether the pod was bound.
+/// Simulates the binding transaction, which rejects the pods that do not fit. With `proposal.together`, one such pod
+/// fails the whole proposal. Returns whether each pod was bound.
 fn transact(proposal: &Proposal, world: &mut World) -> Vec<bool> {
     let claims = proposal.bindings.iter().map(|binding| {
         let (job, unit) = unit_of(&binding.uid)?;

@@ -1,4 +1,10 @@
-//! The scheduling strategies that the simulator compares.
+//! The scheduling strategies that the simulator compares. Each places jobs, whose pods may have to start together as a
+//! gang.
+//!
+//! - `hoard`: as on Mesos, a job holds on to resource offers until it has enough to start.
+//! - `opt` (optimistic): as in Omega, parallel schedulers decide on their own snapshots and retry on conflict.
+//! - `atomic`: a simple queue in front of minipod's *core*, the real scheduler's node filtering and scoring.
+//! - `minipod`: the real scheduling queue (the *planner*), which also reserves nodes for long-waiting jobs.
 
 mod atomic;
 mod hoarding;
@@ -23,11 +29,11 @@ pub struct Options {
     pub schedulers: usize,
     /// Virtual time that decisions take.
     pub time: DecisionTime,
-    /// With `hoard-timeout`, a waiting job gives back its resources after this many microseconds.
+    /// With `hoard-timeout`, a waiting job releases its resources after this many microseconds.
     pub hoard_timeout_us: u64,
-    /// minipod's planner reserves nodes for a pod that has waited this long, milliseconds.
+    /// minipod's planner reserves nodes for a pod that has waited this long, in milliseconds (`--hold-after`).
     pub reserve_after_ms: i64,
-    /// Whether minipod's core prefers emptier or fuller nodes.
+    /// Whether minipod's node scoring prefers emptier or fuller nodes.
     pub profile: Profile,
 }
 
@@ -98,7 +104,7 @@ pub const STANDARD: [&str; 8] = [
 /// Finds a strategy by its name.
 ///
 /// # Errors
-/// When no strategy has this name. The text lists all names.
+/// When no strategy has this name. The message lists all names.
 pub fn find(name: &str) -> Result<StrategyFactory, String> {
     let found = ALL.iter().find(|(known, ..)| *known == name).map(|(_, _, maker)| *maker);
     found.ok_or_else(|| {

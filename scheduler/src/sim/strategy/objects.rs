@@ -12,7 +12,7 @@ use crate::sim::world::JobId;
 
 /// The resource for GPUs, in thousandths, so that a pod can request a share of a device.
 const GPU: &str = "example.com/gpu-milli";
-/// Limit for the number of pods on a node. It is so high that no simulated node reaches it.
+/// The pod capacity of each node, set so high that it is never reached.
 const PODS_PER_NODE: &str = "1000000";
 
 fn quantities(amounts: Amounts) -> Vec<(String, String)> {
@@ -61,7 +61,7 @@ pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Opti
     info
 }
 
-/// The job and the unit in the uid of a pod, which has the form `JOB-UNIT`.
+/// Parses a pod uid of the form `JOB-UNIT`.
 pub fn unit_of(uid: &str) -> Option<(JobId, u32)> {
     let (job, unit) = uid.split_once('-')?;
     job.parse().ok().zip(unit.parse().ok())

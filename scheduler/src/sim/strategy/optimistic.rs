@@ -1,8 +1,11 @@
-//! A simulated scheduling strategy: optimistic concurrency with rollback (Schwarzkopf and others, Omega, EuroSys 2013).
+//! A simulated scheduling strategy: optimistic concurrency with rollback (Schwarzkopf et al., Omega, EuroSys 2013).
 //!
 //! Several schedulers work at the same time. Each one decides on its own copy of the cluster's state and then commits
-//! its *proposal*: a node for each *unit* (pod) of a job. The cluster refuses a unit if there is a *conflict* with
-//! changes that happened since the copy was made. Then the scheduler decides on the job again at once.
+//! its *proposal*: a node for each *unit* (pod) of a job. The cluster rejects a unit if there is a *conflict* with
+//! changes that happened since the copy was made. The scheduler then retries the job immediately.
+//!
+//! The `World` is the simulated cluster, *decision time* is the virtual time that an attempt takes, and a *service* is
+//! a long-running job.
 
 use std::collections::VecDeque;
 
@@ -11,7 +14,7 @@ use crate::sim::engine::{DecisionTime, Strategy};
 use crate::sim::job::{Amounts, Workload};
 use crate::sim::world::{JobId, World, WorldEvent};
 
-/// The condition for a conflict, which makes the cluster refuse a unit.
+/// What counts as a conflict, for which the cluster rejects a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Conflict {
     /// The unit no longer fits on the node.
@@ -29,7 +32,7 @@ pub enum Commit {
     Incremental,
 }
 
-/// A proposal whose decision time is not over yet.
+/// A proposal whose decision time has not elapsed yet.
 #[derive(Debug)]
 struct Attempt {
     job: JobId,
@@ -58,7 +61,7 @@ pub struct Optimistic {
     has_service_scheduler: bool,
     /// Number of units that have finished.
     ended_units: u64,
-    /// Number of jobs that were assigned to the schedulers that are not reserved for services, for round-robin.
+    /// The round-robin counter: how many jobs have been assigned to schedulers other than the service scheduler.
     batch_jobs: usize,
 }
 
@@ -117,7 +120,7 @@ impl Optimistic {
         }
     }
 
-    /// Commits the proposal of a scheduler whose decision time is over.
+    /// Commits the proposal of a scheduler whose decision time has elapsed.
     fn finish(&mut self, index: usize, world: &mut World) {
         let Some(attempt) = self.schedulers[index].attempt.take() else { return };
         let job = attempt.job;

@@ -1,6 +1,6 @@
-//! Generates rigid parallel jobs: all units (pods) of a job must start together. The model is by Lublin and Feitelson,
-//! "The workload on parallel supercomputers: modeling the characteristics of rigid jobs", J. Parallel Distrib. Comput.
-//! 63(11), 2003.
+//! Generates rigid parallel jobs for the scheduling simulator: all units (pods) of a job must start together. The model
+//! is by Lublin and Feitelson, "The workload on parallel supercomputers: modeling the characteristics of rigid jobs",
+//! J. Parallel Distrib. Comput. 63(11), 2003.
 //!
 //! - **Sizes**: the logarithm of a job's size has a two-stage uniform distribution. Sizes of 1 and powers of two are
 //!   more frequent.
@@ -16,7 +16,7 @@ use crate::sim::rng::{Rng, gamma_cdf};
 
 /// Number of half hours in a day.
 const SLOTS: usize = 48;
-/// Half an hour, seconds.
+/// Half an hour, in seconds.
 const SLOT_S: f64 = 1800.0;
 /// The half hour at which the model's day begins.
 const DAY_START: usize = 11;
@@ -33,8 +33,8 @@ struct Class {
     serial: f64,
     /// Share of jobs whose size is rounded to a power of two.
     power_of_two: f64,
-    /// Sizes, as logarithms to base two: the smallest one, the border between the two stages, and the largest one.
-    /// `u_prob` is the probability of the first stage.
+    /// Job sizes as base-2 logarithms: the minimum, the boundary between the two stages, and the maximum. `u_prob` is
+    /// the probability of the first stage.
     u_low: f64,
     u_med: f64,
     u_hi: f64,
@@ -116,7 +116,7 @@ impl Class {
         (log2.exp2().round() as u32).clamp(1, limit)
     }
 
-    /// A random run time for a job of this size, seconds.
+    /// A random run time for a job of this size, in seconds.
     fn run_time(&self, rng: &mut Rng, size: u32) -> f64 {
         let first = (self.pa * f64::from(size) + self.pb).clamp(0.0, 1.0);
         loop {
@@ -155,7 +155,7 @@ impl Arrivals {
         Arrivals { class, weights, slot: 0, used_weight: 0.0, slot_begin_s: 0.0 }
     }
 
-    /// The time of the next arrival, seconds.
+    /// The next arrival time, in seconds.
     fn next(&mut self, rng: &mut Rng) -> f64 {
         let ln = loop {
             let ln = rng.gamma(self.class.a_arr * self.class.arar, self.class.b_arr);
@@ -174,8 +174,8 @@ impl Arrivals {
     }
 }
 
-/// Generates `jobs` rigid jobs for `nodes` equal nodes. Each unit of a job takes a whole node, as on the computers that
-/// the model describes.
+/// Generates `jobs` rigid jobs for `nodes` identical nodes. Each unit of a job occupies a whole node, as on the
+/// computers that the model describes.
 pub fn rigid(nodes: u32, jobs: usize, seed: u64) -> Workload {
     let mut rng = Rng::new(seed);
     let log2_nodes = f64::from(nodes.max(8)).log2();

@@ -1,13 +1,14 @@
-//! Generates services and batch jobs for one cluster. The proportions are those that Omega's paper and the published
-//! Google trace report: most jobs are batch jobs, but services use most resources, because they run long. Sizes and run
-//! times are heavy-tailed. The paper publishes no parameters, so those below were chosen to give these proportions.
+//! Generates a mix of long-running services and batch jobs for the scheduling simulator. The proportions are those that
+//! the Omega paper and the published Google trace report: most jobs are batch jobs, but services use most resources,
+//! because they run much longer. Sizes and run times are heavy-tailed. The paper publishes no parameters, so those
+//! below were chosen to give these proportions.
 //!
-//! Omega is Google's cluster scheduler (Schwarzkopf and others, EuroSys 2013). A job consists of equal *units* (pods).
+//! Omega is Google's cluster scheduler (Schwarzkopf et al., EuroSys 2013). A job consists of identical *units* (pods).
 
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 use crate::sim::rng::Rng;
 
-/// One job in this many is a service. So more than nine tenths of the jobs are batch jobs.
+/// One job in this many is a service, so over 90% are batch jobs.
 const SERVICE_EVERY: f64 = 16.0;
 
 /// The distributions of run time and size for one type of job.
@@ -42,7 +43,7 @@ pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
             if service { SERVICE } else { BATCH };
 
         let cpu = rng.lognormal(if service { 1500.0 } else { 700.0 }, 0.7).clamp(100.0, 8_000.0);
-        // A unit has 1 to 8 GiB for each CPU.
+        // A unit has 1 to 8 GiB per CPU.
         let memory = (cpu / 1000.0 * 1024.0 * 2.0f64.powf(rng.between(0.0, 3.0))).clamp(64.0, f64::from(32 << 10));
         all.push(Job {
             service,
@@ -78,8 +79,7 @@ mod tests {
         let share = work(true) / (work(true) + work(false));
         assert!((0.55..0.95).contains(&share), "{share}");
 
-        // The number of units is heavy-tailed: the largest hundredth of the batch jobs has more than a tenth of all
-        // units.
+        // The number of units is heavy-tailed: the largest 1% of batch jobs have more than 10% of all units.
         let mut counts: Vec<u32> = workload.jobs.iter().filter(|job| !job.service).map(|job| job.count).collect();
         counts.sort_unstable();
         let all = counts.iter().sum::<u32>();

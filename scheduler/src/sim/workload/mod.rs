@@ -1,4 +1,4 @@
-//! Generated workloads.
+//! Synthetic workloads (nodes and arriving jobs) for the scheduling simulator.
 
 pub mod lublin;
 mod mix;
