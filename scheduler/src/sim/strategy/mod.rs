@@ -54,38 +54,36 @@ pub type StrategyFactory = fn(&Workload, Options) -> Box<dyn Strategy>;
 
 /// All strategies: the name, a description for `--help`, and the function that creates the strategy.
 pub const ALL: [(&str, &str, StrategyFactory); 10] = [
-    ("hoard", "offers are held until the set is whole, without end", |_, options| {
+    ("hoard", "a job holds resource offers until it has all it needs", |_, options| {
         Box::new(Hoarding::new(HoardingPolicy::Endless, options.time))
     }),
-    ("hoard-timeout", "the same; after --hoard-timeout everything is given back, with back-off", |_, options| {
+    ("hoard-timeout", "like hoard, but releases the offers after --hoard-timeout and backs off", |_, options| {
         Box::new(Hoarding::new(HoardingPolicy::Timeout(options.hoard_timeout_us), options.time))
     }),
-    ("hoard-oldest", "the same without timeout; the oldest job gets the offers first", |_, options| {
+    ("hoard-oldest", "like hoard, but the oldest job receives offers first", |_, options| {
         Box::new(Hoarding::new(HoardingPolicy::OldestFirst, options.time))
     }),
-    ("opt-fit-all", "optimistic; refused where there is no room; all or nothing", |workload, options| {
+    ("opt-fit-all", "optimistic; conflict if the node is full; all or nothing", |workload, options| {
         Box::new(Optimistic::new(workload, Conflict::Fit, Commit::AllOrNothing, options))
     }),
-    ("opt-fit-inc", "optimistic; refused where there is no room; what fits is kept", |workload, options| {
+    ("opt-fit-inc", "optimistic; conflict if the node is full; commits incrementally", |workload, options| {
         Box::new(Optimistic::new(workload, Conflict::Fit, Commit::Incremental, options))
     }),
-    ("opt-seq-all", "optimistic; refused where the node has changed; all or nothing", |workload, options| {
+    ("opt-seq-all", "optimistic; conflict if the node changed; all or nothing", |workload, options| {
         Box::new(Optimistic::new(workload, Conflict::Sequence, Commit::AllOrNothing, options))
     }),
-    ("opt-seq-inc", "optimistic; refused where the node has changed; the rest is kept", |workload, options| {
+    ("opt-seq-inc", "optimistic; conflict if the node changed; commits incrementally", |workload, options| {
         Box::new(Optimistic::new(workload, Conflict::Sequence, Commit::Incremental, options))
     }),
-    ("atomic-fcfs", "whole pods and gangs by minipod's core, strictly in order of coming", |workload, options| {
+    ("atomic-fcfs", "places pods and gangs atomically, first come, first served", |workload, options| {
         Box::new(Atomic::new(workload, Order::Strict, options))
     }),
-    ("atomic-backfill", "the same; whoever fits goes, nothing is kept for who waits", |workload, options| {
+    ("atomic-backfill", "places any job that fits atomically, without reservations", |workload, options| {
         Box::new(Atomic::new(workload, Order::Backfill, options))
     }),
-    (
-        "minipod",
-        "minipod's planner: backfill, and after --hold-after nodes are kept for the oldest",
-        |workload, options| Box::new(Minipod::new(workload, options)),
-    ),
+    ("minipod", "backfill, and reserves nodes for the oldest job after --hold-after", |workload, options| {
+        Box::new(Minipod::new(workload, options))
+    }),
 ];
 
 /// The strategies to compare when decisions are fast. Conflicts are rare then, so the `opt-seq` strategies, which only
