@@ -1,17 +1,17 @@
-//! Finds the commit for `minictl version`, and chooses the options of the linker.
+//! Build script: determines the commit for `minictl version` and sets the linker options.
 
 use std::path::Path;
 use std::process::Command;
 
-/// The environment variable that names the commit. It is for builds without a git repository, such as from a source
+/// The environment variable that specifies the commit, for builds without a git repository, such as from a source
 /// archive.
 const COMMIT: &str = "MINIPOD_COMMIT";
-/// The environment variable that names a file for the linker's map, which `cargo xtask code-order` reads.
+/// The environment variable that specifies where to write the linker map, which `cargo xtask code-order` reads.
 const LINKER_MAP: &str = "MINIPOD_LINKER_MAP";
-/// With an older C library, a program with packed relocations crashes at its start.
+/// With an older glibc, a binary with packed relocations crashes on startup.
 const GLIBC_WITH_PACKED_RELOCATIONS: (u32, u32) = (2, 36);
 
-/// Passes the commit to the program in the compile-time variable `BUILT_FROM`, and sets the linker's options.
+/// Exposes the commit as the compile-time environment variable `BUILT_FROM`, and sets the linker options.
 pub fn main() {
     choose_linker();
     println!("cargo:rerun-if-env-changed={COMMIT}");
@@ -22,7 +22,7 @@ pub fn main() {
     if variable("PROFILE") == "release" && links_with_lld() {
         println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
         order_code();
-        // Packed relocations (RELR) make the program about 2 MB smaller.
+        // Packed relocations (RELR) make the binary about 2 MB smaller.
         if glibc_version().is_some_and(|version| version >= GLIBC_WITH_PACKED_RELOCATIONS) {
             println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
         }
@@ -32,7 +32,7 @@ pub fn main() {
 /// Groups the functions that an idle cluster runs; see docs/design/code-order.md.
 fn order_code() {
     let script = Path::new(&variable("CARGO_MANIFEST_DIR")).join("code-order.ld");
-    // The package of `cargo install` has no script: the patterns match only after link-time optimisation.
+    // The package for `cargo install` omits the linker script, whose patterns match only after link-time optimisation.
     if script.exists() {
         println!("cargo:rerun-if-changed={}", script.display());
         println!("cargo:rustc-link-arg-bins=-T{}", script.display());
@@ -44,7 +44,7 @@ fn order_code() {
     }
 }
 
-/// The version of the C library that becomes part of the program. Unknown in a build for another architecture.
+/// The version of glibc that is linked into the binary. Unknown when cross-compiling.
 fn glibc_version() -> Option<(u32, u32)> {
     let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?;
     let text = String::from_utf8(output.stdout).ok().filter(|_| variable("HOST") == variable("TARGET"))?;
@@ -95,7 +95,7 @@ fn choose_linker() {
     }
 }
 
-/// Empty if the variable is not set.
+/// Reads an environment variable. Returns an empty string if it is unset.
 fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Fuzzes the settings and credentials for certificates. Each problem must be one short line.
+//! Fuzzes the parsers for ACME settings and credentials. Each validation error must be one short line.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

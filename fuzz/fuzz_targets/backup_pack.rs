@@ -1,4 +1,4 @@
-//! Fuzzes the parsers for the header of a pack and for the name of a file. Nodes write both into a repository. Each
+//! Fuzzes the parsers for pack file headers and file names, both of which nodes write to a backup repository. Each
 //! accepted value must survive a round trip through its encoder.
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]

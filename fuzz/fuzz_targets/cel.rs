@@ -1,6 +1,6 @@
-//! Fuzzes CEL. No expression may make the parser or the evaluator panic, or escape the limits of time and memory.
+//! Fuzzes CEL. No expression may make the parser or the evaluator panic, or exceed the time and memory limits.
 //!
-//! Each line is an expression, so that the table of the unit tests serves as the seed.
+//! Each line is an expression, so that the unit tests' table can serve as the seed.
 #![no_main]
 
 use std::sync::LazyLock;

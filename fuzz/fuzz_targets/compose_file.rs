@@ -1,5 +1,5 @@
-//! Fuzzes the reader of compose files. Zero bytes divide the input into a file, its override, `.env` and a file for
-//! `include` and `extends`. No input may panic, and a rejected file must come with an error message.
+//! Fuzzes the Compose file loader. NUL bytes split the input into a file, its override, `.env` and a file for `include`
+//! and `extends`. No input may panic, and a rejected file must come with an error message.
 #![no_main]
 
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Fuzzes the small languages of compose files: variables, `.env`, commands, ports, mounts, durations and sizes. The
-//! input is an env_file, the value of a variable that these keys use, and a text with variables. No input may panic.
+//! Fuzzes the value syntaxes in Compose files: interpolation, `.env`, commands, ports, mounts, durations and sizes. The
+//! input serves as an env_file, as the value of a variable that these keys use, and as a string to interpolate. No
+//! input may cause a panic.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

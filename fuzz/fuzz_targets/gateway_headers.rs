@@ -1,8 +1,8 @@
-//! Fuzzes the gateway's own parsers: hosts, rewrites, forwarded headers, cookies, framing, the PROXY protocol and the
-//! hashes of passwords. The first line of an input is a URI, and each further line is a header.
+//! Fuzzes the parsers in the gateway (the built-in reverse proxy): hosts, rewrites, forwarded headers, cookies,
+//! framing, the PROXY protocol and password hashes. The first input line is a URI, and the remaining lines are headers.
 #![no_main]
 
-// The parsers are private, and their crate would bring hyper and rustls along.
+// The parsers are private, and their crate would pull in hyper and rustls.
 #[allow(dead_code)]
 #[path = "../../nodeagent/gateway/src/message/mod.rs"]
 mod message;
@@ -42,7 +42,7 @@ fn head_of(bytes: &[u8]) -> Option<Parts> {
 fuzz_target!(|bytes: &[u8]| {
     assert_eq!(bytes.chunks(3).fold(HeadScan::default(), HeadScan::after), HeadScan::default().after(bytes));
     hashes::credentials(bytes);
-    // A higher cost of bcrypt would only slow the fuzzer down.
+    // A higher bcrypt cost would only slow the fuzzer down.
     let text = String::from_utf8_lossy(bytes);
     for start in ["{SHA}", "$apr1$", "$2y$04$"].into_iter().filter(|_| bytes.starts_with(b"#")) {
         assert!(!hashes::verify(b"a password that no input has", &format!("{start}{}", &text[1..])));

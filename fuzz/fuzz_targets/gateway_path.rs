@@ -1,5 +1,5 @@
-//! Fuzzes the gateway's path normalization and routing. Normalization must be idempotent, and a lenient backend must
-//! never interpret a path of an open route as one of the access-restricted route.
+//! Fuzzes path normalization and routing in the gateway (the built-in reverse proxy). Normalization must be idempotent,
+//! and a lenient backend must never interpret a public route's path as belonging to the access-restricted route.
 #![no_main]
 
 use std::sync::LazyLock;

@@ -2,7 +2,7 @@
 //! and a relay that forwards one must not change its meaning.
 #![no_main]
 
-// The parser is private, and its crate would bring the libraries for netlink along.
+// The parser is private, and its crate would pull in the netlink libraries.
 #[path = "../../nodeagent/network/src/encryption/paths/hello.rs"]
 mod hello;
 

@@ -1,9 +1,9 @@
-//! Fuzzes an image's config and the lookup of its users. The store may accept or refuse the image, but must keep
-//! nothing of a refused one.
+//! Fuzzes image config parsing and user lookup. The image store may accept or reject the image, but a rejected one must
+//! leave nothing behind.
 //!
-//! An input has five texts, separated by NUL bytes: the config, a user, `/etc/passwd`, `/etc/group` and an index. The
-//! target reads each architecture of the index, as a node that holds a cluster image's replica does. Inputs are texts,
-//! so people can read and write the seed files.
+//! An input has five NUL-separated strings: the config, a user, `/etc/passwd`, `/etc/group` and an image index. The
+//! target reads every architecture in the index, as a node does when it holds a replica of an image loaded into the
+//! cluster. Inputs are text so that the seed files can be edited by hand.
 #![no_main]
 
 mod common;

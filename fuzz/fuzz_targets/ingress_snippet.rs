@@ -1,4 +1,5 @@
-//! Fuzzes the snippets of an Ingress. No text may make their parser panic, or bring a control character into a note.
+//! Fuzzes the parser for Ingress snippet annotations. No input may make it panic or inject a control character into a
+//! diagnostic message.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,8 +1,9 @@
-//! Fuzzes the parser of the packets that a node holds for a sleeping workload. No packet may make it panic, and the
-//! bytes that the kernel does not copy must not matter.
+//! Fuzzes the parser for packets that a node queues while their destination workload is asleep (paused or scaled to
+//! zero). No packet may make it panic, and bytes that the kernel does not copy to user space must not affect the
+//! result.
 #![no_main]
 
-// The parser is private, and its crate would bring the libraries for netlink along.
+// The parser is private, and its crate would pull in the netlink libraries.
 #[path = "../../nodeagent/network/src/sleep/ip_header.rs"]
 mod ip_header;
 

@@ -1,4 +1,4 @@
-//! Fuzzes the parser of the index sets in a Job's status. No text may make the parser panic. Formatting a parsed set
+//! Fuzzes the parser of the index sets in a Job's status. No input may make the parser panic. Formatting a parsed set
 //! and parsing it again must give the same set.
 #![no_main]
 

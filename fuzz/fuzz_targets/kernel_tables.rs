@@ -1,8 +1,8 @@
-//! Fuzzes the parsers of the kernel's counters. No text may make a parser panic, and counters that were read must stay
-//! the same when they are printed and read again.
+//! Fuzzes the parsers for kernel counters. No input may cause a panic, and parsed counters must survive a round trip
+//! through formatting.
 #![no_main]
 
-// The crate of the parsers is the whole agent.
+// Depending on the parsers' crate would pull in the whole node agent.
 #[path = "../../nodeagent/src/node/kernel_tables.rs"]
 mod kernel_tables;
 

@@ -1,6 +1,6 @@
-//! Fuzzes minipod's own parsers for the requests of Kubernetes clients. Each input is tried in three forms: as a pod in
-//! protobuf, as SPDY frames, and as two lines of JSON with a pod and a patch. The patch is tried as a strategic merge
-//! patch and as a server-side apply.
+//! Fuzzes minipod's own parsers for Kubernetes API requests. Each input is tried in three forms: as a pod in protobuf,
+//! as SPDY frames, and as two lines of JSON with a pod and a patch. The patch is tried as a strategic merge patch and
+//! as a server-side apply.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

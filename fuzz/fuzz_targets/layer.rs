@@ -1,5 +1,5 @@
 //! Fuzzes the unpacking of an image's layer, which is a tar archive. An entry's name or link target must not be able to
-//! make the image store change anything outside its directory. The store must keep nothing of a refused layer.
+//! make the image store change anything outside its directory. A rejected layer must leave nothing behind.
 #![no_main]
 
 mod common;
@@ -56,7 +56,7 @@ const KEYS: [&str; 14] = [
 #[derive(Debug, Arbitrary)]
 enum Content {
     Free(Vec<u8>),
-    /// Well-formed pax records. The fuzzer would rarely make any, because each record contains its own length.
+    /// Well-formed pax records. The fuzzer would rarely generate one, because each record contains its own length.
     Pax(Vec<(u8, Name)>),
 }
 
@@ -69,7 +69,7 @@ impl Content {
     }
 }
 
-/// Makes a pax record: `<length> <key>=<value>\n`. The length is that of the whole record.
+/// Builds a pax record: `<length> <key>=<value>\n`. The length is that of the whole record.
 fn record(key: u8, value: &[u8]) -> Vec<u8> {
     let key = KEYS[usize::from(key) % KEYS.len()];
     let rest = key.len() + value.len() + 3;

@@ -1,5 +1,5 @@
-//! Fuzzes the parser of `minictl apply -f`. No text may make the parser panic. Every object that the parser accepts
-//! must stay the same when it is encoded and decoded.
+//! Fuzzes the manifest parser of `minictl apply -f`. No input may make it panic, and every accepted object must survive
+//! an encode/decode round trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

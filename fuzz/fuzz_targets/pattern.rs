@@ -1,4 +1,4 @@
-//! Fuzzes the regular expressions in Go's syntax. No pattern may cause a panic, and quoted text must match itself.
+//! Fuzzes Go-syntax regular expressions. No pattern may cause a panic, and quoted text must match itself.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

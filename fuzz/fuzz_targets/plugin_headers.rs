@@ -1,8 +1,8 @@
-//! Fuzzes the filter before the registration socket of device plugins. No input may make it panic, and a second pass
-//! must change nothing.
+//! Fuzzes the header filter in front of the device plugin registration socket. No input may make it panic, and a second
+//! pass must change nothing.
 #![no_main]
 
-// The filter is private, and its crate is the whole agent.
+// The filter is private, and its crate would pull in the whole node agent.
 #[path = "../../nodeagent/src/devices/headers.rs"]
 mod headers;
 

@@ -1,8 +1,8 @@
-//! Fuzzes the reader of the file in which a node keeps the Services. No bytes may make the reader panic, and damage at
-//! the end of the file must not cost an earlier change.
+//! Fuzzes the reader for the file in which a node persists its Services. No input may make it panic, and a corrupt tail
+//! must not lose earlier changes.
 #![no_main]
 
-// The crate of this file would bring the library for DNS along.
+// This module's crate would pull in the DNS library.
 #[path = "../../nodeagent/dns/src/rules_file.rs"]
 mod rules_file;
 

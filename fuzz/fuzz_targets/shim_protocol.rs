@@ -1,12 +1,12 @@
-//! Fuzzes the protocol between the node's agent and podshim, the supervisor of a pod: frames that arrive in chunks, and
-//! the messages in them.
+//! Fuzzes the protocol between the node agent and the pod supervisor (podshim): frames that arrive in chunks, and the
+//! messages in them.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use minipod_podshim::protocol::{self, Request, Response};
 
-/// Reads a stream in pieces of `chunk_size` bytes, up to its end or its first invalid frame. Every message must stay the
-/// same when it is encoded and decoded again.
+/// Reads a stream in chunks of `chunk_size` bytes until EOF or the first invalid frame. Every message must survive an
+/// encode/decode round trip.
 fn read<M: prost::Message + Default + PartialEq>(stream: &[u8], chunk_size: usize) {
     let mut bytes = Vec::new();
     for part in stream.chunks(chunk_size) {

@@ -1,8 +1,8 @@
-//! Fuzzes the parsers of the kernel's tables of sockets. No line may make a parser panic, and a socket that was read
-//! must stay the same when it is printed and read again.
+//! Fuzzes the parsers for the kernel's socket tables. No line may cause a panic, and a parsed socket must survive a
+//! round trip through formatting.
 #![no_main]
 
-// The parsers are private, and their crate would bring the libraries for netlink along.
+// The parsers are private, and their crate would pull in the netlink libraries.
 #[path = "../../nodeagent/network/src/services/socket_tables.rs"]
 mod socket_tables;
 
@@ -26,7 +26,7 @@ fn printed(socket: &Bound, state: &str) -> String {
 }
 
 fuzz_target!(|text: &str| {
-    // The text is also a part of a valid line, because the fuzzer must reach the code that reads an address.
+    // Also embed the input in a valid line, so that the fuzzer reaches the address parser.
     for state in [TCP_LISTENS, UDP_LISTENS] {
         for line in [text.to_owned(), socket_line(text, state, 1)] {
             if let Some(socket) = parse_socket(&line, state) {

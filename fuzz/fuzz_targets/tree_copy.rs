@@ -1,5 +1,5 @@
-//! Fuzzes the stream that the receiver of a volume reads from another node. No message may make it change anything
-//! outside its directory.
+//! Fuzzes the receiving side of a node-to-node volume copy. No message may make it modify anything outside its
+//! directory.
 #![no_main]
 
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use libfuzzer_sys::fuzz_target;
 
-/// Every change of a file, and of the names in a directory, moves one of these.
+/// Any change to a file or to a directory's entries alters one of these values.
 fn state(path: &Path) -> [i64; 4] {
     let metadata = fs::metadata(path).expect("it is still there");
     [metadata.ctime(), metadata.ctime_nsec(), metadata.mtime(), metadata.size() as i64]

@@ -2,7 +2,7 @@
 //! response must not parse as a different one.
 #![no_main]
 
-// The parser is private, and its crate would bring the libraries for netlink along.
+// The parser is private, and its crate would pull in the netlink libraries.
 #[path = "../../nodeagent/network/src/encryption/device/uapi_answer.rs"]
 mod uapi_answer;
 
@@ -10,7 +10,7 @@ use libfuzzer_sys::fuzz_target;
 use uapi_answer::parse_response;
 
 fuzz_target!(|text: &str| {
-    // The text is also a part of a valid answer, because the fuzzer must reach the code that reads a peer.
+    // Also embed the input in a valid response, so that the fuzzer reaches the peer parser.
     let peer = format!("public_key={}\n", "ab".repeat(32));
     for start in ["", &peer, &format!("{peer}allowed_ip="), &format!("{peer}endpoint=")] {
         let whole = format!("{start}{text}\nerrno=0\n");

@@ -11,11 +11,11 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: minipod_component_base::memory::Allocator = minipod_component_base::memory::Allocator;
 
-/// One of the programs that `minipod` contains.
+/// A component of the multicall binary.
 struct Part {
-    /// The name of the symbolic link that runs this part.
+    /// The name of the symbolic link that runs this component.
     name: &'static str,
-    /// The first argument of `minipod` that selects this part.
+    /// The first argument of `minipod` that selects this component.
     word: &'static str,
     about: &'static str,
     main: fn(Vec<OsString>) -> ExitCode,
@@ -87,10 +87,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a part as if it had been called by its name.
+/// Runs a component as if it had been invoked by its own name.
 fn start(part: &Part, arguments: &[OsString]) -> ExitCode {
-    // Sets the process name, so that `ps` and `pkill` see the same name as after a start through a symbolic link. An
-    // error is ignored, because the part also works without that name.
+    // Sets the process name, so that `ps` and `pkill` see the same name as when started through a symbolic link. An
+    // error is ignored, because the component also works without that name.
     let _ = CString::new(part.name).map(|name| nix::sys::prctl::set_name(&name));
     part.run(std::iter::once(part.name.into()).chain(arguments.iter().cloned()).collect())
 }

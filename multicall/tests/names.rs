@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The exit code and the whole output of the program, called by a name with these arguments.
+/// Invokes the binary under `name`, and returns its exit code and combined output.
 fn run(name: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_minipod")).arg0(name).args(arguments).output().expect("it starts");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
@@ -29,7 +29,7 @@ fn the_binary_name_or_first_argument_selects_the_component() {
 
 #[test]
 fn traces_identify_the_component() {
-    // The collector is this socket, which nobody serves. The scheduler exits at once, because its kubeconfig is
+    // This socket acts as a trace collector that never responds. The scheduler exits at once, because its kubeconfig is
     // invalid.
     let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", collector.local_addr().expect("an address"));

@@ -18,7 +18,7 @@ use super::{millis, one_node, percentile, print_measurement};
 const ROUNDS: usize = 11;
 /// The interval between requests to `web`, which limits the precision of the results.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
-/// The delay before the update, for both tools. minipod observes a first start for 5 s after `up` returns, and an
+/// The delay before the update, for both tools. minipod monitors the initial rollout for 5 s after `up` returns, and an
 /// earlier update would wait for that.
 const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
@@ -51,13 +51,13 @@ pub struct Flags {
     peer: Option<String>,
 }
 
-/// One of the two programs, and its times in milliseconds.
+/// One of the two tools being compared, with its timings in milliseconds.
 struct Side {
     /// The prefix of its result keys.
     prefix: &'static str,
-    /// The words before the options of Compose.
+    /// The command and arguments that precede the Compose options.
     program: Vec<String>,
-    /// The first part of the entry in `ports`.
+    /// The host side of the `ports` entry.
     published: String,
     web: SocketAddr,
     times: [(&'static str, Vec<f64>); 4],
@@ -76,8 +76,8 @@ impl Side {
         output_of(&mut command).map(drop)
     }
 
-    /// Returns the time until the command has ended and `web` answers with this version, and the time of the answer
-    /// alone.
+    /// Returns two times: until the command has exited and `web` serves this version, and until `web` serves it
+    /// regardless of the command.
     fn up(&self, dir: &Path, version: u8) -> Result<[f64; 2], String> {
         let start = Instant::now();
         let wanted = format!("version-{version}");
@@ -141,7 +141,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     Ok(())
 }
 
-/// Docker before version 25 reads no OCI layout, so skopeo converts the archive.
+/// Docker before version 25 cannot read an OCI layout, so skopeo converts the archive.
 fn load_into_docker(dir: &Path) -> Result<(), String> {
     let archive = dir.join("busybox.tar");
     let from = format!("oci-archive:{}", image("busybox").display());

@@ -1,5 +1,5 @@
-//! The benchmark `failover`: how long a cluster with default settings needs to recover when it loses a node or one of
-//! its three API servers. Each API server contains one member of the replicated store, and one member is the leader.
+//! The `failover` benchmark: how long a cluster with default settings needs to recover when it loses a node or one of
+//! its three API servers. Each API server embeds one member of the replicated datastore, and one member is the leader.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use minipod_tests::wait;
 use super::{millis, percentile, print_measurement};
 
 const SERVERS: usize = 3;
-/// The time between two heartbeats of an agent.
+/// The node agent's heartbeat interval.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -77,7 +77,7 @@ struct Recovery {
 }
 
 /// Kills an API server, measures the recovery, and starts the server again. `after_leader` chooses the server: 0 is the
-/// store's leader, 1 is the server with the next number, and so on.
+/// datastore leader, 1 is the server with the next number, and so on.
 async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> Result<Recovery, String> {
     let leader = cluster.store_leader().await;
     let number = leader.strip_prefix("apiserver-").and_then(|number| number.parse::<usize>().ok());

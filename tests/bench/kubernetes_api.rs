@@ -1,5 +1,5 @@
-//! The benchmark `kubernetes-api`: sends the same HTTP requests to minipod's control plane and to that of Kubernetes.
-//! The nodes are only objects, so a pod is done when it is bound.
+//! The `kubernetes-api` benchmark: sends the same HTTP requests to the minipod and Kubernetes control planes. The nodes
+//! exist only as API objects, so a pod counts as done once it is bound.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -41,7 +41,7 @@ async fn measure(prefix: &str, mut plane: ControlPlane) -> Result<(), String> {
     tokio::time::sleep(SETTLE).await;
     report("idle_mb", plane.pss_mb());
     report("idle_anonymous_mb", plane.anonymous_mb());
-    // The controllers would take nodes without agents for lost.
+    // The controllers would consider nodes without agents lost.
     plane.end("kube-controller-manager");
     create_all(&rest, "/api/v1/nodes", NODES, node).await?;
 
@@ -96,7 +96,7 @@ pub async fn create_all(rest: &RestClient, path: &str, count: usize, object: fn(
     stream::iter(0..count).map(create).buffer_unordered(AT_ONCE).try_collect().await
 }
 
-/// Follows the bound pods until there are all. A server may end the watch of a slow client, so it may begin anew.
+/// Watches until `count` pods are bound. Restarts the watch if necessary, since a server may close it on a slow client.
 pub async fn until_bound(rest: &RestClient, pods: &str, count: usize) -> Result<(), String> {
     loop {
         let path = format!("{pods}?watch=1&fieldSelector=spec.nodeName!=");
@@ -111,7 +111,7 @@ pub async fn until_bound(rest: &RestClient, pods: &str, count: usize) -> Result<
     }
 }
 
-/// The memory while many clients watch all pods and read nothing, and while pods are created.
+/// Measures memory use during pod creation, while many clients watch all pods without reading any events.
 async fn with_watchers(plane: &ControlPlane, rest: &RestClient) -> Result<f64, String> {
     let (_, list) = rest.send("GET", &format!("{POD_PATH}?limit=1"), JSON, String::new()).await?;
     let list: Json = serde_json::from_slice(&list).map_err(|error| format!("the list of pods: {error}"))?;

@@ -1,4 +1,5 @@
-//! The benchmark `login`: the cost of TLS, of authorization by roles, and of the service account token in each pod.
+//! The `login` benchmark, on authentication and authorization: the cost of TLS, RBAC and the service account token in
+//! each pod.
 //!
 //! TLS and the token are measured in pairs: one run without the feature (side 0) and one with it (side 1). The two runs
 //! of a pair follow each other directly, because a machine's speed changes over time.
@@ -16,8 +17,7 @@ use minipod_tests::plane::Port;
 
 use super::{delete, measured_pod, millis, one_node, percentile, print_measurement, settle, start_pod};
 
-/// The workload of the benchmark `schedule-e2e` that makes the most API calls: it creates each pod with a separate
-/// call.
+/// The `schedule-e2e` workload that makes the most API calls: it creates each pod with a separate call.
 const WORKLOAD: &str = "basic_5000";
 /// Number of pairs of runs of the workload.
 const RUN_PAIRS: usize = 10;

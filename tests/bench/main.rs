@@ -1,5 +1,5 @@
-//! Benchmarks of a whole cluster on this machine: `minipod-bench NAME`, with the names of [`Bench`]. The program prints
-//! each result as a line `key value`. `cargo xtask bench NAME` builds this program for release, runs it, prints a table
+//! Benchmarks a whole cluster on this machine: `minipod-bench NAME`, where [`Bench`] lists the names. Each result is
+//! printed as a `key value` line. `cargo xtask bench NAME` builds this binary in release mode, runs it, prints a table
 //! and writes a JSON file.
 
 mod compose;
@@ -39,8 +39,7 @@ use serde_json::json;
 static ALLOCATOR: minipod_component_base::memory::Allocator = minipod_component_base::memory::Allocator;
 
 /// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. If
-/// they alternated after every pod, neither would find its programs in the processor's caches. On a real node the
-/// programs are cached.
+/// they alternated after every pod, neither would find its code in the CPU caches, as it would on a real node.
 const BLOCK: usize = 5;
 /// Number of blocks that minipod and podman each start. The first block is a warm-up and is not measured.
 const BLOCKS: usize = 7;
@@ -48,9 +47,9 @@ const BLOCKS: usize = 7;
 const IDLE_PODS: usize = 20;
 /// The time over which `density` measures the CPU use of the idle agent.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
-/// The time over which `footprint` measures idle daemons. Some of their work comes only once a minute.
+/// The time over which `footprint` measures idle daemons. Some of their work runs only once a minute.
 const LONG_IDLE_PERIOD: Duration = Duration::from_secs(120);
-/// Number of writes to the store (revisions) after which `footprint` measures the API server's memory a second time.
+/// Number of datastore writes (revisions) after which `footprint` measures the API server's memory a second time.
 const CHURN: i64 = 20_000;
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
@@ -269,10 +268,10 @@ spec:
     ))
 }
 
-/// The pause before each measured start, see [`settle`].
+/// The delay before each measured start, see [`settle`].
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Times from the API server's answer to the create request until a watcher sees the pod bound and running.
+/// Times from the API server's response to the create request until a watcher sees the pod bound and running.
 struct Start {
     bound: Duration,
     running: Duration,
@@ -365,7 +364,7 @@ async fn podstart() {
     cluster.local.stop().expect("taken down");
 }
 
-/// Measures starts beside a NetworkPolicy that selects other pods, and then with one that selects each pod.
+/// Measures pod starts with a NetworkPolicy that selects other pods, then with one that selects the measured pods.
 async fn starts_with_policies(cluster: &Cluster) {
     for (key, labels) in [("beside", json!({"app": "other"})), ("with", json!({}))] {
         let policy = Document::from_json(json!({
@@ -434,7 +433,7 @@ async fn footprint() {
 /// Measures the CPU time and the disk writes of idle daemons.
 async fn measure_idle(daemons: &[u32]) {
     let sum = |counter: fn(u32) -> Option<u64>| daemons.iter().map(|pid| counter(*pid).expect("it lives")).sum::<u64>();
-    // The events of the pods' starts reach the store a little later.
+    // The pods' startup events reach the datastore with a short delay.
     tokio::time::sleep(Duration::from_secs(10)).await;
     let ticks_before = sum(kernel::cpu_ticks);
     let bytes_before = sum(kernel::written_bytes);
@@ -447,7 +446,8 @@ async fn measure_idle(daemons: &[u32]) {
     );
 }
 
-/// Creates and deletes pods until the store has [`CHURN`] more revisions. The pods match no node, so none of them runs.
+/// Creates and deletes pods until the datastore has [`CHURN`] more revisions. The pods match no node, so none of them
+/// runs.
 async fn churn(cluster: &Cluster) {
     let client = cluster.client().clone();
     let revision = async || client.list::<Pod>(&Query::namespace("default")).await.expect("listed").revision;
@@ -469,8 +469,8 @@ async fn churn(cluster: &Cluster) {
 
 // ---------------------------------------------------------------------------------------------------------- density
 
-/// A pod with one container. It has a grace period, so that its object stays until the node has ended the pod. Without
-/// a grace period, the API server would remove the object at once.
+/// A pod with one container. It has a grace period, so that its object stays until the node has terminated the pod.
+/// Without a grace period, the API server would remove the object at once.
 fn dense_pod(name: &str) -> Pod {
     pod(&format!(
         "apiVersion: v1
@@ -484,7 +484,7 @@ spec:
     ))
 }
 
-/// A cluster whose one node has room and addresses for a thousand pods.
+/// A cluster whose one node has capacity and addresses for a thousand pods.
 async fn dense_node() -> Cluster {
     let node =
         NodeOptions { name: "node".into(), allocatable: "cpu=64,memory=64Gi,pods=1100".into(), ..Default::default() };
@@ -509,7 +509,7 @@ stringData: {{password: secret}}
     )
 }
 
-/// As [`dense_pod`], with a ConfigMap and a Secret of its own as volumes.
+/// Like [`dense_pod`], but mounts its own ConfigMap and Secret.
 fn pod_with_volumes(name: &str) -> Pod {
     pod(&format!(
         "apiVersion: v1
@@ -600,8 +600,8 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let before = ticks();
     tokio::time::sleep(IDLE_PERIOD).await;
     print_prefixed("agent_idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / IDLE_PERIOD.as_secs_f64() * 100.0);
-    // The agent releases the memory that it needed for the starts only at its next periodic measurement of the machine.
-    // So the benchmark reads the agent's memory after the idle time.
+    // The agent releases the memory used for starting pods only when it next samples the machine, so read its memory
+    // after the idle period.
     print_prefixed("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
     print_prefixed("agent_anonymous_mb", kernel::anonymous_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
 
@@ -654,7 +654,7 @@ async fn run_concurrently<T: Send + 'static>(
 /// two helpers: the supervisor, which manages its containers, and the infra container, which holds its namespaces.
 fn supervisors_kb() -> f64 {
     let mut processes = kernel::processes_with_argument("minipod-podshim");
-    // A build of the supervisor has the name among its arguments too.
+    // A compiler that is building the supervisor also has this name in its arguments.
     processes.retain(|process| process.command.split(' ').next().is_some_and(|name| name.ends_with("minipod-podshim")));
     processes.extend(kernel::processes_in_cgroup("/pause"));
     processes.sort_by_key(|process| process.pid);

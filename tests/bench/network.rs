@@ -1,5 +1,5 @@
-//! The benchmark `network`: the throughput and the round trip of TCP between the pods of two nodes. It measures direct
-//! routes, VXLAN, encryption, and WireGuard that is set up by hand, alternately.
+//! The `network` benchmark: TCP throughput and round-trip time between pods on two nodes. It alternates between direct
+//! routes, VXLAN, built-in encryption and manually configured WireGuard.
 
 use std::error::Error;
 use std::fs::File;
@@ -99,7 +99,8 @@ spec:
     Ok(PodEnd { address: running.status().pod_ip.clone(), netns: File::open(format!("/proc/{pid}/ns/net"))? })
 }
 
-/// WireGuard between the nodes of a plain cluster, for one pair of pods. Dropping this value removes the devices.
+/// WireGuard between the nodes of an unencrypted cluster, for one pair of pods. Dropping this value removes the
+/// devices.
 struct WireGuardByHand<'a>(&'a Cluster);
 
 impl WireGuardByHand<'_> {
@@ -156,7 +157,7 @@ fn on_node(cluster: &Cluster, node: usize, script: &str) -> Outcome<String> {
     Ok(text(&output.stdout).trim().to_owned())
 }
 
-/// Makes a socket in a pod's namespace. The socket stays there when the thread has ended.
+/// Opens a socket in a pod's network namespace, where it stays after the thread exits.
 fn in_pod<T: Send>(pod: &PodEnd, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let inside = scope.spawn(|| {
@@ -179,7 +180,7 @@ fn connect([from, to]: &[PodEnd; 2]) -> io::Result<(TcpStream, TcpStream)> {
     Ok((client, server))
 }
 
-/// The median time of one byte to the server and back.
+/// The median round-trip time of one byte.
 fn round_trip_us(client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
     let mut times_us = Vec::new();
     for _ in 0..ROUND_TRIPS {
@@ -194,7 +195,7 @@ fn round_trip_us(client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
     Ok(percentile(&mut times_us, 50))
 }
 
-/// Sends for the time [`SENDING`], and ends the connection. A megabyte has a million bytes.
+/// Sends for [`SENDING`], then closes the connection. A megabyte is a million bytes.
 fn throughput_mb_s(mut client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
     let block = vec![0; 128 << 10];
     let began = Instant::now();

@@ -1,5 +1,5 @@
-//! The benchmark `one-change`: the API server's CPU time for the change of one object, among some objects of its kind
-//! and among ten times as many. `docs/reference/benchmarks.md` has the method.
+//! The `one-change` benchmark: the API server's CPU time for updating one object, with N and with 10 × N objects of its
+//! kind. `docs/reference/benchmarks.md` describes the method.
 
 use std::ops::Range;
 use std::path::Path;
@@ -31,7 +31,7 @@ const CHANGED: &str = "object-0";
 const AT_ONCE: usize = 32;
 /// The API server is quiet when it uses less than this share of a core.
 const QUIET_CORES: f64 = 0.02;
-/// How long the API server must be quiet after a change. Its tasks wait up to 100 ms for further changes.
+/// How long the API server must be quiet after a change. Its tasks wait up to 100 ms to batch changes.
 const AFTER_CHANGE: Duration = Duration::from_millis(250);
 /// How long the API server must be quiet before and after a series of changes.
 const AROUND_SERIES: Duration = Duration::from_secs(1);
@@ -81,7 +81,7 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
     let changes = usize::from(flags.changes);
     rest.until_ready().await;
     if case == Case::Deployment {
-        // The nodes are only objects. Each has room for 110 pods.
+        // The nodes exist only as API objects. Each fits 110 pods.
         create_all(&rest, "/api/v1/nodes", few / 10 + 1, node).await?;
     }
 
@@ -102,7 +102,7 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
         for _ in 0..changes {
             step += 1;
             change(&rest, case, step).await?;
-            // Otherwise one round of a task could serve several changes.
+            // Otherwise one reconcile pass could handle several changes.
             meter.until_quiet(AFTER_CHANGE).await?;
         }
         meter.until_quiet(AROUND_SERIES).await?;
@@ -165,7 +165,7 @@ pub async fn send(rest: &RestClient, method: &str, path: &str, media_type: &str,
     }
 }
 
-/// Fails unless the API server acts on the objects, because a change of an object that it ignores would look cheap.
+/// Fails unless the API server acts on the objects, because changing an object that it ignores would look cheap.
 async fn check_effect(plane: &ControlPlane, case: Case, count: usize, step: usize) -> Result<(), String> {
     let rest = RestClient::to(plane.admin())?;
     let (things, found, wanted) = match case {
@@ -268,7 +268,7 @@ fn rule(name: &str, step: usize) -> Json {
 }
 
 fn deployment(name: &str) -> Json {
-    // Without a grace period, a deleted pod goes although no agent ends it.
+    // Without a grace period, a deleted pod disappears even though no agent terminates it.
     let pod =
         json!({"terminationGracePeriodSeconds": 0, "containers": [{"name": "app", "image": "minipod.local/busybox"}]});
     let template = json!({"metadata": {"labels": {"app": name}}, "spec": pod});
@@ -276,7 +276,7 @@ fn deployment(name: &str) -> Json {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec})
 }
 
-/// The Deployment grows and shrinks in turns.
+/// The Deployment alternately scales up and down.
 fn replicas(step: usize) -> usize {
     1 + step % 2
 }

@@ -1,5 +1,5 @@
 //! The `problems` benchmark: how long it takes to list the cluster's problems (lasting failures that the API server
-//! diagnoses), and the idle cost of an alert target.
+//! diagnoses), and the idle cost of having an alert receiver (`AlarmTarget`).
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -30,7 +30,8 @@ const LISTS: usize = 50;
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// The time for which the API server must be quiet before a measurement. It is longer than its evaluation interval.
 const QUIET: Duration = Duration::from_secs(3);
-/// The nodes are only objects, so they must not count as lost. The rules wait for seconds instead of minutes.
+/// The nodes exist only as API objects, and must not be considered lost. Problems are reported after seconds instead of
+/// minutes.
 const FLAGS: [&str; 2] = ["--node-grace=1h", "--problem-haste=120"];
 
 /// Measures an empty cluster, and then a full one.
@@ -128,7 +129,7 @@ impl MeasuredPlane {
     }
 }
 
-/// A list that lacks the crashing pods would look fast.
+/// Checks that the list includes the crashing pods, since omitting them would make it look fast.
 fn check(list: &ProblemList, crashing: usize) -> Result<(), String> {
     let found: usize = list.problems.iter().map(|problem| problem.count as usize).sum();
     if found == crashing && list.doubts.is_empty() {

@@ -1,4 +1,4 @@
-//! The part of the benchmark `access` that measures the CPU time for the metrics of a node with 250 pods.
+//! The part of the `access` benchmark that measures the CPU cost of scraping metrics from a node with 250 pods.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const PODS: usize = 250;
 /// Number of scrapes. The kernel counts CPU time in steps of 10 ms, so the average is exact to 0.25 ms.
 const ROUNDS: u32 = 40;
 
-/// The first row has the endpoints that kube-prometheus reads together, and the second that of metrics-server.
+/// The first row lists the endpoints that kube-prometheus scrapes together, and the second the one for metrics-server.
 const SCRAPES: [(&str, &[&str]); 3] = [
     ("scrape", &["metrics", "metrics/cadvisor", "metrics/probes"]),
     ("scrape_resource", &["metrics/resource"]),
@@ -68,7 +68,7 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
     for (key, pages) in SCRAPES {
         let [agent_before, server_before] = cpu_ms();
         for _ in 0..ROUNDS {
-            // Real scrapes do not follow each other at once.
+            // Real scrapes are not back to back.
             tokio::time::sleep(Duration::from_millis(100)).await;
             for page in pages {
                 get(page).await?;

@@ -1,6 +1,6 @@
 //! The `sidecar-release` benchmark: updates the injected sidecar of all pods on a node in one step. For comparison it
 //! then recreates the pods, as updating an ordinary sidecar requires. `release_s` is the time until all new sidecars
-//! are ready, and `watch_s` is the observation period that follows.
+//! are ready, and `watch_s` is the subsequent period in which the rollout monitors their health.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -85,7 +85,7 @@ async fn start(client: &Client, pods: &[Pod]) -> Result<(), Box<dyn Error>> {
     .await
 }
 
-/// Deletes the pods, and waits until the node has ended all of them.
+/// Deletes the pods, and waits until the node has terminated all of them.
 async fn delete(client: &Client, pods: &[Pod]) -> Result<(), Box<dyn Error>> {
     let one = |pod: &Pod| {
         let client = client.clone();
@@ -100,7 +100,7 @@ async fn delete(client: &Client, pods: &[Pod]) -> Result<(), Box<dyn Error>> {
     .await
 }
 
-/// Does `work`, and watches until `done` has returned `count` different pods. Repeated lists would take CPU time from
+/// Runs `work`, and watches until `done` has returned `count` different pods. Repeated lists would take CPU time from
 /// the node.
 async fn until_each_pod(
     client: &Client,
@@ -126,7 +126,7 @@ fn is_complete(status: &Status) -> bool {
     status.phase == Phase::Complete && status.stable_revision == status.revision
 }
 
-/// Waits until all pods have a ready sidecar of the newest revision, and the rollout has come far enough.
+/// Waits until all pods have a ready sidecar of the newest revision, and the rollout has progressed far enough.
 async fn until_ready(client: &Client, pods: usize, is_far_enough: fn(&Status) -> bool) {
     wait::until("the release", || async {
         let object = client.get_object(Kind::Sidecar, "default", "helper").await.map_err(|error| error.to_string())?;

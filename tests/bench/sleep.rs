@@ -14,9 +14,9 @@ use super::{one_node, percentile, print_measurement};
 const MEASURED: u16 = 10;
 /// The first round is a warm-up.
 const ROUNDS: usize = 4;
-/// The pause after a wake, in which the cluster finishes the work that follows the answer.
+/// The delay after a wake-up, which lets the cluster finish the work that follows the response.
 const PAUSE: Duration = Duration::from_millis(300);
-/// The stopped apps whose memory is measured. They start in groups, as real apps do not all run at once.
+/// The number of stopped apps whose memory is measured. They start in groups, as real apps do not all run at once.
 const STOPPED: u16 = 200;
 const GROUP: u16 = 20;
 /// The agent returns its free memory to the kernel within this time.

@@ -21,13 +21,13 @@ use super::kubernetes_api::{create_all, node, until_bound};
 use super::{millis, percentile, print_measurement};
 
 const PODS: usize = 500;
-/// Number of Deployments at each control plane. The two take turns.
+/// Number of Deployments per control plane. The two control planes alternate.
 const ROUNDS: usize = 5;
-/// The numbers of Services at which a change is measured, each with the end of its keys.
+/// The numbers of Services at which a change is measured, each with its result key suffix.
 const SERVICES: [(usize, &str); 2] = [(1_000, ""), (5_000, "_5000")];
 const ENDPOINTS_PER_SERVICE: usize = 10;
 const CHANGES: usize = 200;
-/// Number of Services that are created to measure when their names work.
+/// Number of Services that are created to measure how soon their DNS names resolve.
 const NEW_NAMES: usize = 50;
 const NODE_PORT: u16 = 30_001;
 const NODES: [(&str, &str); 2] = [("a", "1Gi"), ("b", "1Gi")];
@@ -63,7 +63,7 @@ pub async fn run() -> Result<(), String> {
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
-/// From the creation of a Deployment until all its pods are bound. The nodes are only objects.
+/// Measures the time from creating a Deployment until all its pods are bound. The nodes exist only as API objects.
 async fn deployments() -> Result<(), String> {
     let ours = ControlPlane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
     let (mut peer, _) = ControlPlane::start_kubernetes(Path::new("."), &[]).await?;
@@ -134,7 +134,7 @@ fn service(name: &str, node_port: Option<u16>, addresses: &[String]) -> [Object;
         .map(|json| Document::from_json(json).expect("an object").into())
 }
 
-/// A Service that nobody calls.
+/// A Service that receives no traffic.
 fn other_service(number: usize) -> [Object; 2] {
     let address = |last| {
         let index = u32::try_from(number * ENDPOINTS_PER_SERVICE + last).unwrap_or(0);
@@ -148,7 +148,8 @@ async fn create(cluster: &Cluster, objects: Vec<Object>) -> Result<(), String> {
     results.into_iter().try_for_each(|created| created.map(drop).map_err(|error| error.to_string()))
 }
 
-/// Starts two pods that answer with their names, and the Service `probe` for the second. Returns their names and addresses.
+/// Starts two pods that respond with their names, and the Service `probe` for the second. Returns their names and
+/// addresses.
 async fn start_backends(cluster: &Cluster) -> Result<Vec<(&'static str, String)>, String> {
     let mut backends = Vec::new();
     for name in ["left", "right"] {
@@ -200,7 +201,7 @@ async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f
 /// names unique.
 async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64>, String> {
     let (pid, server) = nameserver(cluster, pod).await?;
-    // A socket stays in the network namespace in which it was made.
+    // A socket stays in the network namespace in which it was created.
     let open = move || -> io::Result<UdpSocket> {
         setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
         let socket = UdpSocket::bind("0.0.0.0:0")?;
@@ -229,7 +230,7 @@ async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64
     Ok(times)
 }
 
-/// Asks the DNS server of a connected socket whether a Service of the namespace `default` has an address.
+/// Queries the connected DNS server for a Service in the `default` namespace, and returns whether it resolves.
 fn has_address(socket: &UdpSocket, name: &str) -> io::Result<bool> {
     let length = u8::try_from(name.len()).map_err(io::Error::other)?;
     let header = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0";
@@ -241,7 +242,7 @@ fn has_address(socket: &UdpSocket, name: &str) -> io::Result<bool> {
     Ok(answer[6..8] != [0, 0])
 }
 
-/// The id of a pod's process, and the pod's nameserver.
+/// Returns the PID of a pod's process, and the pod's nameserver.
 async fn nameserver(cluster: &Cluster, pod: &str) -> Result<(String, String), String> {
     let asker = cluster.until_phase(pod, "Running").await;
     let pid = kernel::containers(asker.uid()).get("c").ok_or("the pod has no process")?.pid;
@@ -251,7 +252,7 @@ async fn nameserver(cluster: &Cluster, pod: &str) -> Result<(String, String), St
     Ok((pid.to_string(), server.to_owned()))
 }
 
-/// Runs [`ask_dns`] in the network of a pod, with that pod's nameserver.
+/// Runs [`ask_dns`] in a pod's network namespace, with that pod's nameserver.
 async fn dns(cluster: &Cluster, pod: &str) -> Result<(), String> {
     let (pid, server) = nameserver(cluster, pod).await?;
     let mut ask = Command::new("nsenter");
@@ -267,7 +268,7 @@ fn fetch(node: Ipv4Addr) -> io::Result<String> {
     stream.read_to_string(&mut answer).map(|_| answer)
 }
 
-/// Asks for the address of a Service many times, each time from a new port as the C library does.
+/// Resolves a Service name many times, each time from a new source port as libc does.
 pub fn ask_dns(server: Ipv4Addr) -> io::Result<()> {
     const QUESTION: &[u8] =
         b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x05probe\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";

@@ -1,4 +1,4 @@
-//! Runs a small operator, made with kube-rs, against a real cluster. For each `Greeting`, the operator maintains a
+//! Runs a small operator, built with kube-rs, against a real cluster. For each `Greeting`, the operator maintains a
 //! ConfigMap with the same text.
 
 use std::{sync::Arc, time::Duration};
@@ -73,7 +73,7 @@ async fn operate(client: Client) {
         finalizer(&Api::default_namespaced(Client::clone(&client)), "example.com/goodbye", greeting, step).await
     };
 
-    // The two watches begin in the two ways that kube-rs has: with a stream of the present objects, and with a list.
+    // Cover both ways in which kube-rs can start a watch: a streaming list and an ordinary list.
     let controller = Controller::new(greetings, watcher::Config::default().streaming_lists())
         .owns(Api::<ConfigMap>::default_namespaced(client.clone()), watcher::Config::default());
     let results = controller.run(reconcile, |_, _, _| Action::requeue(Duration::from_millis(100)), Arc::new(client));

@@ -1,5 +1,5 @@
-//! The benchmark `access`. It measures how long it takes to run a program in a container, at the node and through the
-//! API server, and how fast a container can write its log.
+//! The `access` benchmark: exec latency, both directly on the node and through the API server, and container log
+//! throughput.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -16,7 +16,7 @@ use minipod_proto::v1::{ExecStart, Time};
 use crate::cluster::{Cluster, pod};
 use crate::wait;
 
-/// Number of executions at the beginning that are not measured.
+/// Number of unmeasured warm-up executions.
 const WARM_UP: usize = 20;
 /// Number of executions that are measured at the node: enough that five are slower than the 99th percentile. The
 /// measurement through the API server has `ROUNDS / 5` executions.
@@ -153,8 +153,8 @@ async fn exec_end_to_end(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// Measures how many megabytes a second a container can log, from its start to its end. Also checks that no line is
-/// missing in the log files that rotation has kept.
+/// Measures how many megabytes a second a container can log, from start to exit. Also checks that no line is missing in
+/// the log files that rotation has kept.
 async fn log(cluster: &Cluster) -> Result<f64, String> {
     cluster.create(pod(&WRITER.replace("LINES", &LINES.to_string()).replace("TIMES", &TIMES.to_string()))).await;
     wait::until("the writer's end", || async {

@@ -15,27 +15,27 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// The last part of the receiver's URL. A test can search for it where no URL may appear.
+/// The last segment of the receiver's URL. Tests search for it to detect that the URL has leaked.
 pub const URL_SECRET: &str = "s3cr3t-t0pic";
 /// Only guards against a hung test.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// How the receiver answers.
+/// How the receiver responds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReceiverBehavior {
-    /// With 200.
+    /// Accepts the request with status 200.
     Taking,
-    /// With this status and the headers after it, such as `429 Slow\r\nRetry-After: 7`, and this body.
+    /// Responds with this status and headers, such as `429 Slow\r\nRetry-After: 7`, and this body.
     Answering(String, String),
-    /// Not at all. The connection stays open.
+    /// Never responds, and keeps the connection open.
     Hanging,
-    /// It closes the connection without an answer.
+    /// Closes the connection without responding.
     Closing,
-    /// With 200, and a body that never ends.
+    /// Responds with status 200 and an endless body.
     Endless,
 }
 
-/// A request that has arrived.
+/// A recorded request.
 #[derive(Debug, Clone, Default)]
 pub struct ReceivedRequest {
     /// Such as `POST /hook HTTP/1.1`.
@@ -44,7 +44,7 @@ pub struct ReceivedRequest {
     pub headers: BTreeMap<String, String>,
     /// The body.
     pub body: String,
-    /// Whether the answer had the status 200.
+    /// Whether the request was accepted with status 200.
     pub is_taken: bool,
 }
 
@@ -61,14 +61,14 @@ pub struct AlertTransition {
     pub cause: String,
 }
 
-/// A running receiver. Dropping it ends all connections.
+/// A running receiver. Dropping it closes all connections.
 pub struct AlertReceiver {
     address: SocketAddr,
     state: Arc<ReceiverState>,
     task: JoinHandle<()>,
 }
 
-/// The configured behavior and the recorded requests. A server with TLS of its own passes its connections to
+/// The configured behavior and the recorded requests. A server that terminates TLS itself passes its connections to
 /// [`ReceiverState::serve`].
 pub struct ReceiverState {
     behavior: watch::Sender<ReceiverBehavior>,
@@ -76,7 +76,7 @@ pub struct ReceiverState {
 }
 
 impl AlertReceiver {
-    /// Starts a receiver on a free port of loopback.
+    /// Starts a receiver on a free loopback port.
     pub async fn start() -> AlertReceiver {
         AlertReceiver::on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port"))
     }
@@ -106,7 +106,7 @@ impl AlertReceiver {
         Arc::clone(&self.state)
     }
 
-    /// Sets the answer to further requests.
+    /// Sets how to respond to subsequent requests.
     pub fn set_behavior(&self, behavior: ReceiverBehavior) {
         self.state.behavior.send_replace(behavior);
     }
@@ -168,7 +168,7 @@ pub fn transitions_in(requests: &[ReceivedRequest]) -> Vec<AlertTransition> {
 }
 
 impl ReceiverState {
-    /// Answers one request. A broken connection is no fault of the receiver.
+    /// Handles one request. A broken connection does not mean that the receiver has failed.
     pub async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<()> {
         let mut stream = BufReader::new(stream);
         let mut request = ReceivedRequest::default();

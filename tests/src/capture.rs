@@ -1,4 +1,4 @@
-//! Records the packets at a router or a switch with tcpdump, as somebody who listens between the nodes would.
+//! Captures packets at a router or switch with tcpdump, as an eavesdropper between the nodes would.
 
 use std::fs::{self, File};
 use std::net::UdpSocket;
@@ -16,7 +16,7 @@ const END: &str = "the-end-of-the-capture";
 /// How many packets a failure shows.
 const SHOWN_PACKETS: usize = 10;
 
-/// The packets that arrive at any link of a namespace, including those that the namespace drops.
+/// The packets that arrive on any interface of a network namespace, including those it drops.
 pub struct Capture {
     tcpdump: Child,
     dir: TempDir,
@@ -46,7 +46,8 @@ impl Capture {
         capture
     }
 
-    /// The kernel hands packets to tcpdump in blocks. So the file is complete only when it has a last packet.
+    /// The kernel hands packets to tcpdump in blocks, so the file is complete only once it contains the end marker
+    /// packet.
     fn finish(&mut self, netns: &Netns) {
         let socket = netns.within(|| UdpSocket::bind("127.0.0.1:0")).expect("a socket");
         socket.send_to(END.as_bytes(), socket.local_addr().expect("an address")).expect("sent");
@@ -56,7 +57,7 @@ impl Capture {
         assert!(self.log().contains("\n0 packets dropped by kernel"), "the capture has gaps: {}", self.log());
     }
 
-    /// Whether some packet has this text.
+    /// Whether any packet contains this string.
     ///
     /// # Panics
     /// When grep does not start.
@@ -67,7 +68,7 @@ impl Capture {
         grep.status().expect("grep starts").success()
     }
 
-    /// Checks that no packet has the text `marker`, and that none matches the filter `forbidden`.
+    /// Checks that no packet contains `marker`, and that none matches the filter `forbidden`.
     ///
     /// # Panics
     /// With the first such packets.
@@ -108,7 +109,7 @@ impl Capture {
 
 impl Drop for Capture {
     fn drop(&mut self) {
-        // An error means that tcpdump has ended already.
+        // An error means that tcpdump has already exited.
         let _ = self.tcpdump.kill();
         let _ = self.tcpdump.wait();
     }

@@ -1,4 +1,4 @@
-//! Starts a cluster of the real programs on this machine, with helper functions for tests.
+//! Starts a cluster of the real binaries on this machine, with helper functions for tests.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -10,8 +10,8 @@ use minipod_proto::v1::{ExecStart, LogsRequest, Object, Pod};
 
 use crate::wait;
 
-/// The directory of the programs: `MINIPOD_BIN_DIR`, or else the directory of cargo's binaries, which is derived from
-/// the path of the running test.
+/// The directory of the binaries: `MINIPOD_BIN_DIR` if set, otherwise cargo's output directory, derived from the
+/// running test's path.
 ///
 /// # Panics
 /// When the test's own executable cannot be found.
@@ -24,7 +24,7 @@ pub fn bin_dir() -> PathBuf {
     if dir.ends_with("deps") { dir.parent().expect("deps is in a directory").to_owned() } else { dir.to_owned() }
 }
 
-/// The archives of the images busybox and toolbox, which `cargo xtask images` makes.
+/// The busybox and toolbox image archives that `cargo xtask images` builds.
 ///
 /// # Panics
 /// When an archive is missing.
@@ -32,7 +32,7 @@ pub fn images() -> Vec<PathBuf> {
     ["busybox", "toolbox"].map(image).into()
 }
 
-/// One of the archives that `cargo xtask images` makes.
+/// One of the archives that `cargo xtask images` builds.
 ///
 /// # Panics
 /// When the archive is missing.
@@ -47,11 +47,11 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace").to_owned()
 }
 
-/// The store of all clusters in this test run, from the variable `MINIPOD_TEST_STORE`: `embedded` (the default) or
-/// `etcd`.
+/// The datastore for all clusters in this test run, from the environment variable `MINIPOD_TEST_STORE`: `embedded` (the
+/// default) or `etcd`.
 ///
 /// # Panics
-/// When the variable has another value.
+/// When the variable has any other value.
 pub fn store() -> Store {
     match std::env::var("MINIPOD_TEST_STORE").as_deref() {
         Err(_) | Ok("embedded") => Store::Embedded,
@@ -60,7 +60,7 @@ pub fn store() -> Store {
     }
 }
 
-/// The text of a file in `deploy/examples`.
+/// The contents of a file in `deploy/examples`.
 ///
 /// # Panics
 /// When the file does not exist.
@@ -95,13 +95,14 @@ impl Cluster {
         Cluster::start_with(Options::new(bin_dir(), nodes)).await
     }
 
-    /// As [`Cluster::start`], with all options.
+    /// Like [`Cluster::start`], with full control over the options.
     ///
     /// # Panics
     /// When the cluster does not start.
     pub async fn start_with(options: Options) -> Cluster {
         let options = Options { store: store(), ..options };
-        // A load that names nodes makes no ClusterImage. So these images slow down neither the start nor the backups.
+        // Loading onto explicit nodes creates no replicated ClusterImage, so these images do not slow down startup or
+        // backups.
         let nodes = Vec::from_iter(options.nodes.iter().map(|node| format!("--node={}", node.name)));
         let local = LocalCluster::start(options).await.unwrap_or_else(|error| panic!("start the cluster: {error}"));
         let cluster = Cluster { local };
@@ -135,7 +136,7 @@ impl Cluster {
         output_of(command.args(arguments))
     }
 
-    /// Repeats minictl until its output has this part, and returns the output.
+    /// Reruns minictl until its output contains `part`, and returns the output.
     pub async fn until_output_has(&self, arguments: &[&str], part: &str) -> String {
         wait::until(part, || async {
             let output = text(&self.minictl(arguments).stdout);
@@ -147,7 +148,7 @@ impl Cluster {
     /// Creates the objects of a manifest.
     ///
     /// # Panics
-    /// When the manifest is wrong, or the API server refuses an object.
+    /// When the manifest is invalid, or the API server refuses an object.
     pub async fn create_all(&self, manifest: &str) {
         for object in minipod_proto::manifest::parse(manifest).unwrap_or_else(|problems| panic!("{problems}")) {
             self.client().create_object(object, false).await.unwrap_or_else(|error| panic!("{error}: {manifest}"));
@@ -184,7 +185,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until the message of the pod's condition `PodScheduled` has this part.
+    /// Waits until the message of the pod's `PodScheduled` condition contains `part`.
     ///
     /// # Panics
     /// When the pod does not get such a message in time.
@@ -339,7 +340,7 @@ fn output_of(command: &mut Command) -> Output {
     command.output().unwrap_or_else(|error| panic!("start {}: {error}", command.get_program().display()))
 }
 
-/// Bytes as text. Invalid UTF-8 is replaced.
+/// Converts bytes to a string, replacing invalid UTF-8.
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -1,8 +1,8 @@
 //! A pod that runs this machine's PostgreSQL and SQLite, each on a PersistentVolumeClaim, and writes to both.
 //!
 //! The pod mounts the machine's `/usr`, so it needs no image but busybox. After each commit, a writer appends the
-//! transaction to a file outside the claims. That file says what a volume move, a restore or a standby promotion must
-//! have kept.
+//! transaction to a file outside the volumes. That file records what a volume move, a restore or the promotion of a
+//! volume replica must preserve.
 
 use std::collections::HashSet;
 use std::fs::{self, Permissions};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::cluster::Cluster;
 use crate::wait;
 
-/// Starts the server, and pgbench if `RATE` is not 0. Log segments of 1 MB keep the data at about 40 MB.
+/// Starts the server, and pgbench if `RATE` is not 0. WAL segments of 1 MB keep the data at about 40 MB.
 const POSTGRES: &str = r#"set -e
 if [ ! -d $PGDATA ]; then
   initdb --no-sync --no-locale --data-checksums --wal-segsize=1 --auth=trust --pgdata=$PGDATA >/dev/null
@@ -49,8 +49,8 @@ SELECT ceil(extract(epoch FROM clock_timestamp()) * 1000)::bigint AS time_ms \gs
 \shell echo :id :time_ms >> /outside/postgres
 ";
 
-/// One connection stays open, so that the newest transactions are only in the write-ahead log. The end of the
-/// container kills the writer without a checkpoint.
+/// One connection stays open, so that the newest transactions are only in the write-ahead log. Stopping the container
+/// kills the writer without a checkpoint.
 const SQLITE: &str = r#"set -e
 trap exit TERM
 sqlite3 /data/db 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS transactions (id INTEGER PRIMARY KEY, body)'
@@ -80,7 +80,7 @@ impl Engine {
     /// Both databases.
     pub const ALL: [Engine; 2] = [Engine::Postgres, Engine::Sqlite];
 
-    /// The name of the database's container, and the end of its claim's name.
+    /// The name of the database's container, and the suffix of its PVC's name.
     pub fn name(self) -> &'static str {
         match self {
             Engine::Postgres => "postgres",
@@ -96,18 +96,18 @@ pub struct Transaction {
     pub engine: Engine,
     /// The key of the row that it inserted.
     pub id: u64,
-    /// A time just after the acknowledgment, since 1970.
+    /// A Unix timestamp taken just after the acknowledgment.
     pub time_ms: u64,
 }
 
 /// How to run the databases.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The name of the pod, in the namespace `default`. Its claims are `NAME-postgres` and `NAME-sqlite`.
+    /// The name of the pod, in the namespace `default`. Its PVCs are `NAME-postgres` and `NAME-sqlite`.
     pub name: String,
-    /// The StorageClass of the claims.
+    /// The StorageClass of the PVCs.
     pub class: String,
-    /// The size of each claim, as a quantity.
+    /// The size of each PVC, as a quantity.
     pub size: String,
     /// The databases to run.
     pub engines: Vec<Engine>,
@@ -116,7 +116,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Both databases with small claims and a light load.
+    /// Both databases with small PVCs and a light load.
     pub fn new(name: &str, class: &str) -> Options {
         Options {
             name: name.to_owned(),
@@ -135,7 +135,7 @@ pub struct Databases {
 }
 
 impl Databases {
-    /// Creates the claims and the pod, and waits until the databases answer and the writers write.
+    /// Creates the PVCs and the pod, and waits until the databases respond and the writers are running.
     ///
     /// # Panics
     /// When PostgreSQL is not installed, or the pod does not start.
@@ -158,12 +158,12 @@ impl Databases {
         &self.options.name
     }
 
-    /// The name of a database's claim.
+    /// The name of a database's PVC.
     pub fn claim(&self, engine: Engine) -> String {
         format!("{}-{}", self.options.name, engine.name())
     }
 
-    /// The manifest of the claims.
+    /// The manifest of the PVCs.
     pub fn claims_manifest(&self) -> String {
         let Options { class, size, engines, .. } = &self.options;
         let claim = |&engine: &Engine| {
@@ -226,7 +226,7 @@ spec:
         )
     }
 
-    /// Waits until each database answers and, under load, has acknowledged a transaction since this call.
+    /// Waits until each database responds and, under load, has acknowledged a transaction since this call.
     ///
     /// # Panics
     /// When that does not happen in time.
@@ -248,7 +248,7 @@ spec:
     /// All transactions that the databases have acknowledged so far, on whichever node.
     ///
     /// # Panics
-    /// When the record has a line that no writer writes.
+    /// When the record has a malformed line.
     pub fn acknowledged(&self) -> Vec<Transaction> {
         let mut all = Vec::new();
         for &engine in &self.options.engines {
@@ -264,10 +264,10 @@ spec:
         all
     }
 
-    /// Those of `transactions` that the databases do not have.
+    /// Returns the `transactions` that are missing from the databases.
     ///
     /// # Errors
-    /// When a database does not answer.
+    /// When a database does not respond.
     pub async fn missing(&self, cluster: &Cluster, transactions: &[Transaction]) -> Result<Vec<Transaction>, String> {
         let mut missing = Vec::new();
         for &engine in &self.options.engines {
@@ -278,10 +278,10 @@ spec:
         Ok(missing)
     }
 
-    /// Runs amcheck and `integrity_check`, and checks that no transaction of pgbench is there only in part.
+    /// Runs amcheck and `integrity_check`, and checks that no pgbench transaction was partially applied.
     ///
     /// # Errors
-    /// When a database does not answer, or finds damage.
+    /// When a database does not respond, or reports corruption.
     pub async fn check_integrity(&self, cluster: &Cluster) -> Result<(), String> {
         for &engine in &self.options.engines {
             let sql = match engine {
@@ -325,12 +325,12 @@ spec:
     }
 }
 
-/// The present time since 1970, on the clock of [`Transaction::time_ms`].
+/// The current Unix time, comparable to [`Transaction::time_ms`].
 pub fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
 }
 
-/// Debian keeps the server's programs in a directory for each version.
+/// Debian installs the server binaries in a per-version directory.
 fn postgres_programs() -> String {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let found = versions.map(|version| version.path().join("bin")).filter(|bin| bin.join("initdb").exists()).max();

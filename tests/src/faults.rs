@@ -13,7 +13,7 @@ use crate::{kernel, wait};
 
 impl Cluster {
     /// Cuts a node's network link, or restores it. A cut removes the node's interface from the cluster's bridge, so the
-    /// node's packets get lost without an error.
+    /// node's packets are silently dropped.
     ///
     /// # Panics
     /// When there is no such node.
@@ -40,11 +40,10 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until the embedded store has a leader. Returns the name of the API server that contains the leading
-    /// member.
+    /// Waits until the embedded datastore has a leader. Returns the name of the API server that hosts the leader.
     ///
     /// # Panics
-    /// When the store gets no leader in time.
+    /// When the datastore gets no leader in time.
     pub async fn store_leader(&self) -> String {
         wait::until("a leader of the embedded store", || async {
             let members = self.client().store_status().await.map_err(|error| error.to_string())?.members;
@@ -73,13 +72,13 @@ impl Cluster {
     }
 }
 
-/// A standby disk whose writes wait until this is dropped.
+/// The disk of a replicated volume, frozen so that writes block until this is dropped.
 pub struct StalledDisk(Child);
 
 impl StalledDisk {
-    /// A shell thaws the disk at the end of its input, so also if the test is killed.
+    /// Freezes the disk. A shell thaws it when its stdin closes, which also covers the test being killed.
     pub fn at(top: PathBuf) -> StalledDisk {
-        // In any other directory than a mount point, fsfreeze would stop the machine's own file system.
+        // Outside a mount point, fsfreeze would freeze the host's own file system.
         let script = r#"trap '' HUP INT TERM PIPE
             cd "$0" && mountpoint -q . && fsfreeze --freeze . && { echo; read -r _; fsfreeze --unfreeze .; }"#;
         let mut shell = Command::new("sh");

@@ -63,7 +63,7 @@ pub struct NodeTemplate<'a> {
     pub labels: &'a [(&'a str, &'a str)],
 }
 
-/// A registered hollow node. Dropping this value ends its session.
+/// A registered hollow node. Dropping this value closes its session.
 #[derive(Debug)]
 pub struct HollowNode {
     session: JoinHandle<()>,

@@ -48,19 +48,19 @@ pub fn containers(uid: &str) -> BTreeMap<String, Process> {
 fn processes(keep: impl Fn(&Process) -> bool) -> Vec<Process> {
     let entries = fs::read_dir("/proc").expect("/proc is mounted").flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    // A process can end while its files are read. It is then left out.
+    // A process that exits while its files are being read is skipped.
     let mut found: Vec<Process> = pids.filter_map(process).filter(keep).collect();
     found.sort_by_key(|process| process.pid);
     found
 }
 
-/// Reads the files of a process. Returns `None` if the process has ended, is a zombie, or has a file that cannot be
+/// Reads the files of a process. Returns `None` if the process has exited, is a zombie, or has a file that cannot be
 /// read.
 fn process(pid: u32) -> Option<Process> {
     let dir = PathBuf::from(format!("/proc/{pid}"));
     let stat = fs::read_to_string(dir.join("stat")).ok()?;
 
-    // The program's name is in parentheses and may itself contain a `)`, so the other fields start after the last `)`.
+    // The command name is in parentheses and may itself contain a `)`, so the other fields start after the last `)`.
     let fields: Vec<&str> = stat.get(stat.rfind(')')? + 1..)?.split_whitespace().collect();
     if *fields.first()? == "Z" {
         return None;
@@ -86,8 +86,8 @@ fn namespace(dir: &Path, name: &str) -> Option<u64> {
     link.to_str()?.split(['[', ']']).nth(1)?.parse().ok()
 }
 
-/// The process's longest cgroup path in any hierarchy. In the hierarchies of cgroup version 1 that minipod does not
-/// use, the path does not name the pod and is shorter.
+/// The process's longest cgroup path in any hierarchy. In cgroup v1 hierarchies that minipod does not use, the path
+/// does not mention the pod and is shorter.
 fn cgroup(dir: &Path) -> Option<String> {
     let text = fs::read_to_string(dir.join("cgroup")).ok()?;
     text.lines().filter_map(|line| line.splitn(3, ':').nth(2)).max_by_key(|path| path.len()).map(str::to_owned)
@@ -99,7 +99,7 @@ pub fn pss_kb(pid: u32) -> Option<u64> {
     number(&format!("/proc/{pid}/smaps_rollup"), "Pss:")
 }
 
-/// The resident anonymous memory of a process in kB: heap and stacks, without the pages of files.
+/// The resident anonymous memory of a process in kB: heap and stacks, excluding file-backed pages.
 pub fn anonymous_kb(pid: u32) -> Option<u64> {
     number(&format!("/proc/{pid}/smaps_rollup"), "Anonymous:")
 }

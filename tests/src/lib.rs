@@ -13,7 +13,7 @@
 //!
 //! Workloads and mocks:
 //! - [`databases`] runs PostgreSQL and SQLite on persistent volumes, and records acknowledged transactions.
-//! - [`web`] has a web site with routes and clients, and `sleeper` an app that sleeps when idle.
+//! - [`web`] has a web site with routes and clients, and `sleeper` an app that is paused or scaled to zero when idle.
 //! - [`storage`] has a CSI driver, and [`alarm_receiver`] an alert webhook.
 //! - [`registry`] starts an image registry, with the same code as the node agent's tests.
 //!
@@ -56,5 +56,5 @@ pub mod web;
 pub mod wire;
 pub mod world;
 
-// The module `registry` takes this limit from its parent.
+// The `registry` module imports this limit from its parent.
 use wait::WAIT_TIMEOUT;

@@ -1,4 +1,4 @@
-//! Adapts the commands of the manual, which are written for an installed machine, to a checkout.
+//! Adapts commands from the documentation, which assume an installed minipod, to run in a source checkout.
 
 /// Replaces the paths of the installed examples by their paths relative to the repository root.
 #[must_use]

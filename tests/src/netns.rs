@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns};
 use crate::cluster::text;
 use crate::kernel;
 
-/// A network namespace. Commands in it have this machine's programs and files.
+/// A network namespace. Commands in it see the host's binaries and files.
 #[derive(Debug, Clone)]
 pub struct Netns(PathBuf);
 
@@ -47,10 +47,10 @@ impl Netns {
         command
     }
 
-    /// Runs a script for the shell, and returns its standard output.
+    /// Runs a shell script, and returns its standard output.
     ///
     /// # Errors
-    /// When a command of the script fails. The error has the script and all that it has printed.
+    /// When a command of the script fails. The error includes the script and its output.
     pub fn try_run(&self, script: &str) -> Result<String, String> {
         let output = self.command("sh").args(["-ec", script]).output().map_err(|error| format!("nsenter: {error}"))?;
         let printed = text(&output.stdout);
@@ -70,7 +70,8 @@ impl Netns {
         self.try_run(script).unwrap_or_else(|failure| panic!("in {}: {failure}", self.0.display()))
     }
 
-    /// Moves the calling thread into the namespace. The thread's later sockets, threads and processes are there too.
+    /// Moves the calling thread into the namespace. Sockets, threads and processes that it creates afterwards inherit
+    /// the namespace.
     ///
     /// # Panics
     /// When the namespace is gone.
@@ -79,7 +80,7 @@ impl Netns {
         setns(file, CloneFlags::CLONE_NEWNET).unwrap_or_else(|error| panic!("enter {}: {error}", self.0.display()));
     }
 
-    /// Calls `work` in the namespace. The sockets and threads that it makes stay there.
+    /// Calls `work` in the namespace. The sockets and threads that it creates stay there.
     ///
     /// # Panics
     /// When the namespace is gone, or `work` panics.

@@ -1,5 +1,5 @@
-//! Runs Debian's podman, with which the benchmarks compare minipod. podman gets separate storage, so it does not touch
-//! other containers on this machine.
+//! Runs Debian's podman, the baseline for the benchmarks. podman gets separate storage, so it does not touch other
+//! containers on this machine.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! A plain client of Kubernetes' HTTP API, for minipod and for a real kube-apiserver alike.
+//! A minimal client for the Kubernetes HTTP API, which works with both minipod and kube-apiserver.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::cluster::Cluster;
 use crate::{wait, web};
 
-/// The command that runs nginx. Each answer is the pod's name.
+/// The command that runs nginx. Each response is the pod's name.
 pub const NGINX: &str = r#"echo "$CONFIG" >/etc/nginx/nginx.conf; exec nginx"#;
 
 /// A workload with one pod, and a Service of the same name with a node port.
@@ -32,9 +32,9 @@ pub struct SleepingApp {
     pub wake_timeout: &'static str,
     /// The Service's node port.
     pub node_port: u16,
-    /// The command of the container, for a shell.
+    /// The container's shell command.
     pub command: String,
-    /// More fields of the pod's spec in YAML's flow style, each with a comma at its end.
+    /// Extra pod spec fields in YAML flow style, each with a trailing comma.
     pub of_pod: String,
     /// The same for the container.
     pub of_container: String,
@@ -95,7 +95,7 @@ spec:
     /// The message of the workload's condition.
     ///
     /// # Errors
-    /// When the workload has another state.
+    /// When the workload is in a different state.
     pub async fn is(&self, cluster: &Cluster, state: State) -> Result<String, String> {
         let stored =
             cluster.client().get_object(self.kind, "default", &self.name).await.map_err(|it| it.to_string())?;
@@ -105,7 +105,7 @@ spec:
         }
     }
 
-    /// Waits until the workload sleeps, and has no pod if its depth is `Stop`.
+    /// Waits until the workload is asleep and, in `Stop` mode, has no pods.
     pub async fn until_asleep(&self, cluster: &Cluster) {
         if self.depth == Depth::Freeze {
             self.until(cluster, State::Frozen).await;
@@ -126,17 +126,17 @@ spec:
         wait::until("a list of pods", || cluster.client().list::<Pod>(&query)).await.items
     }
 
-    /// The node port at the node with this position in the cluster's options.
+    /// The node port's address on the node with this index.
     #[must_use]
     pub fn address(&self, cluster: &Cluster, node: usize) -> SocketAddr {
         (web::node_ip(cluster, node), self.node_port).into()
     }
 }
 
-/// Sends one request on a new connection, and returns the body of the answer. It repeats nothing.
+/// Sends one request on a new connection, and returns the response body. It never retries.
 ///
 /// # Errors
-/// When the connection fails, or the answer has another status than 200.
+/// When the connection fails, or the status is not 200.
 pub async fn get(address: SocketAddr) -> io::Result<String> {
     ask(TcpStream::connect(address).await?).await
 }

@@ -17,7 +17,7 @@ const FLUSHES: usize = 15;
 const SECTOR_BYTES: u64 = 512;
 const BLOCK_BYTES: usize = 4096;
 
-/// What a block device has been asked to write.
+/// A block device's write counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeviceWrites {
     /// The written bytes.
@@ -26,7 +26,7 @@ pub struct DeviceWrites {
     pub flushes: u64,
 }
 
-/// A node's disk image for a claim's current epoch, the generation number of its data directory.
+/// A node's disk image for a PVC's current epoch, the generation number of its data directory.
 pub fn disk_file(node_data_dir: &Path, claim: &PersistentVolumeClaim) -> PathBuf {
     node_data_dir.join(format!("claims/.disks/{}.img", claim.copy_id()))
 }

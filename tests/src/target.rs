@@ -40,7 +40,7 @@ impl Target {
         self.credentials.clone()
     }
 
-    /// Makes a client.
+    /// Creates a client.
     ///
     /// # Errors
     /// When the address is invalid.
@@ -49,7 +49,7 @@ impl Target {
         Client::new(&options).map_err(|error| error.to_string())
     }
 
-    /// Makes a new connection, which opens with its first call. `set_up` sets its options.
+    /// Creates a channel that connects on its first call. `set_up` sets its options.
     ///
     /// # Errors
     /// When the address is invalid.

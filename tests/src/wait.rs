@@ -9,8 +9,8 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The pause after an attempt that began at `began`. It grows with the attempt's duration: otherwise a test that waits
-/// by running minictl would take a whole core from the cluster for which it waits.
+/// The delay after an attempt that began at `began`. It grows with the attempt's duration: otherwise a test that polls
+/// by running minictl would take a whole core from the cluster under test.
 fn pause_after(began: Instant) -> Duration {
     (began.elapsed() * 3).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)
 }
@@ -41,7 +41,7 @@ pub fn blocking<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T 
     at_most(WAIT_TIMEOUT, what, attempt)
 }
 
-/// As [`blocking`], with another limit.
+/// Like [`blocking`], with a custom timeout.
 ///
 /// # Panics
 /// After `limit`, with `what` and the last error.

@@ -1,4 +1,4 @@
-//! Calls API methods with requests that the caller has already encoded, and decodes only the parts of an answer that
+//! Calls API methods with requests that the caller has already encoded, and decodes only the parts of a response that
 //! the caller needs. Benchmarks use this to create load with little CPU time. The servers see the same bytes as from
 //! the generated client.
 
@@ -12,10 +12,10 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-/// Maximum size of an answer. The list of all pods of a full node exceeds tonic's default limit.
+/// Maximum size of a response. The list of all pods of a full node exceeds tonic's default limit.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// A type that can be read from an answer.
+/// A type that can be decoded from a response.
 pub trait DecodeResponse: Send + Sync + 'static {
     /// Reads the value from the message's bytes.
     ///
@@ -26,7 +26,7 @@ pub trait DecodeResponse: Send + Sync + 'static {
         Self: Sized;
 }
 
-/// An answer whose content is skipped.
+/// A response whose content is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unread;
 
@@ -43,7 +43,7 @@ impl<M: Message + Default + Sync + 'static> DecodeResponse for M {
     }
 }
 
-/// A codec that sends bytes unchanged and reads answers of type `A`.
+/// A codec that sends bytes unchanged and reads responses of type `A`.
 struct Raw<A>(PhantomData<fn() -> A>);
 
 impl<A: DecodeResponse> Codec for Raw<A> {
@@ -86,7 +86,7 @@ async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
     Ok(grpc)
 }
 
-/// Calls a method with one request and one answer. `path` is `/package.Service/Method`.
+/// Calls a unary method. `path` is `/package.Service/Method`.
 ///
 /// # Errors
 /// When the server refuses the request or the connection fails.
@@ -96,7 +96,7 @@ pub async fn unary<A: DecodeResponse>(channel: Channel, path: &'static str, requ
     Ok(response.into_inner())
 }
 
-/// Calls a method that streams in both directions.
+/// Calls a bidirectional streaming method.
 ///
 /// # Errors
 /// As [`unary`].

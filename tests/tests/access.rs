@@ -1,4 +1,4 @@
-//! Access to running pods through a whole cluster: ports, terminals, logs, files, debug containers and images.
+//! End-to-end tests of access to running pods: port forwarding, terminals, logs, files, debug containers and images.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -162,8 +162,8 @@ async fn check_attach(cluster: &Cluster) {
     let mut line = String::new();
     shown.read_line(&mut line).expect("UTF-8");
     assert_eq!(line, "you said hello\n");
-    // When the user closes the input, the container's input ends too. The container exits, and minictl returns its exit
-    // code.
+    // When the user closes the input, the container's stdin closes too. The container exits, and minictl returns its
+    // exit code.
     drop(keyboard);
     assert_eq!(attached.0.wait().expect("ends").code(), Some(4));
     cluster.delete_completely("talk").await;
@@ -353,7 +353,7 @@ async fn kubectl_style_commands_work() {
     ran(&["wait", &name, "--for=jsonpath={.status.phase}=Succeeded", "--timeout=1m"]);
     assert_eq!(ran(&["logs", &name]), "sees\n");
 
-    // `port-forward` ends when its pod is deleted.
+    // `port-forward` exits when its pod is deleted.
     let mut command = Command::new(bin_dir().join("minictl"));
     command.args(["port-forward", "web", ":80"]).env("MINIPOD_SERVER", cluster.local.server());
     let mut forward = Minictl(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("minictl starts"));

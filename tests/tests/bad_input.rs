@@ -1,5 +1,5 @@
-//! Bad and very large input, through the real minictl and API server. For bad input, minictl prints a clear error and
-//! returns a non-zero exit code. The API server stores nothing and continues to serve. It accepts input that just
+//! Tests invalid and very large input with the real minictl and API server. For bad input, minictl prints a clear error
+//! and returns a non-zero exit code. The API server stores nothing and continues to serve. It accepts input that just
 //! reaches the limits.
 
 use std::io::Write;
@@ -9,7 +9,7 @@ use minipod_client::Query;
 use minipod_proto::v1::{ConfigMap, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, text};
 
-/// An invalid manifest, and texts that the error must contain.
+/// An invalid manifest, and strings that the error must contain.
 struct Case {
     manifest: String,
     error_parts: &'static [&'static str],
@@ -130,7 +130,7 @@ async fn a_config_map_of_the_largest_size_is_applied_again_and_again() {
     let stored: Vec<_> = stored.data.iter().map(|(key, value)| (key.as_str(), value.len())).collect();
     assert_eq!(stored, [("a", QUARTER), ("other", 1)]);
 
-    // The data is immutable, so `apply` fails. Its hint must not suggest to delete the object, because that would lose
+    // The data is immutable, so `apply` fails. Its hint must not suggest deleting the object, because that would lose
     // the data.
     write(&first, "immutable: true\n");
     assert!(cluster.minictl(&["create", "-f", &path]).stdout.is_empty(), "its name is taken");

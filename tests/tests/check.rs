@@ -1,5 +1,5 @@
-//! `minictl check` on real clusters: it is quiet on a busy healthy cluster, and finds faults that the test plants in
-//! the kernel and in the store.
+//! Tests `minictl check` on real clusters: it reports nothing on a busy but healthy cluster, and detects faults
+//! injected into the kernel and the datastore.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -70,7 +70,8 @@ async fn a_busy_healthy_cluster_raises_no_alert() {
     assert!(output.status.success() && json["inspectedNodes"] == 2, "{json:#}");
 }
 
-/// Waits until the cluster's only problem has this part in its cause, or until it has none.
+/// Waits until the cluster reports exactly one problem (a diagnosed persistent failure) whose cause contains `part`, or
+/// none if `part` is `None`.
 async fn until_only_problem(cluster: &Cluster, part: Option<&str>) {
     wait::until(&format!("the problem {part:?}"), || async {
         let list = cluster.client().problems("").await.map_err(|error| error.to_string())?;
@@ -144,7 +145,7 @@ async fn broken_kernel_state_is_reported() {
     // Pod two also gets the address of pod one.
     let address = &pods[0].status().pod_ip;
     run(&format!("nsenter -t {} -n ip address add {address}/32 dev eth0", app(&pods[1])));
-    // A supervisor that stands still cannot report that its container has ended.
+    // A suspended pod supervisor (shim) cannot report that its container has exited.
     let supervisor = kernel::processes_with_argument(&format!("--uid {}", pods[2].uid()))[0].pid;
     // A signal takes effect when its process gets the CPU, and the container has only a small share of it.
     for (signal, pid, state) in [("STOP", supervisor.to_string(), "(stopped)"), ("KILL", app(&pods[2]), "(zombie)")] {
@@ -155,7 +156,7 @@ async fn broken_kernel_state_is_reported() {
         })
         .await;
     }
-    // Node a has a directory and a mount of a pod that nobody knows.
+    // Node a has a directory and a mount that belong to no known pod.
     let forgotten = cluster.local.names().node_data_dir(0).join("pods/forgotten");
     run(&format!("mkdir {0} && mount -t tmpfs tmpfs {0}", forgotten.display()));
 
@@ -207,7 +208,8 @@ async fn an_inconsistent_resource_ledger_in_etcd_is_reported() {
         etcdctl("get").arg("--print-value-only").output().expect("etcdctl (apt-get install etcd-client)").stdout;
     assert_eq!(empty.pop(), Some(b'\n'));
 
-    // The node lacks the pod's image. The pod counts in the node's resource ledger all the same.
+    // The node lacks the pod's image, but the pod still counts in the node's resource ledger (the stored record of its
+    // capacity and its pods' requests).
     cluster.create(sleeper("waits", "nodeName: a", "true")).await;
     let report = check::run(cluster.client()).await.expect("a report");
     assert!(report.broken().is_empty() && report.unchecked().is_empty(), "{report}");

@@ -1,4 +1,4 @@
-//! Shows the daemons of a cluster a wrong time, and then the right one. The machine's own clock stays as it is.
+//! Skews the clock that a cluster's daemons see, and then corrects it. The machine's own clock is not changed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use crate::claim_data::user::User;
 const DAY_S: i64 = 86_400;
 /// Longer than any client certificate's lifetime.
 const YEARS_S: i64 = 3 * 365 * DAY_S;
-/// Daemons run with a wrong clock for at least this long. Most show no sign for which the test could wait.
+/// Daemons run with a wrong clock for at least this long. Most show no reaction that the test could wait for.
 const WRONG_FOR: Duration = Duration::from_secs(3);
 
-/// Each of these is a part of the command lines of some daemons.
+/// Command-line substrings that select daemons.
 const API_SERVER: &str = "minipod-apiserver";
 const SCHEDULER: &str = "minipod-scheduler";
 const AGENTS: &str = "minipod-nodeagent";
@@ -42,15 +42,15 @@ enum While {
     Off,
 }
 
-/// A cluster with a CronJob, a schedule of backups, and data that a timer will delete.
+/// The test fixture: a cluster with a CronJob, a backup schedule, and data that a timer will delete.
 struct Site {
     cluster: Cluster,
-    /// Has the kubeconfig that the API server writes for root.
+    /// Uses the kubeconfig that the API server writes for root.
     root: User,
     /// Uses the local port, which works with any clock.
     local: User,
     shifts: TempDir,
-    /// The right time is so far ahead of the machine's. The test skips time instead of waiting for it.
+    /// How far the "correct" time is ahead of the machine's clock. The test skips time instead of waiting.
     skipped_s: i64,
     _destination: Destination,
 }
@@ -83,7 +83,7 @@ impl Site {
         Time::from(SystemTime::now()).seconds + self.skipped_s
     }
 
-    /// Makes the clock of some daemons wrong by `error_s`, and that of the others right.
+    /// Skews the selected daemons' clock by `error_s`, and resets the others.
     fn set_clock(&mut self, daemons: &str, error_s: i64, state: While) {
         let stopped = if state == While::Off { self.stop(daemons) } else { Vec::new() };
         let next = self.shifts.path().join("next");
@@ -107,7 +107,7 @@ impl Site {
         names
     }
 
-    /// Without a change of an object, a schedule looks at the clock only once a minute.
+    /// Unless an object changes, a schedule checks the clock only once a minute.
     async fn hurry(&self) {
         let now_ms = Time::from(SystemTime::now()).unix_ms();
         for object in ["cronjob tick", "backupplan often"] {
@@ -115,7 +115,7 @@ impl Site {
         }
     }
 
-    /// Waits until a time in an object's status is as wanted. A missing time counts as 0.
+    /// Waits until a time in an object's status satisfies `is_wanted`. A missing time counts as 0.
     async fn until_time(&self, object: &str, field: &str, is_wanted: impl Fn(i64) -> bool) {
         wait::until(&format!("{field} of {object}"), || async {
             let json = self.local.until_says(&format!("get {object} -o json"), &["metadata"]).await;
@@ -127,7 +127,7 @@ impl Site {
         .await;
     }
 
-    /// Root can log in, both agents answer, and the app has its data.
+    /// Waits until root can authenticate, both agents respond, and the app has its data.
     async fn until_served(&self) {
         for node in ["a", "b"] {
             self.root.until_says(&format!("image list --node {node}"), &["busybox"]).await;
@@ -136,7 +136,7 @@ impl Site {
         self.root.until_says("exec deploy/data -- cat /data/note", &["kept"]).await;
     }
 
-    /// The cluster works, both schedules run at their next time, and no timer has deleted the claim's former copy.
+    /// The cluster works, both schedules run at their next time, and no timer has deleted the volume's old copy.
     async fn until_healthy(&mut self) {
         self.until_served().await;
         self.hurry().await;
@@ -157,7 +157,8 @@ impl Site {
         println!("the clock of {daemons:?} is wrong by {} days, and jumps while {state:?}", error_s / DAY_S);
         self.set_clock(daemons, error_s, state);
         if daemons == ALL && error_s > 0 {
-            // The cluster cannot tell this from a holiday. So it must work, and it stores and signs future times.
+            // The cluster cannot tell this from a long downtime, so it must keep working, and it stores and signs
+            // future timestamps.
             self.skipped_s += error_s;
             self.until_healthy().await;
             self.skipped_s -= error_s;

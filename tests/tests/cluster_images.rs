@@ -1,4 +1,5 @@
-//! A loaded image belongs to the cluster: it outlives its nodes, and needs no registry.
+//! Tests cluster images, which `minictl image load` replicates across nodes: they outlive the nodes that hold them, and
+//! need no registry.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,8 +14,8 @@ use minipod_tests::cluster::{Cluster, bin_dir, image, pod, text};
 use minipod_tests::wait;
 
 const NAME: &str = "minipod.local/shop:1";
-/// Makes `shop.tar` as `docker save` does: busybox from the archive `$1`, and a layer whose file `/version` has `$2`.
-/// Prints the path, the size and the hash of each file in it.
+/// Builds `shop.tar` as `docker save` does: busybox from the archive `$1`, and a layer whose file `/version` contains
+/// `$2`. Prints the path, the size and the hash of each file in it.
 const BUILD: &str = r#"
     tar -xf "$1" && gzip -dcf "blobs/sha256/$(ls -S blobs/sha256 | head -1)" > base.tar
     echo "$2" > version && tar -cf app.tar version

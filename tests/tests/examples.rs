@@ -240,7 +240,7 @@ async fn pvc_data_outlives_its_pods_and_is_deleted_with_the_pvc() {
         assert_eq!(log_text, format!("{expected}\n"));
     };
 
-    // The pod waits for its claim, and its condition says so.
+    // The pod waits for its PVC, and its condition says so.
     cluster.create(visits.clone()).await;
     wait::until("the pod to say what it lacks", || async {
         let pod = cluster.pod("visits").await?;
@@ -271,7 +271,7 @@ async fn pvc_data_outlives_its_pods_and_is_deleted_with_the_pvc() {
     assert_eq!(cluster.until_phase("visits", "Running").await.node_name(), Some(node.as_str()));
     started("start 2").await;
 
-    // A claim in use stays until its pod has ended. Then the node deletes its data.
+    // A PVC in use stays until its pod has terminated. Then the node deletes its data.
     cluster
         .client()
         .delete_object(Kind::PersistentVolumeClaim, "default", "visits", &DeleteOptions::default())
@@ -297,8 +297,8 @@ async fn pvc_data_outlives_its_pods_and_is_deleted_with_the_pvc() {
     cluster.until_phase("visits", "Running").await;
     started("start 1").await;
 
-    // With the access mode ReadWriteOncePod, the next pod waits until the first one has ended. Its condition names the
-    // first pod.
+    // With the access mode ReadWriteOncePod, the next pod waits until the first one has terminated. Its condition names
+    // the first pod.
     let mut next = visits;
     next.meta_mut().name = "next".to_owned();
     cluster.create(next).await;
@@ -406,7 +406,7 @@ async fn a_collector_ships_every_line_once_whichever_process_is_killed() {
     let objects = manifest::parse(&example("log-shipping.yaml")).expect("a good manifest");
     let [sink, app]: [Object; 2] = objects.try_into().expect("sink and app");
     let [sink, app] = [sink, app].map(|object| Pod::try_from(object).expect("pods"));
-    // The config map with the sink's address does not exist yet. The app works, and the collector waits.
+    // The ConfigMap with the sink's address does not exist yet. The app works, and the collector waits.
     let app = cluster.create(app).await;
     cluster.until_phase("log-shipping", "Running").await;
     let sink = cluster.create(sink).await;
@@ -439,7 +439,7 @@ async fn a_collector_ships_every_line_once_whichever_process_is_killed() {
         lines = until_more(lines + 5).await;
     }
 
-    // On a normal deletion, the collector ends after the app and still ships the app's last lines.
+    // On a normal deletion, the collector stops after the app and still ships the app's last lines.
     cluster.delete("log-shipping").await;
     let text = shipped().await.expect("the sink keeps what it has");
     let mut lines: Vec<&str> = text.lines().collect();

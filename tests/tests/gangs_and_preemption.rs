@@ -1,5 +1,5 @@
 //! Gangs (pods that must be bound together) and preemption. Ten schedulers bind gangs while the test kills some of them
-//! and stops one for a while. The test checks every revision of the store. Preemption is tested on a real node, with
+//! and suspends one for a while. The test checks every datastore revision. Preemption is tested on a real node, with
 //! grace periods.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -46,7 +46,7 @@ async fn create_priorities(client: &Client) {
     }
 }
 
-/// The state of all gangs and nodes, built from the store's history.
+/// The state of all gangs and nodes, built from the datastore's history.
 #[derive(Debug, Default)]
 struct History {
     /// Uids of the members that were ever bound, by gang.
@@ -97,7 +97,7 @@ impl History {
     }
 }
 
-/// Follows every change of every pod until `want` gangs have been bound and no change has come for three seconds.
+/// Watches all pod changes until `want` gangs have been bound and nothing has changed for three seconds.
 async fn audit(client: Client, revision: i64, want: usize) -> History {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
     let mut history = History::default();
@@ -156,7 +156,7 @@ async fn gangs_are_never_partial_under_ten_schedulers_that_die_and_stall() {
         cluster.local.daemon(name).expect("it runs").kill();
     }
 
-    // When this scheduler continues, its snapshot of the cluster is old, and it still decides on that snapshot.
+    // When this scheduler resumes, it still makes decisions from its stale snapshot of the cluster.
     cluster.local.daemon("scheduler-1").expect("it runs").pause(true);
     created.await.expect("all pods are created");
     let whole = |want: usize| {
@@ -204,7 +204,7 @@ async fn gangs_are_never_partial_under_ten_schedulers_that_die_and_stall() {
     cluster.local.stop().expect("taken down");
 }
 
-/// A pod that uses nearly all of the node's memory and needs 4 seconds to end.
+/// A pod that uses nearly all of the node's memory and needs 4 seconds to terminate.
 fn hog(name: &str, class: &str, memory: &str) -> Pod {
     pod(&format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:\n  priorityClassName: {class}\n  \
@@ -253,14 +253,14 @@ async fn victims_terminate_gracefully_while_their_capacity_stays_reserved() {
     let target = victim.condition("DisruptionTarget").expect("the condition");
     assert_eq!(target.reason, "PreemptionByScheduler");
     assert!(target.message.contains("default/high"), "{}", target.message);
-    // A third pod would fit into the freed memory, but this stays reserved for the nominated pod, even if the scheduler
-    // that decided so is killed.
+    // A third pod would fit into the freed memory, but that memory stays reserved for the nominated pod, even if the
+    // scheduler that nominated it is killed.
     cluster.local.daemon("scheduler-0").expect("it runs").kill();
     cluster.create(hog("small", "low", "1Gi")).await;
     let high = cluster.until_phase("high", "Running").await;
     assert_eq!(high.node_name(), Some("node-a"));
     assert!(high.status().nominated_node_name.is_empty(), "it has its place");
-    // The room is free when the victim has ended. Its object stays until the agent has removed its files.
+    // The capacity is free once the victim has terminated. Its object stays until the agent has removed its files.
     assert_eq!(phase_at_binding(&client, revision, "low", "high").await, "Succeeded");
     cluster.until_gone("low").await;
     let small = cluster.until_unschedulable("small", "memory short").await;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use minipod_tests::cluster::{Cluster, pod, text};
 use minipod_tests::wait;
 
-/// This variable is set for the inner test process, which runs in the network namespace with Docker's rules.
+/// This environment variable is set for the inner test process, which runs in the network namespace with Docker's
+/// rules.
 const INSIDE: &str = "MINIPOD_TEST_BEHIND_DOCKERS_RULES";
 
 /// Docker sets the policy of FORWARD to drop. Docker's other rules accept only packets of its own bridges, so they are
@@ -52,8 +53,8 @@ fn within(netns: &str, arguments: &[&str]) -> Output {
     run("nsenter", &[&[&format!("--net=/run/netns/{netns}"), "--"], arguments].concat())
 }
 
-/// Makes a network namespace with Docker's rules. A kernel setting there applies the rules to packets between the ports
-/// of a bridge too.
+/// Creates a network namespace with Docker's rules. A kernel setting there applies the rules to packets between the
+/// ports of a bridge too.
 fn machine_with_dockers_rules(namespaces: &mut Namespaces) -> String {
     let machine = namespaces.add("m");
     let setting = "/proc/sys/net/bridge/bridge-nf-call-iptables";

@@ -1,8 +1,8 @@
 //! Tests authentication and authorization. Runs `minictl` against a real API server: the commands of
 //! docs/guides/access.md, and those of testdata/logins.md.
 //!
-//! In these pages' code blocks of the language `console`, a line that starts with `$` is a command that must succeed.
-//! The lines below a command must appear in its output.
+//! In these pages' `console` code blocks, a line that starts with `$` is a command that must succeed. The lines below a
+//! command must appear in its output.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -13,8 +13,8 @@ use tempfile::TempDir;
 
 const MANUAL: &str = include_str!("../../docs/guides/access.md");
 
-/// An API server with the audit policy from docs/guides/access.md, and a home directory in which minictl is configured
-/// to log in as the administrator.
+/// The test fixture: an API server with the audit policy from docs/guides/access.md, and a home directory in which
+/// minictl is configured to authenticate as the administrator.
 struct Site {
     server: Child,
     home: TempDir,
@@ -48,8 +48,7 @@ impl Site {
         site
     }
 
-    /// Runs a shell command. Returns its standard output and standard error as one text, which is the error if it
-    /// fails.
+    /// Runs a shell command. Returns its combined output, as the error if it fails.
     fn shell(&self, line: &str) -> Result<String, String> {
         let output = Command::new("sh")
             .args(["-ec", &format!("exec 2>&1; {line}")])
@@ -97,7 +96,7 @@ impl Drop for Site {
     }
 }
 
-/// The code blocks of a page that have this language.
+/// A page's code blocks in this language.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     page.split("```").filter_map(|block| block.strip_prefix(language)).collect()
 }

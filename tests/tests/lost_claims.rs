@@ -1,5 +1,5 @@
-//! A claim whose directory is gone is `Lost`, and its pod gets no empty directory. A retained directory outlives its
-//! claim.
+//! Tests that a PVC whose data directory is gone becomes `Lost`, and that its pod does not get an empty directory
+//! instead. A retained directory outlives its PVC.
 
 use minipod_proto::claims::Directory;
 use minipod_proto::manifest;

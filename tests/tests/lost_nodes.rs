@@ -1,4 +1,4 @@
-//! Tests in which whole clusters lose nodes or all API servers. They look at the machine's processes to see which pods
+//! Tests in which whole clusters lose nodes or all API servers. They inspect the machine's processes to see which pods
 //! run.
 //!
 //! A *movable* pod has an annotation that lets the cluster replace it on another node when its node is lost. It must
@@ -40,7 +40,7 @@ async fn start(nodes: &[&str], apiservers: usize) -> Cluster {
     Cluster::start_with(Options { apiservers, apiserver_flags, ..Options::new(bin_dir(), nodes) }).await
 }
 
-/// The pod of the example `move.yaml`, bound to `node`. `spec` is one more line for its spec. Its program ignores
+/// The pod of the example `move.yaml`, bound to `node`. `spec` is one more line for its spec. Its process ignores
 /// SIGTERM.
 fn movable(name: &str, node: &str, spec: &str) -> Pod {
     let mut pod = pod(&format!("{}  nodeName: {node}\n  {spec}\n", example("move.yaml")));
@@ -73,7 +73,7 @@ impl Started {
         assert_eq!(process(&self.pod), Some(self.process), "{}", self.pod.name());
     }
 
-    /// Waits until the same pod runs again after the end of its lease.
+    /// Waits until the same pod runs again after its lease expired.
     async fn runs_again(&self, cluster: &Cluster, exit_code: i32) {
         let ended = wait::until("the pod to run again", || async {
             let now = cluster.pod(self.pod.name()).await?;
@@ -117,7 +117,7 @@ async fn without_api_servers_only_movable_pods_end() {
     let mut cluster = start(&["a"], 1).await;
     let stayer = Started::new(&cluster, plain("stayer", "a", "")).await;
     let failover_pod = Started::new(&cluster, movable("mover", "a", "")).await;
-    // This program exits with 0 when it gets TERM, although its work is not done.
+    // This process exits with 0 when it gets SIGTERM, although its work is not done.
     let mut job = movable("job", "a", "restartPolicy: Never");
     job.spec_mut().containers[0].command =
         ["sh", "-c", "trap 'exit 0' TERM; sleep infinity & wait"].map(str::to_owned).into();
@@ -203,7 +203,7 @@ async fn a_node_that_cannot_work_keeps_its_pods() {
     const LACK: &str = "the names of Services do not work";
     let cluster = start(&["a"], 1).await;
     let running = Started::new(&cluster, plain("runs", "a", "")).await;
-    // The DNS server ends with its lock file, and the directory keeps the next one from starting.
+    // The DNS server exits when its lock file is removed, and this directory keeps the next one from starting.
     let run_dir = cluster.local.names().node_run_dir(0);
     std::fs::create_dir(run_dir.join("dns.draft")).expect("a directory");
     std::fs::remove_file(run_dir.join("dns.lock")).expect("a DNS server runs");

@@ -1,4 +1,5 @@
-//! An API server refuses a join under another machine's name, without changing the members or using the token.
+//! Tests that an API server refuses a join under another machine's name, without changing the datastore's members or
+//! consuming the join token.
 
 use std::path::PathBuf;
 
@@ -24,7 +25,7 @@ fn spawn(server: &mut Server, name: &str, host: u8, token: Option<&JoinToken>) {
     server.spawn(&flags.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-/// A token for one use.
+/// A single-use join token.
 fn token(server: &Server, daemon: &str) -> JoinToken {
     until("a token", || {
         let output = server.minictl(&["token", "create", "--for", daemon]);
@@ -58,7 +59,7 @@ async fn a_taken_name_is_refused_before_any_change() {
     first.await_health();
     DaemonLogin::join(&path("worker.conf"), &token(&first, "node"), "worker").await.expect("a free name");
 
-    // The token still serves another machine after all these refusals.
+    // The token still works for another machine after all these refusals.
     let for_server = token(&first, "machine");
     let mut twin = Server::new(&root, "twin");
     spawn(&mut twin, "a", 3, Some(&for_server));
@@ -85,7 +86,7 @@ async fn a_taken_name_is_refused_before_any_change() {
     let on_b = JoiningMachine { hosts: vec!["127.0.0.2".to_owned()], ..JoiningMachine::default() };
     DaemonLogin::join_as(&path("b.conf"), &for_node, "b", on_b).await.expect("the same machine");
 
-    // A join holds its name before its member exists, and may be repeated, also from another address.
+    // A join reserves its name before its member exists, and may be retried, even from another address.
     let [early, late] = [(); 2].map(|()| token(&first, "apiserver"));
     reserve(path("c"), &early, member("c", 4)).await.expect("a free name");
     assert_taken(reserve(path("x"), &late, member("c", 5)).await, "API server c");

@@ -1,4 +1,5 @@
-//! The integration tests of whole clusters. They are modules of one program, because each program takes long to link.
+//! The integration tests of whole clusters. They are modules of one test binary, because each test binary is slow to
+//! link.
 
 // Helpers.
 mod support;

@@ -1,4 +1,4 @@
-//! Runs the commands of the guides in `PAGES` on a real cluster, as they stand on the pages.
+//! Runs the commands of the guides in `PAGES` on a real cluster, exactly as written.
 
 mod backups;
 mod pods;
@@ -34,7 +34,7 @@ const HELLOWORLD: &str = "minictl apply -f deploy/examples/helloworld.yaml && \
     minictl wait pod/helloworld --for=condition=Ready --timeout=1m && \
     until minictl logs helloworld -c log | grep -q .; do sleep 0.1; done";
 
-/// A part of a command, and the script that creates the state which the page assumes there.
+/// Pairs of a command substring and a script that sets up the state that the guide assumes at that point.
 const BEFORE: [(&str, &str); 5] = [
     ("get pods -o wide", HELLOWORLD),
     (
@@ -59,10 +59,10 @@ fn commands() -> impl Iterator<Item = &'static str> {
     lines.filter(|line| !NOT_RUN.iter().any(|start| line.starts_with(start)))
 }
 
-/// The script that does with a command what a person would do.
+/// Wraps a command in a script that interacts with it as a person would.
 fn as_a_person(command: &str) -> String {
     if command.contains(" -it ") {
-        // The person types `exit` when the shell has answered a first command.
+        // The person types `exit` when the shell has responded to a first command.
         return format!(
             "rm -f screen; {{ until grep -qs answer-42 screen; do echo 'echo answer-$((6*7))'; sleep 0.2; done; \
              echo exit; while echo; do sleep 0.2; done; }} | script -qefc '{command}' screen && grep -q answer-42 screen"
@@ -70,7 +70,8 @@ fn as_a_person(command: &str) -> String {
     }
 
     if command.ends_with(" -w") || command.ends_with(" -f") || command.contains("port-forward") {
-        // These commands run until the person ends them. They must print something, and still run then.
+        // These commands run until the person interrupts them. They must print something, and still be running
+        // afterwards.
         let command = command.replace(" 8080:", &format!(" {}:", free_port()));
         return format!(
             "rm -f out; {command} >out & until [ -s out ]; do kill -0 $! || exit; sleep 0.1; done; kill $!"

@@ -1,4 +1,4 @@
-//! Pods of two nodes share a directory of the kernel's NFS server.
+//! Tests that pods on two nodes share a directory exported by the kernel's NFS server.
 
 use std::process::{Child, Command};
 
@@ -64,7 +64,7 @@ async fn only_pods_that_use_an_nfs_share_wait_for_its_server() {
     cluster.until_output_has(&["delete", "statefulset", "guests"], "deleted").await;
     let read = |path: &str| std::fs::read_to_string(path).expect(path);
     wait::until_true("the last unmount", || !read("/proc/mounts").contains("kubernetes.io~nfs")).await;
-    // A container that had restarted would have signed again.
+    // A restarted container would have appended its name again.
     assert_eq!(read(&format!("{SHARE}/guests")), "guests-0\nguests-1\nlate\n");
     cluster.local.stop().expect("taken down");
     mountd.kill().and_then(|()| mountd.wait()).expect("ended");

@@ -10,7 +10,7 @@ use minipod_tests::cluster::{bin_dir, text};
 const PAGE: &str = include_str!("../../docs/guides/operator-tests.md");
 const USER: u32 = 54_321;
 
-/// Takes the place of the reader's tests.
+/// Stands in for the tests of the guide's reader.
 const TESTS: &str = r#"
 minictl get serviceaccount/default service/kubernetes -o name
 minictl up 2>&1 | grep -o 'needs root'
@@ -26,7 +26,7 @@ while minictl get namespaces -o name | grep -q shop; do sleep 0.05; done
 
 #[test]
 fn a_rootless_cluster_collects_garbage_and_finalizes_namespaces() {
-    // The user may be unable to enter the checkout. The name tests the quotes of the variables.
+    // The user may be unable to enter the checkout. The directory name checks that the variables are quoted correctly.
     let dir = tempfile::Builder::new().prefix("it's $here").tempdir().expect("a directory");
     fs::set_permissions(&dir, Permissions::from_mode(0o1777)).expect("a mode");
     for program in ["minictl", "minipod-apiserver", "minipod-scheduler"] {

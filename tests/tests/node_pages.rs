@@ -1,5 +1,5 @@
-//! A real node's kubelet metrics endpoints, compared with what the kernel shows inside of a container. `vm-test
-//! --features` runs this with cgroups of version 2. `kubectl/kubelet-port.txt` tests authentication and authorization.
+//! A real node's kubelet metrics endpoints ("pages"), compared with what the kernel shows inside a container. `vm-test
+//! --features` runs this with cgroup v2. `kubectl/kubelet-port.txt` tests authentication and authorization.
 
 use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::rest::RestClient;
@@ -7,7 +7,7 @@ use minipod_tests::target::Target;
 use minipod_tests::wait;
 use serde_json::{Value as Json, json};
 
-/// The container `app` works for a moment, and then rests with 40 MiB in memory and 1 MiB in a volume.
+/// The container `app` works for a moment, and then idles with 40 MiB in memory and 1 MiB in a volume.
 const POD: &str = "apiVersion: v1
 kind: Pod
 metadata: {name: measured}
@@ -115,7 +115,7 @@ async fn node_endpoints_agree_with_the_kernel() {
         assert!(wanted.contains(&found), "{name} of {page}: {found} is not in {wanted:?}");
     }
 
-    // Only version 2 counts disk operations, and only the virtual machine is known to have a real disk below its pods.
+    // Only cgroup v2 counts disk operations, and only the virtual machine is known to have a real disk below its pods.
     if std::env::var_os("MINIPOD_IN_VM").is_some() {
         assert!(value("metrics/cadvisor", "container_fs_writes_bytes_total", APP).await >= MIB);
     }

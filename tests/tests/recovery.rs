@@ -95,7 +95,7 @@ async fn a_killed_control_plane_disturbs_nobody_and_goes_on_where_it_was() {
     let (mut cluster, created) = steady().await;
     let before = app_and_other(&created);
     for daemon in ["apiserver", "scheduler-0", "etcd", "apiserver"] {
-        // With the embedded store there is no etcd process: the store restarts together with the API server.
+        // With the embedded datastore there is no etcd process: the datastore restarts together with the API server.
         if cluster.local.daemon(daemon).is_some() {
             cluster.local.restart(daemon).expect("started again");
         }
@@ -169,7 +169,7 @@ async fn an_unreachable_node_and_its_pods_become_unready_but_the_pods_remain() {
     cluster.local.stop().expect("taken down");
 }
 
-/// Kills the API server and the store, lets `change` modify the store's directory, and starts both again.
+/// Kills the API server and the datastore, lets `change` modify the datastore's directory, and starts both again.
 fn restart_with_store(cluster: &mut Cluster, change: impl FnOnce(&Path)) {
     let with_etcd = cluster.local.daemon("etcd").is_some();
     for daemon in ["apiserver", "etcd"] {
@@ -195,7 +195,7 @@ async fn until_node_is(cluster: &Cluster, reason: &str) {
     .await;
 }
 
-/// An API server finds an empty store if the store's disk is not mounted after a reboot, or if the flag for its
+/// An API server finds an empty datastore if the datastore's disk is not mounted after a reboot, or if the flag for its
 /// directory is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_api_server_with_an_empty_store_ends_no_pod_until_the_operator_says_so() {

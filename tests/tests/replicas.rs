@@ -1,6 +1,6 @@
-//! Three API servers, each with a replica of the store, with schedulers and agents. The test kills each server in turn,
-//! the store's leader included, and stops one for a while. The pods must keep running, and the other servers must do
-//! all the work.
+//! Three API servers, each with a replica of the datastore, with schedulers and agents. The test kills each server in
+//! turn, the datastore's leader included, and suspends one for a while. The pods must keep running, and the other
+//! servers must do all the work.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -15,8 +15,8 @@ use minipod_tests::kernel::{self, Process};
 use minipod_tests::wait;
 
 const SERVERS: [&str; 3] = ["apiserver-0", "apiserver-1", "apiserver-2"];
-/// The time without a heartbeat after which a node counts as not ready. It is short, so that the test can stop a server
-/// for longer than this time.
+/// The time without a heartbeat after which a node counts as not ready. It is short, so that the test can suspend a
+/// server for longer than this time.
 const GRACE: Duration = Duration::from_secs(5);
 const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 
@@ -71,8 +71,7 @@ impl Running {
     /// Checks that all pods still have the same process, uid, node and address.
     async fn are_untouched(&self, cluster: &Cluster) {
         for (name, (before, process)) in &self.pods {
-            // The command line is not compared: at the first look the shell may not yet have replaced itself with the
-            // program.
+            // The command line is not compared: when first sampled, the shell may not have exec'd the command yet.
             let same = |process: &Process| (process.pid, process.start_ticks);
             assert_eq!(kernel::containers(before.uid()).get("app").map(same), Some(same(process)), "{name}");
             let now = cluster.pod(name).await.expect("it is there");
@@ -83,7 +82,7 @@ impl Running {
         }
     }
 
-    /// Reads every pod's log and runs a program in every pod through the given server, even if the pod's node is
+    /// Reads every pod's log and runs a command in every pod through the given server, even if the pod's node is
     /// connected to another server.
     async fn are_reached_through(&self, server: &str) {
         let client = client_of(server);
@@ -124,7 +123,7 @@ async fn until_nodes_are_ready(cluster: &Cluster) {
     .await;
 }
 
-/// Every server finds and reads the logs of all `count` deleted pods, and names a node that does not answer.
+/// Every server finds and reads the logs of all `count` deleted pods, and reports a node that does not respond.
 async fn kept_logs_are_reached_through_each_server(cluster: &mut Cluster, count: usize) {
     let all = FindGonePodsRequest { namespace: "default".into(), ..FindGonePodsRequest::default() };
     for server in addresses(cluster) {
@@ -169,8 +168,8 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
         running.are_reached_through(server).await;
     }
 
-    // Kill each server once, so that the store's leader is killed too. The others must do all the work in the meantime,
-    // and the killed server must work again after its restart.
+    // Kill each server once, so that the datastore leader is killed too. The others must do all the work in the
+    // meantime, and the killed server must work again after its restart.
     for dead in 0..3 {
         cluster.local.daemon(SERVERS[dead]).expect("it runs").kill();
         let name = format!("without-{dead}");
@@ -186,8 +185,7 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
         until_nodes_are_ready(&cluster).await;
     }
 
-    // Stop one server. Its agents and clients must change to another one, and the stopped server must do no harm when
-    // it continues.
+    // Suspend one server. Its agents and clients must switch to another, and it must do no harm when it resumes.
     let since = Instant::now();
     cluster.local.daemon(SERVERS[0]).expect("it runs").pause(true);
     for server in &servers[1..] {
@@ -196,14 +194,14 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
     eprintln!("all pods are reached {:.1} s after a server was stopped", since.elapsed().as_secs_f64());
     apply(&cluster, "meanwhile").await;
     running.add(&cluster, "meanwhile").await;
-    // Wait until everything that the stopped server knows about the nodes is older than the grace time.
+    // Wait until everything that the suspended server knows about the nodes is older than the grace period.
     tokio::time::sleep((GRACE * 3 / 2).saturating_sub(since.elapsed())).await;
     cluster.local.daemon(SERVERS[0]).expect("it runs").pause(false);
     running.are_reached_through(&servers[0]).await;
     until_nodes_are_ready(&cluster).await;
     running.are_untouched(&cluster).await;
 
-    // The audit's watch may have been at the stopped server, and then lags behind.
+    // The audit's watch may have been on the suspended server, and then lags behind.
     let has_seen_all = || audit.0.lock().expect("no panic").len() >= running.pods.len();
     wait::until_true("the audit to see all pods", || has_seen_all() || auditor.is_finished()).await;
     let bound = audit.0.lock().expect("no panic").clone();

@@ -1,4 +1,4 @@
-//! Several schedulers at once. In the first test, ten schedulers work while some are killed or stopped for a while.
+//! Several schedulers at once. In the first test, ten schedulers work while some are killed or suspended for a while.
 //! Every pod must be bound at most once, no node may be overcommitted, and everything that fits must be bound in the
 //! end. In the second, six schedulers use two API servers, and no revision may break an affinity rule between pods.
 
@@ -20,7 +20,7 @@ mod reference;
 
 const NODES: usize = 50;
 const PODS: usize = 2000;
-/// Number of pods that fit. Each of the 50 nodes has 3 CPUs and so takes exactly 30 pods of 100m.
+/// Number of pods that fit. Each of the 50 nodes has 3 CPUs and so fits exactly 30 pods of 100m.
 const FIT: usize = 1500;
 const CPU_MILLI: i64 = 3000;
 const POD_MILLI: i64 = 100;
@@ -39,8 +39,8 @@ async fn ten_schedulers_never_bind_twice_nor_overcommit_and_bind_all_that_fits()
     let audit = tokio::spawn(audit(client.clone(), revision));
     let created = tokio::spawn(create_pods(client.clone()));
 
-    // Kill two schedulers while they work. Stop a third one for a while: when it continues, its view of the cluster is
-    // old.
+    // Kill two schedulers while they work. Suspend a third one for a while: when it resumes, its view of the cluster is
+    // stale.
     for name in ["scheduler-3", "scheduler-7"] {
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.local.daemon(name).expect("it runs").kill();
@@ -102,8 +102,8 @@ async fn create_pods(client: Client) {
     }
 }
 
-/// Follows every change of every pod in the order of revisions and checks each state. Returns the number of bound pods
-/// when no more are being bound.
+/// Watches all pod changes in revision order and checks each state. Returns the number of bound pods when no more are
+/// being bound.
 async fn audit(client: Client, revision: i64) -> usize {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
     let mut node_of = HashMap::<String, String>::new();
@@ -172,8 +172,8 @@ fn ruled_pods() -> Vec<(String, String)> {
         add("zonal", app, ZONES + 1, &|app| away(app, "zone"));
         add("even", app, 15, &|app| spread(app, "zone"));
         add("flock", app, 8, &|app| near(app, "zone"));
-        // A guard may not be in a zone with a "shy" pod, and no "shy" pod may be in the guard's zone. So a guard may
-        // find no zone.
+        // A "guard" pod may not be in a zone with a "shy" pod, and no "shy" pod may be in the guard's zone. So a guard
+        // may find no zone.
         add("shy", app, 6, &|_| String::new());
         add("guard", app, 1, &|app| away(&app.replace("guard", "shy"), "zone"));
     }
@@ -219,8 +219,8 @@ async fn six_schedulers_at_two_servers_break_no_rule_between_pods() {
             creator.create(pod(&manifest)).await.unwrap_or_else(|error| panic!("create {name}: {error}"));
         }
     });
-    // Kill one scheduler while it works. Stop another one for a while: when it continues, it still sends decisions that
-    // it made on an old view.
+    // Kill one scheduler while it works. Suspend another one for a while: when it resumes, it still sends decisions
+    // that it made on a stale view.
     tokio::time::sleep(Duration::from_millis(300)).await;
     cluster.local.daemon("scheduler-2").expect("it runs").kill();
     cluster.local.daemon("scheduler-1").expect("it runs").pause(true);
@@ -232,7 +232,7 @@ async fn six_schedulers_at_two_servers_break_no_rule_between_pods() {
     cluster.local.stop().expect("taken down");
 }
 
-/// Follows every revision and checks each binding against the pods that were bound before it. Returns the number of
+/// Watches every revision and checks each binding against the pods that were bound before it. Returns the number of
 /// bound pods when no more are being bound.
 async fn audit_rules(client: Client, revision: i64, mut world: reference::World) -> usize {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
@@ -313,10 +313,10 @@ async fn why_and_fit_are_answered_by_the_scheduler_through_the_api_server() {
     assert!(why.contains("all of the node is 1 cpu, the pod asks for 3"), "{why}");
     let explanation: serde_json::Value = serde_json::from_str(&ask(&["why", "second", "-o", "json"]).0).expect("JSON");
     assert_eq!(explanation["nodes"][0]["shortfalls"][0]["missing"], "2", "{explanation}");
-    // A scheduler can answer before it has written the pod's condition.
+    // A scheduler can respond before it has written the pod's condition.
     cluster.until_unschedulable("second", "cpu short by 2").await;
 
-    // If one scheduler does not answer, another one of the same name must. If none is left, minictl shows the pod's
+    // If one scheduler does not respond, another one of the same name must. If none is left, minictl shows the pod's
     // condition.
     cluster.local.daemon("scheduler-0").expect("it runs").pause(true);
     let (out, err) = wait::until("the other scheduler to know the pod", || async {

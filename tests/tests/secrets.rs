@@ -1,8 +1,8 @@
-//! The encryption of Secrets in the store, with real processes: rotations, backups, and servers that lack the key. The
+//! Tests the encryption of Secrets at rest, with real processes: rotations, backups, and servers that lack the key. The
 //! tests run the commands of docs/guides/secrets.md.
 //!
-//! A *rotation* makes a new key and encrypts all Secrets with it. The tests *plant* a known value in Secrets, and then
-//! search files and logs for it as plain text.
+//! A *rotation* generates a new key and encrypts all Secrets with it. The tests *plant* a known value in Secrets, and
+//! then search files and logs for it as plain text.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -18,7 +18,7 @@ use crate::support::{Process, Server, planted, start_etcd, temporary, until};
 
 const ROTATE: [&str; 2] = ["secrets", "rotate-key"];
 const NOWHERE: [&str; 0] = [];
-/// A short grace time, so that a rotation soon counts a killed API server as not running.
+/// A short grace period, so that a rotation soon counts a killed API server as not running.
 const GRACE: &str = "--node-grace=2s";
 const SECURE: [&str; 2] = ["--secure-listen=127.0.0.1:0", GRACE];
 const PLAIN: [&str; 2] = ["--secure-listen=off", GRACE];
@@ -183,8 +183,8 @@ fn three_servers_rotate_keys_while_one_is_unavailable() {
     servers.iter().for_each(Server::await_health);
     servers.iter().zip(names).for_each(|(server, name)| server.plant(name));
     let [a, b, c] = &mut servers;
-    // A rotation must purge old values from the store's files. A deleted ConfigMap shows this, because its value is not
-    // encrypted and so a search can find it.
+    // A rotation must purge old values from the datastore's files. A deleted ConfigMap shows this, because its value is
+    // not encrypted and so a search can find it.
     planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| c.stdout_of(apply));
     c.stdout_of(&["delete", "configmap", "map"]);
     c.stop();
@@ -199,7 +199,7 @@ fn three_servers_rotate_keys_while_one_is_unavailable() {
     assert_eq!((state(c).0, planted::count_outside_snapshots(&c.dir)), (false, 1));
     b.plant("d");
 
-    // Server c has missed the rotation. It must get the new key even when server a, which made the key, is down.
+    // Server c has missed the rotation. It must get the new key even when server a, which generated the key, is down.
     drop(a.process.take());
     spawn(c, "c");
     c.shows(&["a", "b", "c", "d"]);
@@ -271,8 +271,8 @@ fn servers_on_etcd_work_with_a_shared_directory_no_directory_or_key_file_flags()
     let keys: serde_json::Value = serde_json::from_slice(&keys).expect("JSON");
     assert!(keys["tokens.key"] == sharing[0].await_file("pki/tokens.key"), "all servers sign tokens with one key");
 
-    // A server that has only a TLS port rotates the key. The other servers must log in there with their certificates to
-    // fetch the new key.
+    // A server that has only a TLS port rotates the key. The other servers must authenticate to it with their
+    // certificates to fetch the new key.
     let dir = root.path().join("closed");
     let own = [
         format!("--store=etcd://{etcd}"),

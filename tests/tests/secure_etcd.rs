@@ -1,4 +1,4 @@
-//! API servers on an etcd that requires TLS and authentication, with the real programs and the commands of
+//! Tests API servers on an etcd that requires TLS and authentication, with the real binaries and the commands of
 //! docs/guides/api-servers.md.
 
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use minipod_tests::port::free_port;
 use minipod_tests::wait::until;
 use tempfile::TempDir;
 
-/// A running program. Dropping it kills the program.
+/// A child process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
@@ -19,7 +19,7 @@ impl Drop for Process {
     }
 }
 
-/// A directory with certificates, in which all programs of a test run.
+/// The test fixture: a directory with certificates, in which all of a test's processes run.
 struct Site {
     dir: TempDir,
     etcd: String,
@@ -99,7 +99,7 @@ impl Site {
         self.start(name, &line)
     }
 
-    /// Repeats a command of minictl at an API server until it succeeds.
+    /// Retries a minictl command against an API server until it succeeds.
     async fn minictl(&self, server: &str, line: &str) -> String {
         self.until_works(&format!("minictl --kubeconfig={server}/pki/admin.conf {line}")).await
     }
@@ -122,8 +122,8 @@ async fn a_server_reauthenticates_and_reloads_certificates() {
     let status = site.minictl("a", "store status").await;
     assert!(status.contains(" 100"), "the quota comes from etcd's metrics: {status}");
 
-    // Setting the password makes etcd revoke the user's tokens, so the API server must log in again. Then etcd restarts
-    // with certificates of another CA, so the API server must reload its certificate files.
+    // Setting the password makes etcd revoke the user's tokens, so the API server must reauthenticate. Then etcd
+    // restarts with certificates of another CA, so the API server must reload its certificate files.
     let change = format!(
         "echo sesame | etcdctl --endpoints=https://{} --cacert=certs/ca.pem --cert=certs/api.pem \
          --key=certs/api-key.pem --user=root:sesame user passwd root --interactive=false",

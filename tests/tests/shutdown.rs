@@ -1,5 +1,6 @@
-//! Tests the shutdown of a node's machine without systemd: the agent gets the signal PWR. `install/main.rs` shuts
-//! machines down with the real units.
+//! Tests the shutdown of a node's machine without systemd: the agent gets SIGPWR. `install/main.rs` shuts machines down
+//! with the real systemd units. A "movable" pod has failover enabled: it is replaced on another node, and runs only
+//! while its node holds a lease.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,8 +11,8 @@ use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
 use minipod_tests::{kernel, wait};
 
-/// A pod on the node `a` that notes its start, its preStop hook and TERM in the file `notes` of `dir`. After TERM it
-/// runs the script `on_term`. `spec` has more lines for its spec.
+/// A pod on the node `a` that logs its start, its preStop hook and SIGTERM in the file `notes` of `dir`. After SIGTERM
+/// it runs the script `on_term`. `spec` has extra lines for its spec.
 fn noting(dir: &Path, name: &str, on_term: &str, spec: &str) -> Pod {
     let note = |what: &str| format!("echo {name} {what} >>/dir/notes");
     pod(&format!(
@@ -43,7 +44,7 @@ fn movable(mut pod: Pod) -> Pod {
     pod
 }
 
-/// Waits until the notes have this line, and returns them.
+/// Waits until the file `notes` contains this line, and returns all lines.
 async fn until_noted(dir: &Path, line: &str) -> Vec<String> {
     wait::until(line, || async {
         let notes = std::fs::read_to_string(dir.join("notes")).unwrap_or_default();
@@ -98,7 +99,7 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     let mut cluster = cluster_with(&["--shutdown-grace-period=1h"]).await;
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
-    // These two pods end when the test creates the file `go`.
+    // These two pods exit when the test creates the file `go`.
     let waits = "until [ -e /dir/go ]; do sleep 0.1; done; exit 0";
     let long = "terminationGracePeriodSeconds: 600";
     let patient = "tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 3600}]";
@@ -124,7 +125,7 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     until_says(&cluster, &["why", "mover"], "NodeShutdown: the node shuts down: the pod's containers have 600 s").await;
     let failed = cluster.until_phase("once", "Failed").await;
     assert_eq!(failed.status().reason, "Terminated");
-    // TERM does not interrupt the shutdown. The failover pod still runs, so it must not have a successor.
+    // SIGTERM does not interrupt the shutdown. The failover pod still runs, so it must not be replaced yet.
     cluster.local.daemon("a").expect("an agent").terminate();
     let ending = cluster.pod("mover").await.expect("the pod");
     assert_eq!((ending.uid(), ending.condition_true("Ready")), (failover_pod.uid(), false));

@@ -1,5 +1,5 @@
-//! Maintenance of a control plane's store, with real processes on loopback: `minictl store`, etcdctl, a full store, and
-//! moving the objects to an etcd and back.
+//! Tests datastore maintenance, with real processes on loopback: `minictl store`, etcdctl, a full datastore, and moving
+//! the objects to an etcd and back.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
@@ -96,7 +96,7 @@ fn a_datastore_is_inspected_saved_verified_and_restored() {
     assert!(etcdctl(&endpoint, &["snapshot", "status", &saved_text]).status.success());
     let mode = saved.metadata().expect("the snapshot").permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "others could read the Secrets in it");
-    // The API server can also deliver a snapshot, even if its store does not listen on a port.
+    // The API server can also deliver a snapshot, even if its datastore does not listen on a port.
     let through_api = root.path().join("through-api.db");
     let similar = ["through-api.part", "through-api.keys"].map(|name| root.path().join(name));
     for file in &similar {
@@ -160,7 +160,7 @@ fn a_datastore_is_inspected_saved_verified_and_restored() {
     assert!(equal.contains(&format!("equal to {endpoint} at revision")), "{equal}");
 }
 
-/// Three API servers without nodes. The test checks how minictl shows the store's members, which members can be
+/// Three API servers without nodes. The test checks how minictl shows the datastore's members, which members can be
 /// removed, and how a member returns after it has lost its data.
 #[test]
 fn members_are_identified_removed_and_added() {
@@ -232,8 +232,8 @@ fn members_are_identified_removed_and_added() {
     }
 }
 
-/// In version 0.1.0, `minictl store snapshot` always read from the store's usual port on this machine, whichever API
-/// server was configured. Scripts may depend on that.
+/// In version 0.1.0, `minictl store snapshot` always read from the datastore's default port on this machine, whichever
+/// API server was configured. Scripts may depend on that.
 #[test]
 fn a_snapshot_uses_the_default_port_if_no_api_server_responds() {
     let root = temporary();
@@ -272,7 +272,7 @@ fn a_server_that_starts_lists_the_kinds_only_when_it_has_read_the_store() {
     until("the port", || std::net::TcpStream::connect(("127.0.0.1", server.api)).map_err(|error| error.to_string()));
     let kinds = std::thread::scope(|scope| {
         let asking = scope.spawn(|| server.stdout_of(&["api-resources"]));
-        // The request arrives during this pause. On a slow machine it comes later, and must get the same answer.
+        // The request arrives during this pause. On a slow machine it comes later, and must get the same response.
         std::thread::sleep(std::time::Duration::from_secs(1));
         etcd.signal("-CONT");
         asking.join().expect("an answer")
@@ -318,8 +318,8 @@ fn objects_move_to_an_etcd_and_back() {
 fn a_full_datastore_is_reported_allows_deletes_and_recovers_automatically() {
     let root = temporary();
     let mut server = Server::new(&root, "small");
-    // Keep little history, so that the store soon compacts deleted data. With less, a busy server's cache could fall
-    // behind the compaction.
+    // Keep little history, so that the datastore soon compacts deleted data. With less, a busy server's cache could
+    // fall behind the compaction.
     server.start_embedded(&["--store-quota=16Mi", "--keep-history=5s"]);
     let endpoint = server.endpoint();
     let megabyte = "x".repeat(1_000_000);
@@ -343,15 +343,15 @@ fn a_full_datastore_is_reported_allows_deletes_and_recovers_automatically() {
     );
     assert!(accepted >= 10, "only {accepted} were taken: {message}");
     assert!(server.http("/healthz").starts_with("HTTP/1.1 200"), "it serves");
-    // The store may refuse writes before the API server has noticed that it is full.
+    // The datastore may refuse writes before the API server has noticed that it is full.
     until("the server is not ready", || {
         let ready = server.http("/readyz");
         if ready.starts_with("HTTP/1.1 503") && ready.contains("full") { Ok(()) } else { Err(ready) }
     });
     assert_eq!(server.config_maps().len(), accepted, "what is there can be read");
 
-    // Write directly to the store, past the API server's limit, until the quota is reached. The store must answer with
-    // etcd's error text and raise an alarm.
+    // Write directly to the datastore, bypassing the API server's limit, until the quota is reached. The datastore must
+    // respond with etcd's error text and raise an etcd alarm.
     let value = root.path().join("value");
     fs::write(&value, vec![b'x'; 900_000]).expect("written");
     let put = |key: &str| {
@@ -373,7 +373,7 @@ fn a_full_datastore_is_reported_allows_deletes_and_recovers_automatically() {
     let message = text(&server.apply(&root, "large-0", "changed").stderr);
     assert!(message.contains("the store is full") && message.contains("--store-quota"), "{message}");
 
-    // Deleting must work on a full store. When the deleted history is compacted, all other writes must work again.
+    // Deleting must work on a full datastore. When the deleted history is compacted, all other writes must work again.
     etcdctl_stdout(&endpoint, &["del", "/other/", "--prefix"]);
     server.stdout_of(&["delete", "configmap", "large-0", "large-1", "large-2"]);
     until("the alarm goes by itself", || {
@@ -408,7 +408,7 @@ fn remote_datastore_access_requires_certificates() {
         format!("--store-key-file={key}"),
         format!("--store-trusted-ca-file={ca}"),
     ];
-    // The server listens on all addresses. Clients use 127.0.0.1, which the certificate names.
+    // The server listens on all addresses. Clients use 127.0.0.1, which the certificate covers.
     let dir = format!("--data-dir={}", server.dir.display());
     let store = format!("--store-listen=0.0.0.0:{}", server.store);
     server.start(&["--store=embedded", &dir, &store, &flags[0], &flags[1], &flags[2]]);
@@ -427,7 +427,7 @@ fn remote_datastore_access_requires_certificates() {
     let with: Vec<&str> = with.iter().map(String::as_str).collect();
     let keys = etcdctl_stdout(&format!("https://{endpoint}"), &with);
     assert!(keys.contains("/minipod/configmaps/default/one"), "{keys}");
-    // Without a certificate from the CA, the store refuses clients, both with and without TLS.
+    // Without a certificate from the CA, the datastore refuses clients, both with and without TLS.
     for (url, arguments) in [
         (format!("https://{endpoint}"), &["--dial-timeout=2s", "--command-timeout=3s", with[0], "get", "x"][..]),
         (format!("http://{endpoint}"), &["--dial-timeout=2s", "--command-timeout=3s", "get", "x"]),

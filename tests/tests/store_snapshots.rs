@@ -1,5 +1,5 @@
-//! The default snapshots of the embedded datastore, with a real API server: when they are saved, when rotation stops,
-//! and how a damaged datastore comes back.
+//! Tests the automatic default snapshots of the embedded datastore, with a real API server: when they are saved, when
+//! rotation stops, and how a damaged datastore is recovered.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,7 +14,7 @@ use crate::support::{Server, planted, temporary, until};
 
 /// Shortens the hour between two snapshots to 0.3 seconds.
 const FAST: [&str; 2] = ["--snapshot-min-interval=5ms", "--problem-haste=1000"];
-/// Several of these hours, for the check that nothing happens.
+/// Several of these shortened hours, for checking that nothing happens.
 const HOURS: Duration = Duration::from_secs(1);
 const LOG: &str = "wal/0000000000000001.wal";
 
@@ -167,7 +167,7 @@ fn a_key_rotation_replaces_the_default_snapshots() {
     let mut server = Server::new(&root, "store");
     server.start_embedded(&FAST);
 
-    // A deleted ConfigMap stands for a former value, because a search can find it.
+    // A deleted ConfigMap stands in for an old Secret value, because a search can find it.
     planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| server.stdout_of(apply));
     let copy = server.dir.join("snapshots/a-copy.db");
     fs::copy(until_saved(&server, &planted::encoded()), &copy).expect("copied");
@@ -182,7 +182,7 @@ fn a_key_rotation_replaces_the_default_snapshots() {
     assert!(offset_of(&saved_keys, keys.split_whitespace().last().expect("a key")).is_some());
 }
 
-/// Writes new key files into `dir`. Returns the flags that name them, and a part of each private key.
+/// Writes new key files into `dir`. Returns the flags that point to them, and a fragment of each private key.
 fn keys_from_flags(dir: &Path) -> (Vec<String>, Vec<String>) {
     let keys = cluster_keys::generate(minipod_clock::now()).expect("keys");
     let mut flags = Vec::new();
@@ -235,7 +235,7 @@ fn keys_from_flags_stay_out_of_default_snapshots() {
     assert_eq!(server.stdout_of(&read_secret).trim(), "Yg==");
     assert_no_file_has(&server.dir.join("pki"), &private_parts);
 
-    // No flag has the new key, so the snapshot must bring it to a new disk.
+    // No flag provides the new key, so the snapshot must carry it to a new disk.
     server.stdout_of(&["secrets", "rotate-key"]);
     server.stop();
     assert_no_file_has(&server.dir.join("snapshots"), &private_parts);

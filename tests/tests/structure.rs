@@ -27,7 +27,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("apiserver/ingress", &["apiserver", "fuzz", "minictl", "tests"]),
 ];
 
-/// More folders at the top would hide the important ones.
+/// More top-level directories would hide the important ones.
 const MAX_TOP_FOLDERS: usize = 14;
 
 /// Crates that use the standard library only.
@@ -41,13 +41,13 @@ const UNSAFE_ALLOWED: &[&str] = &[
     "libs/component-base/src/memory.rs",
 ];
 
-/// Paths of the product that read the wall clock without `libs/clock`.
+/// Production source paths that read the wall clock without `libs/clock`.
 const KERNEL_CLOCK_ALLOWED: &[&str] = &[
     "libs/clock/",
-    // These compare the time with the times of files, or set those.
+    // These compare the time with file timestamps, or set them.
     "libs/tree-copy/src/sync_point.rs",
     "nodeagent/src/node/virtual_ips/plan.rs",
-    // A supervisor has no environment, so no test can shift the times of its log lines.
+    // The pod supervisor (shim) gets no environment variables, so no test can shift its log timestamps.
     "nodeagent/podshim/",
     "nodeagent/src/streams/logs.rs",
 ];
@@ -184,7 +184,7 @@ fn cargo_install_has_the_dependencies_of_its_binaries() {
 #[test]
 fn a_build_without_protoc_fails_fast_and_lists_the_packages() {
     // The check for protoc runs when cargo asks the wrapper script `.cargo/rustc` for the compiler's version. Cargo
-    // caches the answer in the target directory, so the test needs an empty target directory.
+    // caches the result in the target directory, so the test needs an empty target directory.
     let target = tempfile::tempdir().expect("a directory");
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--offline", "--package", "minipod-proto", "--target-dir"]).arg(target.path());
@@ -268,12 +268,12 @@ fn modules_have_no_dependency_cycles() {
 
 #[test]
 fn module_cycles_are_found() {
-    /// A parent module, the paths and texts of its files, and the uses that are part of a cycle.
+    /// A parent module, the paths and contents of its files, and the uses that are part of a cycle.
     type Case = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
     let cases: &[Case] = &[
         ("crate", &[("a.rs", "use crate::b::X;"), ("b.rs", "use crate::c;"), ("c.rs", "use std::fmt;")], &[]),
         ("crate", &[("a.rs", "use crate::b::X;"), ("b.rs", "fn f() { crate::a::g() }")], &["a -> b", "b -> a"]),
-        // Files in a folder belong to the folder's module. `d` uses the cycle and `e` is used by it.
+        // Files in a directory belong to the directory's module. `d` uses the cycle and `e` is used by it.
         (
             "crate",
             &[
@@ -327,7 +327,8 @@ fn layer(name: &str) -> Option<u32> {
     layers().get(name).copied()
 }
 
-/// Returns an error text if `name` may not depend on `dependency`. A crate of the workspace is named by its folder.
+/// Returns an error message if `name` may not depend on `dependency`. Workspace crates are identified by their
+/// directory.
 fn offence(name: &str, dependency: &str) -> Option<String> {
     // A crate's own tests may depend on the crate, with other features.
     if name == dependency {
@@ -362,7 +363,7 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
     }
 }
 
-/// The crates of the workspace by their folders, as `cargo metadata` describes them.
+/// The crates of the workspace by directory, as `cargo metadata` describes them.
 fn workspace() -> BTreeMap<String, Value> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
@@ -375,8 +376,8 @@ fn workspace() -> BTreeMap<String, Value> {
     packages.iter().map(|package| (name(package), package.clone())).collect()
 }
 
-/// All dependencies of a crate, including dev- and build-dependencies. Crates of other projects appear as `name`, and
-/// ours as their folders.
+/// All dependencies of a crate, including dev- and build-dependencies. Third-party crates appear as `name`, and ours as
+/// their directories.
 fn dependencies(package: &Value) -> Vec<String> {
     let name = |dependency: &Value| match dependency["path"].as_str() {
         Some(path) => folder(path),
@@ -471,7 +472,7 @@ fn expand<'a>(prefix: &str, code: &'a str, paths: &mut Vec<String>) -> &'a str {
     if let Some(mut rest) = code.strip_prefix('{') {
         loop {
             rest = expand(prefix, rest, paths);
-            // Skips the other name in `b as c`.
+            // Skips the alias in `b as c`.
             rest = &rest[rest.find([',', '}']).unwrap_or(rest.len())..];
             match rest.strip_prefix(',') {
                 Some(next) => rest = next,

@@ -5,7 +5,7 @@ use minipod_tests::wait;
 
 const IMAGE: &str = "image: minipod.local/busybox, imagePullPolicy: Never";
 
-/// The cells of a table, without its titles.
+/// The cells of a table, without its header row.
 fn rows(cluster: &Cluster, words: &str) -> Vec<Vec<String>> {
     let output = cluster.minictl(&words.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{words}: {}", text(&output.stderr));

@@ -23,7 +23,7 @@ use crate::gateway::client::{Client, until_answer};
 use crate::gateway::site::ingress;
 
 const PAGE: &str = include_str!("../../docs/guides/tracing.md");
-/// The trace and the span of the program that runs minictl.
+/// The trace and span IDs of the process that invokes minictl.
 const CALLER_TRACE: &str = "11112222333344445555666677778888";
 const CALLER_SPAN: &str = "aaaabbbbccccdddd";
 
@@ -45,7 +45,7 @@ spec:
     readinessProbe: {exec: {command: [cat, /go]}, periodSeconds: 1, timeoutSeconds: 30}
 ";
 
-/// The trace of [`WEB`] until it is ready. Each span has its parents before it.
+/// The trace of [`WEB`] until it is ready. Each span is prefixed with its ancestors.
 const WEB_TRACE: [&str; 17] = [
     "apiserver create pod",
     "apiserver create pod > apiserver bind",
@@ -66,7 +66,7 @@ const WEB_TRACE: [&str; 17] = [
     "apiserver create pod > scheduler schedule",
 ];
 
-/// The spans that the collector has got, each with its service.
+/// The spans that the collector has received, each with its service.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<(String, Span)>>>);
 
@@ -135,8 +135,9 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Writes a script for each daemon that starts it with the variables of the file `environment`. The collector's address
-/// is known only when the cluster's network exists, so the test cannot set the variables in advance.
+/// Writes a script for each daemon that starts it with the environment variables in the file `environment`. The
+/// collector's address is known only when the cluster's network exists, so the test cannot set the variables in
+/// advance.
 fn write_starters(dir: &Path) {
     std::fs::write(dir.join("environment"), "").expect("written");
     for name in ["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent"] {
@@ -207,7 +208,7 @@ async fn a_pod_has_one_trace_and_a_timeline() {
     let collector = Collector::default();
     let server = tonic::transport::Server::builder().add_service(TraceServiceServer::new(collector.clone()));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-    // The level of the log must not affect the traces.
+    // The log level must not affect the traces.
     let variables =
         format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://{address}\nOTEL_BSP_SCHEDULE_DELAY=50\nRUST_LOG=warn\n");
     std::fs::write(starters.path().join("environment"), variables).expect("written");

@@ -1,5 +1,5 @@
-//! Workloads and Services while API servers and a node die. The pods leave their own evidence in files of this machine,
-//! so the test need not trust minipod's reports.
+//! Tests workloads and Services while API servers and a node die. The pods leave their own evidence in files on the
+//! host, so the test need not trust minipod's reports.
 
 use std::path::Path;
 use std::time::Duration;
@@ -70,7 +70,7 @@ async fn until_updated(cluster: &Cluster, version: &str) -> Vec<Pod> {
     .await
 }
 
-/// Checks that the client gets an answer to each request that it begins during `work`, and to 30 more.
+/// Checks that the client gets a response to each request that it starts during `work`, and to 30 more.
 async fn assert_served<T>(answers: &Path, when: &str, work: impl Future<Output = T>) -> T {
     let read = || std::fs::read_to_string(answers).expect("the answers");
     // The request that is under way began earlier. It writes at most two lines.
@@ -120,8 +120,8 @@ async fn workloads_survive_the_loss_of_api_servers_and_a_node() {
     parts.sort_unstable();
     assert_eq!(parts, (0..PARTS).collect::<Vec<_>>(), "each part has run once");
 
-    // A node dies during an update. Its pods of the Deployment are replaced, but not that of the StatefulSet. They stay
-    // endpoints for some seconds, and yet no new request is lost.
+    // A node dies during an update. Its Deployment pods are replaced, but not its StatefulSet pod. They stay endpoints
+    // for a few seconds, and yet no new request is lost.
     assert!(old.iter().any(|pod| pod.node_name() == Some("c")), "{old:#?}");
     let db = pods(&cluster, "db").await.remove(0);
     update(&cluster, "last").await;
@@ -130,11 +130,11 @@ async fn workloads_survive_the_loss_of_api_servers_and_a_node() {
     assert!(new.iter().all(|pod| pod.node_name() != Some("c")), "{new:#?}");
     assert_eq!((pods(&cluster, "db").await[0].uid(), lines("db").len()), (db.uid(), 1));
 
-    // The agent starts a DNS server again that has died.
+    // The agent restarts its DNS server if it dies.
     let lock = cluster.local.names().node_run_dir(0).join("dns.lock");
     let servers = || {
         let all = kernel::processes_with_argument(&lock.to_string_lossy()).into_iter();
-        // The machines of other tests have the same paths.
+        // Other tests' simulated machines use the same paths.
         all.filter(|process| process.inner_pid == process.pid).map(|process| process.pid).collect::<Vec<_>>()
     };
     let [killed] = servers()[..] else { panic!("DNS servers: {:?}", servers()) };
@@ -142,7 +142,7 @@ async fn workloads_survive_the_loss_of_api_servers_and_a_node() {
     wait::until_true("another DNS server", || servers().iter().any(|pid| *pid != killed)).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
 
-    // The name and the address of the Service need neither an agent nor an API server.
+    // The Service's DNS name and address keep working without an agent or an API server.
     cluster.local.daemons().for_each(|(_, daemon)| daemon.kill());
     assert_served(&dir.path().join("answers"), "without daemons", async {}).await;
     cluster.local.stop().expect("taken down");

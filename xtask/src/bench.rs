@@ -1,5 +1,5 @@
-//! `cargo xtask bench NAME`: runs a release binary that prints lines of `key value`, and makes a table and a JSON file
-//! of them.
+//! `cargo xtask bench NAME`: runs a release binary that prints `key value` lines, and turns them into a table and a
+//! JSON file.
 
 use crate::dist::Profile;
 use crate::docker::Daemon;
@@ -14,18 +14,18 @@ struct Bench {
     name: &'static str,
     binary: &'static str,
     arguments: &'static [&'static str],
-    /// The Debian packages of the programs with which the benchmark compares minipod.
+    /// The Debian packages of the tools that the benchmark compares minipod with.
     needs: &'static [setup::RequiredPackage],
 }
 
 const QUICK_BUILD: &str = "--quick-build";
 const DEBUG_BUILD: &str = "--debug-build";
 
-/// The programs that a benchmark runs.
+/// Which build of the binaries a benchmark runs.
 #[derive(Clone, Copy)]
 enum Build {
     Optimised(Profile),
-    /// The programs of the tests. They show whether a benchmark works, and how a cost grows.
+    /// The debug build that the tests use. It shows whether a benchmark works, and how a cost scales.
     Debug,
 }
 
@@ -46,7 +46,7 @@ impl Build {
         }
     }
 
-    /// Builds `binary` and minipod's programs. Returns the path of `binary`, and the directory of minipod's programs.
+    /// Builds `binary` and minipod's binaries. Returns the path of `binary`, and the directory of minipod's binaries.
     fn make(self, binary: &str) -> Result<(PathBuf, PathBuf), String> {
         let Build::Optimised(profile) = self else {
             programs::build_binaries(&[programs::OF_CLUSTER, &[binary]].concat())?;
@@ -57,7 +57,7 @@ impl Build {
         dist::build(Platform::Native, profile, &[binary])?;
         images::build_base()?;
 
-        // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
+        // Measure the binaries as they are shipped: stripped, with all daemons in one file.
         let installed = dist::install_programs(profile, &run::target().join("bench/installed"))?;
         Ok((Platform::Native.programs_dir(profile).join(binary), installed))
     }
@@ -86,9 +86,9 @@ const BENCHES: &[Bench] = &[
     Bench { name: "kubernetes-api", binary: "minipod-bench", arguments: &["kubernetes-api"], needs: &[] },
     Bench { name: "whole-cluster", binary: "minipod-bench", arguments: &["whole-cluster"], needs: &[] },
     Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], needs: &[] },
-    // This benchmark compares the store with Debian's etcd, on the file system of the working directory.
+    // This benchmark compares the datastore with Debian's etcd, on the file system of the working directory.
     Bench { name: "store", binary: "minipod-store-bench", arguments: &[], needs: &[] },
-    // This benchmark kills a store with a gigabyte of keys and starts it again.
+    // This benchmark kills a datastore with a gigabyte of keys and starts it again.
     Bench { name: "store-start", binary: "minipod-store-bench", arguments: &["--workloads", "start"], needs: &[] },
 ];
 
@@ -126,7 +126,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let done = done.map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
     let mut measurements = measurements(&String::from_utf8_lossy(&done.stdout))?;
 
-    // The results of a benchmark that has failed in a later part are still valid.
+    // If a benchmark fails partway, its earlier results are still valid.
     if !measurements.is_empty() {
         measurements.extend(build.marker().map(|key| (key.to_owned(), "1".to_owned())));
         report(name, &measurements)?;
@@ -134,7 +134,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if done.status.success() { Ok(()) } else { Err(format!("{} failed: {}", run::shown(&command), done.status)) }
 }
 
-/// Builds minipod's programs and the benchmark's, and returns the command for the benchmark.
+/// Builds the minipod and benchmark binaries, and returns the benchmark's command.
 fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
     let (program, bin_dir) = build.make(bench.binary)?;
     let mut command = if bench.name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
@@ -176,7 +176,7 @@ fn report(name: &str, measurements: &[(String, String)]) -> Result<(), String> {
     Ok(())
 }
 
-/// A command that runs a program in a new network namespace. Otherwise each packet on the loopback interface would pass
+/// A command that runs a binary in a new network namespace. Otherwise each packet on the loopback interface would pass
 /// the machine's firewall twice, and the result would depend on its rules.
 fn in_own_network(program: &Path) -> Command {
     let mut command = Command::new("unshare");

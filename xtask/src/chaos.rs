@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 
-/// The name of the test program.
+/// The name of the test binary.
 pub const PROGRAM: &str = "chaos";
 /// Number of chaos tests that run at the same time, each with its own cluster. The clusters mostly wait for timers, so
 /// two cores are enough for them.
@@ -20,7 +20,7 @@ const CLOCK: &str = "f20_clock_jumps";
 /// The faults that could make the cluster lose or duplicate something, by the prefixes of their names. They run with
 /// ten seeds, and all other faults with two.
 const WITH_TEN_SEEDS: [&str; 7] = ["f10", "f12", "f13", "f15", "f16", "f24", "f25"];
-/// More rounds than any test of claims has. Without this number, as in CI, such a test runs only its first rounds.
+/// More rounds than any volume chaos test has. Without this setting, as in CI, such a test runs only its first rounds.
 const ALL_ROUNDS: &str = "100";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -56,10 +56,10 @@ fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     Ok(Request::Some { name: name.unwrap_or("mix::mix"), seed, minutes })
 }
 
-/// Builds the programs and runs the tests.
+/// Builds the binaries and runs the tests.
 ///
 /// # Errors
-/// When the arguments are wrong, something cannot be installed or built, or a test fails.
+/// When the arguments are invalid, something cannot be installed or built, or a test fails.
 pub fn run(arguments: &[&str]) -> Result<(), String> {
     let request = parse(arguments)?;
     setup::install(setup::BASE)?;

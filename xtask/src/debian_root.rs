@@ -1,4 +1,4 @@
-//! Makes a clean Debian 12 with debootstrap, for the machines on which the tests install minipod.
+//! Creates a clean Debian 12 root file system with debootstrap, for the machines on which the tests install minipod.
 
 use crate::{images, run, setup};
 use std::fs;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 const SUITE: &str = "bookworm";
 
-/// Makes `target/images/debian`, unless it exists. It has Debian's required packages and systemd.
+/// Creates `target/images/debian`, unless it exists. It has Debian's required packages and systemd.
 ///
 /// The test machines cannot reach a package archive. So the dependencies of minipod's package are downloaded into apt's
 /// cache in the new root, but not installed.
@@ -32,7 +32,7 @@ pub fn build() -> Result<(), String> {
     fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
 }
 
-/// Puts Debian's required packages into `root`. `options` are those of debootstrap.
+/// Installs Debian's required packages into `root`. `options` are passed to debootstrap.
 ///
 /// # Errors
 /// When this machine's package archive cannot be reached.

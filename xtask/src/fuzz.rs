@@ -42,8 +42,8 @@ const CARGO_FUZZ: &str = "0.13.2";
 /// The package of the targets.
 pub const PACKAGE: &str = "minipod-fuzz";
 
-/// The argument of clippy that adds the targets. It leaves out the fuzzer's engine, so it needs neither cargo-fuzz nor
-/// a compiler for C++.
+/// The clippy argument that adds the targets. It leaves out the fuzzer's engine, so it needs neither cargo-fuzz nor a
+/// C++ compiler.
 pub const FOR_LINTS: &str = "--features=minipod-fuzz/targets";
 
 /// The settings in which the targets' build differs from a release.

@@ -1,11 +1,11 @@
-//! Fetches the Kubernetes programs that the tests in `tests/tests/kubectl` run. Normally these tests use Debian's
-//! kubectl. `cargo xtask judge` runs them with newer clients and a real control plane from conda-forge.
+//! Fetches the Kubernetes tools that the tests in `tests/tests/kubectl` run. Normally these tests use Debian's kubectl.
+//! `cargo xtask judge` runs them with newer clients and a real control plane from conda-forge.
 
 use crate::{images, run, setup};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The packages of conda-forge with the newer clients, and with the control plane of Kubernetes.
+/// The conda-forge packages for the newer clients and the Kubernetes control plane.
 const PACKAGES: [&str; 8] = [
     "kubernetes-client=1.33.4",
     "kubernetes-server=1.33.4",
@@ -30,7 +30,7 @@ pub fn unpack_kubectl() -> Result<(), String> {
     setup::unpack(&["kubernetes-client"], &root.join("package"), &root)
 }
 
-/// Installs the programs of [`PACKAGES`] into `target/judges`, and returns their directory.
+/// Installs the tools in [`PACKAGES`] into `target/judges`, and returns their directory.
 ///
 /// # Errors
 /// When micromamba is missing or fails.
@@ -55,7 +55,7 @@ pub fn install() -> Result<PathBuf, String> {
     Ok(root.join("bin"))
 }
 
-/// Runs the kubectl tests with the programs of `PACKAGES`. Then prints the table "What is tested" of
+/// Runs the kubectl tests with the tools in `PACKAGES`. Then prints the table "What is tested" of
 /// `docs/guides/kubectl.md`.
 ///
 /// # Errors

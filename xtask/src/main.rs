@@ -121,7 +121,7 @@ fn cases(directory: &str) -> Result<(), String> {
     run::command(std::process::Command::new(run::bin_dir().join("minipod-scheduler-cases")).arg(directory))
 }
 
-/// Runs the test that makes the picture of README.md, and puts the picture into `docs` with 256 colours.
+/// Runs the test that takes the dashboard screenshot for README.md, and saves it to `docs` with 256 colours.
 fn picture() -> Result<(), String> {
     const MAX_BYTES: u64 = 150_000;
     setup::install(setup::PICTURE)?;
@@ -140,7 +140,7 @@ fn picture() -> Result<(), String> {
     Ok(())
 }
 
-/// Installs the missing packages, builds the programs and the images, and runs `minictl demo`.
+/// Installs the missing packages, builds the binaries and the images, and runs `minictl demo`.
 pub(crate) fn demo(flags: &[&str]) -> Result<(), String> {
     for flag in flags {
         if !["--keep", "--fast"].contains(flag) {

@@ -1,6 +1,6 @@
-//! Builds the workspace's programs and test programs, so that xtask can run the tests without `cargo test`.
+//! Builds the workspace's binaries and test binaries, so that xtask can run the tests without `cargo test`.
 //!
-//! Every debug build includes a test. Cargo then turns on the features of tests, so that all commands share one set of
+//! Every debug build includes a test. Cargo then turns on the test features, so that all commands share one set of
 //! compiled crates (see `libs/test-features/Cargo.toml`).
 
 use crate::dist::{self, Profile};
@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The variable with the path of [`Built::report`]. An xtask that runs as a job of `cargo xtask test` reads this file
-/// and builds nothing, because clippy may hold cargo's lock for minutes.
+/// The environment variable with the path of [`Built::report`]. An xtask that runs as a job of `cargo xtask test` reads
+/// this file and builds nothing, because clippy may hold cargo's lock for minutes.
 pub const BUILT_VARIABLE: &str = "MINIPOD_XTASK_BUILT";
 
-/// The smallest test program. A build of binaries includes it, to get the features of tests.
+/// The smallest test binary. Builds of ordinary binaries include it to enable the test features.
 const SMALLEST_TEST: &str = "--test=features";
 
-/// The programs of a cluster on one machine.
+/// The binaries that a single-machine cluster needs.
 pub const OF_CLUSTER: &[&str] =
     &["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent", "minipod-podshim", "minipod-pause", "minictl"];
 
-/// The programs of other crates that integration tests start. Each row has the tests' folder, their program or module
-/// (empty: all), and the programs. Cargo builds the programs of the tests' own crate by itself.
+/// The binaries from other crates that integration tests start. Each row has the tests' directory, their test binary or
+/// module (empty for all), and the binaries needed. Cargo builds those of the tests' own crate automatically.
 const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
     ("nodeagent", "", &["minipod-podshim", "minipod-pause"]),
     ("nodeagent", "accounts", OF_CLUSTER),
@@ -36,10 +36,10 @@ const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
     ("tests/operator", "", OF_CLUSTER),
 ];
 
-/// A compiled test program.
+/// A compiled test binary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TestBinary {
-    /// The folder of its crate. The tests expect to run there.
+    /// Its crate's directory. The tests expect to run there.
     pub dir: String,
     pub kind: TargetKind,
     /// As [`Target::name`].
@@ -48,17 +48,17 @@ pub struct TestBinary {
 }
 
 impl TestBinary {
-    /// The command that starts the program, without arguments.
+    /// The command that starts the binary, without arguments.
     pub fn command(&self) -> Command {
         let mut command = run::outside_of_xtask(&self.executable);
         command.current_dir(run::root().join(&self.dir));
         command
     }
 
-    /// The full names of the tests that these arguments of a test program choose.
+    /// The full names of the tests that these test harness arguments select.
     ///
     /// # Errors
-    /// When the program cannot list its tests.
+    /// When the binary cannot list its tests.
     pub fn tests(&self, arguments: &[&str]) -> Result<Vec<String>, String> {
         let listed = run::output(self.command().args(arguments).arg("--list"))?;
         Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
@@ -67,7 +67,7 @@ impl TestBinary {
     /// As [`TestBinary::tests`], in two lists: the tests that run with these arguments, and those that are ignored.
     ///
     /// # Errors
-    /// When the program cannot list its tests.
+    /// When the binary cannot list its tests.
     pub fn active_and_ignored(&self, arguments: &[&str]) -> Result<(Vec<String>, Vec<String>), String> {
         let takes_ignored =
             arguments.iter().any(|argument| argument.ends_with("-ignored") && argument.starts_with("--"));
@@ -84,7 +84,7 @@ pub struct Built {
 }
 
 impl Built {
-    /// The test programs, sorted by folder and name.
+    /// The test binaries, sorted by directory and name.
     pub fn programs(&self) -> Vec<TestBinary> {
         let mut programs: Vec<TestBinary> = self.report.lines().filter_map(program).collect();
         programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
@@ -92,10 +92,10 @@ impl Built {
         programs
     }
 
-    /// The test program with this name in the crate of the folder `dir`.
+    /// The test binary with this name in the crate at `dir`.
     ///
     /// # Errors
-    /// When the build has no such program.
+    /// When the build has no such binary.
     pub fn program(&self, dir: &str, name: &str) -> Result<TestBinary, String> {
         let found = self.programs().into_iter().find(|program| program.dir == dir && program.name == name);
         found.ok_or_else(|| format!("{dir} has no test program {name}"))
@@ -134,7 +134,7 @@ pub fn build_everything() -> Result<Built, String> {
     Ok(built)
 }
 
-/// Builds test programs and the programs that they start. Each target comes with the modules whose tests will run.
+/// Builds test binaries and the binaries that they start. Each target comes with the modules whose tests will run.
 ///
 /// # Errors
 /// When they do not compile.
@@ -157,7 +157,7 @@ pub fn build(targets: &BTreeMap<Target, Vec<String>>) -> Result<Built, String> {
     Ok(built)
 }
 
-/// Builds the test program with this name of the crate `tests`, and the programs that it starts.
+/// Builds the named test binary of the `tests` crate, and the binaries that it starts.
 ///
 /// # Errors
 /// When they do not compile.
@@ -167,15 +167,15 @@ pub fn build_one(name: &str) -> Result<TestBinary, String> {
     build(&chosen.map(|target| (target, Vec::new())).collect())?.program("tests", name)
 }
 
-/// The programs of other crates that these modules of a target start.
+/// The binaries from other crates that these modules of a target start.
 fn started_by(target: &Target, modules: &[String]) -> Vec<&'static str> {
     let is_chosen = |part: &str| part.is_empty() || part == target.name || modules.iter().any(|module| module == part);
     let rows = STARTED_BY_TESTS.iter().filter(|(dir, part, _)| *dir == target.dir && is_chosen(part));
     if target.kind == TargetKind::Test { rows.flat_map(|row| row.2).copied().collect() } else { Vec::new() }
 }
 
-/// Builds only the node's integration tests, and on request the programs of a release, with the quick profile. Returns
-/// the path of these tests' program.
+/// Builds only the node's integration tests, and optionally the release binaries, with the quick profile. Returns the
+/// path of the test binary.
 ///
 /// # Errors
 /// When they do not compile.
@@ -191,8 +191,8 @@ pub fn build_node_tests(platform: Platform, needs_programs: bool) -> Result<Path
     Ok(built.program("nodeagent", INTEGRATION)?.executable)
 }
 
-/// Reads a line of cargo's JSON report. Returns the test program that the line describes, if any.
-/// Format: doc.rust-lang.org/cargo/reference/external-tools.html.
+/// Reads a line of cargo's JSON report. Returns the test binary that the line describes, if any. Format:
+/// doc.rust-lang.org/cargo/reference/external-tools.html.
 fn program(line: &str) -> Option<TestBinary> {
     let profile = line.split_once(r#""profile":{"#)?.1.split('}').next()?;
     if !line.contains(r#""reason":"compiler-artifact""#) || !profile.contains(r#""test":true"#) {

@@ -1,4 +1,4 @@
-//! Functions that run other programs, and the paths of the project's directories.
+//! Functions that run external commands, and the paths of the project's directories.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ pub fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
     listed.map_err(|e| format!("list {}: {e}", dir.display()))
 }
 
-/// The text of a file.
+/// The contents of a file.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -53,14 +53,14 @@ pub fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
-/// The full path of a program. It also searches the `sbin` directories, which PATH may lack.
+/// The full path of an executable. It also searches the `sbin` directories, which PATH may lack.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var("PATH").unwrap_or_default();
     let dirs = path.split(':').chain(["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"]);
     dirs.map(|dir| Path::new(dir).join(program)).find(|file| file.is_file())
 }
 
-/// Runs a command to its end. The command uses xtask's own input and output.
+/// Runs a command to completion. It inherits xtask's standard input and output.
 ///
 /// # Errors
 /// When the command cannot be started or its exit code is not 0.
@@ -108,7 +108,7 @@ pub fn git(args: &[&str]) -> Result<String, String> {
     output(Command::new("git").args(args).current_dir(root())).map(|text| text.trim_end_matches('\n').to_owned())
 }
 
-/// A command without the variables that cargo sets for xtask's own package.
+/// A command without the environment variables that cargo sets for xtask's own package.
 ///
 /// Some build scripts (ring's) depend on these variables. If the command inherited them, a switch between `cargo xtask`
 /// and `cargo build` would rebuild ring and every crate that uses it.

@@ -5,9 +5,8 @@ use crate::{images, run};
 use std::path::Path;
 use std::process::Command;
 
-/// A Debian package, and how to see whether it is installed: `proof` is a program's name or a file's full path. One `*`
-/// in the file's name stands for any text. If the package's name ends in `-static`, the program must be statically
-/// linked.
+/// A Debian package, and how to detect that it is installed: `proof` is a command name or a file's full path. The file
+/// name may contain one `*` wildcard. If the package name ends in `-static`, the binary must be statically linked.
 pub struct RequiredPackage {
     package: &'static str,
     proof: &'static str,
@@ -61,7 +60,7 @@ pub const DEBOOTSTRAP: &[RequiredPackage] = &[
 
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start
 /// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/guides/store.md
-/// uses for the API server's store.
+/// uses for the API server's datastore.
 const DAEMONS: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("knot", "knot"),
@@ -86,11 +85,11 @@ const JAVA: &str = "default-jre-headless";
 /// This package depends on the newest kernel for virtual machines of the installed Debian version.
 const KERNEL: &str = "linux-image-cloud-amd64";
 
-/// Packages that the chaos tests and the tests of claims' data need. The demo does without them.
+/// Packages that the chaos tests and the volume data tests need. The demo does without them.
 pub const CHAOS: &[RequiredPackage] = &[
     need("btrfs-progs", "mkfs.btrfs", "the disks of claims with a standby copy"),
     need("restic", "restic", "checks and restores the backups"),
-    // The package has no file of its own, and the paths of the server's programs contain its version.
+    // The package has no file of its own, and the paths of the server binaries contain its version.
     need("postgresql", "/var/lib/dpkg/info/postgresql.list", "a database on a claim"),
     need("sqlite3", "sqlite3", "a database on a claim"),
     need("strace", "strace", "makes a daemon's syncs slow, or lets them fail"),
@@ -114,7 +113,7 @@ pub const CODE_ORDER: &[RequiredPackage] = &[need("valgrind", "valgrind", "lists
 /// Packages that the test of docs/guides/first-hour.md needs.
 pub const FIRST_HOUR: &[RequiredPackage] = &[
     need("podman", "podman", "builds the app's image"),
-    // This package has the server's program too, and starts no daemon.
+    // This package includes the server binary too, and starts no daemon.
     need("redis-tools", "redis-check-rdb", "the image of the database"),
 ];
 
@@ -131,7 +130,8 @@ pub const PODMAN: &[RequiredPackage] = &[
     need("containernetworking-plugins", "/usr/lib/cni/bridge", "podman's network"),
 ];
 
-/// Packages that the benchmark `gateway` needs. Debian does not have its third peer, traefik.
+/// Packages that the benchmark `gateway` (reverse proxies) needs. Debian does not package the third competitor,
+/// traefik.
 pub const GATEWAY_PEERS: &[RequiredPackage] = &[
     need("nginx", "nginx", "the benchmark compares with it"),
     need("haproxy", "haproxy", "the benchmark compares with it"),
@@ -171,7 +171,7 @@ pub const DEBIAN_RUST: &[RequiredPackage] =
 /// Packages that `cargo xtask arm-test` needs in addition to [`MACHINE`].
 pub const ARM_MACHINE: &[RequiredPackage] = &[need("qemu-system-arm", "qemu-system-aarch64", "the machine")];
 
-/// Packages that the programs of NFS need in the virtual machine.
+/// Packages that the NFS tools need in the virtual machine.
 pub const NFS_LIBRARIES: &[RequiredPackage] = &[
     need("libtirpc3", "/lib/x86_64-linux-gnu/libtirpc.so.3", "remote calls"),
     need("libwrap0", "/usr/lib/x86_64-linux-gnu/libwrap.so.0", "a library of rpc.mountd"),
@@ -259,7 +259,7 @@ pub fn unpack(packages: &[&str], into: &Path, root: &Path) -> Result<(), String>
 /// Unpacks the packages of the directory `packages` below `root`.
 ///
 /// # Errors
-/// When a file is no package.
+/// When a file is not a package.
 pub fn extract(packages: &Path, root: &Path) -> Result<(), String> {
     for package in run::entries(packages)? {
         run::output(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(root))?;
@@ -302,7 +302,7 @@ pub fn debian_archive() -> Result<String, String> {
     })
 }
 
-/// Asks `apt_cache` for the dependency of `package` whose name starts with `begin` and ends with `end`.
+/// Queries `apt_cache` for the dependency of `package` whose name starts with `begin` and ends with `end`.
 ///
 /// # Errors
 /// When there is no such dependency.
@@ -313,8 +313,8 @@ pub fn dependency(mut apt_cache: Command, package: &str, (begin, end): (&str, &s
     found.ok_or_else(|| format!("{package} depends on no {begin}*{end}:\n{listed}"))
 }
 
-/// Does `work`, which needs apt's package lists. If it fails, updates the lists and tries once more: a new machine has
-/// no lists, and old lists name packages that no longer exist.
+/// Runs `work`, which needs apt's package lists. If it fails, updates the lists and tries once more: a new machine has
+/// no lists, and old lists refer to packages that no longer exist.
 fn with_lists<T>(mut work: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     work().or_else(|_| {
         apt(&["update"]).map_err(|e| format!("{e}\nthe package archive cannot be reached"))?;
@@ -346,7 +346,7 @@ fn present(need: &RequiredPackage) -> bool {
     }
 }
 
-/// Whether a program is statically linked, so that it can run in an image without libraries. The busybox that Debian
+/// Whether a binary is statically linked, so that it can run in an image without libraries. The busybox that Debian
 /// installs by default is linked dynamically.
 fn is_static(program: &Path) -> bool {
     !images::shared_libraries(program).is_ok_and(|libraries| !libraries.is_empty())

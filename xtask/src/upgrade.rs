@@ -1,4 +1,4 @@
-//! `upgrade-test`: upgrades running clusters of the earlier releases to the programs of this tree.
+//! `upgrade-test`: upgrades running clusters of the earlier releases to the binaries built from this tree.
 
 use crate::{images, run, setup};
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ struct Release {
     /// Not unique: two releases call themselves 0.1.2.
     version: &'static str,
     commit: &'static str,
-    /// The environment variable that names a directory with its programs. If it is unset, xtask builds them.
+    /// The environment variable that points to a directory with its binaries. If it is unset, xtask builds them.
     variable: &'static str,
     /// The modules of `tests/tests/upgrade` that start from it.
     tests: &'static [&'static str],
@@ -40,7 +40,7 @@ const RELEASES: [Release; 4] = [
 /// Builds the earlier releases, and runs `tests/tests/upgrade`. `only` selects releases by version or commit.
 ///
 /// # Errors
-/// When `only` names no release, or a build or a test fails.
+/// When `only` matches no release, or a build or a test fails.
 pub fn test(only: Option<&str>) -> Result<(), String> {
     let only = only.map(find).transpose()?;
     setup::install(setup::BASE)?;
@@ -64,10 +64,11 @@ pub fn test(only: Option<&str>) -> Result<(), String> {
     run::command(test.arg("--include-ignored"))
 }
 
-/// The directory with the programs of each earlier release, and the variable that names it. Builds what is missing.
+/// The directory with the binaries of each earlier release, and the environment variable for it. Builds what is
+/// missing.
 ///
 /// # Errors
-/// When a variable names no directory, or a build fails.
+/// When a variable does not point to a directory, or a build fails.
 pub fn earlier_programs() -> Result<Vec<(&'static str, PathBuf)>, String> {
     RELEASES.iter().map(|release| Ok((release.variable, programs(release)?))).collect()
 }
@@ -90,7 +91,7 @@ fn programs(release @ Release { variable, .. }: &Release) -> Result<PathBuf, Str
     }
 }
 
-/// Builds a release in `target/releases/COMMIT`. Returns the directory of its programs.
+/// Builds a release in `target/releases/COMMIT`. Returns the directory of its binaries.
 fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf, String> {
     run::step(&format!("build version {version} ({commit})"));
     let dir = run::target().join("releases").join(commit);
@@ -103,7 +104,7 @@ fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf,
     run::command(Command::new("tar").arg("xf").arg(&archive).current_dir(&dir))?;
 
     let build = ["build", "--locked", "--workspace", "--bins", "--target-dir", "target"];
-    // The old source lies inside the current tree, so cargo also reads the current `.cargo/config.toml`. Turn off the
+    // The old source is inside the current tree, so cargo also reads the current `.cargo/config.toml`. Turn off the
     // compiler wrapper that this file sets, unless the release has its own.
     let mut cargo = run::cargo_command();
     if !dir.join(".cargo/rustc").exists() {

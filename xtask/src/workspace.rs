@@ -6,21 +6,21 @@ use std::path::{Path, PathBuf};
 /// A member of the workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Crate {
-    /// The folder, relative to the root of the source tree.
+    /// The directory, relative to the root of the source tree.
     pub dir: String,
     /// The name for cargo's `--package`.
     pub package: String,
     pub targets: Vec<Target>,
 }
 
-/// A library, a binary or a file in `tests/`, from which cargo makes a test program.
+/// A library, a binary or a file in `tests/`, from which cargo builds a test binary.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
-    /// The folder of its crate.
+    /// Its crate's directory.
     pub dir: String,
     pub package: String,
     pub kind: TargetKind,
-    /// The name of the binary or the test program, or [`LIBRARY`].
+    /// The name of the binary or the test binary, or [`LIBRARY`].
     pub name: String,
     /// The root file of its modules.
     pub source: PathBuf,
@@ -33,9 +33,9 @@ pub enum TargetKind {
     Test,
 }
 
-/// The name of every library's test program.
+/// The name of every library's test binary.
 pub const LIBRARY: &str = "lib";
-/// The name of the program whose modules are a crate's integration tests.
+/// The name of the test binary whose modules are a crate's integration tests.
 pub const INTEGRATION: &str = "integration";
 
 impl TargetKind {
@@ -52,7 +52,7 @@ impl TargetKind {
 }
 
 impl Target {
-    /// The argument of cargo that chooses this target within its package.
+    /// The cargo argument that selects this target within its package.
     pub fn argument(&self) -> String {
         match self.kind {
             TargetKind::Library => "--lib".to_owned(),
@@ -62,15 +62,16 @@ impl Target {
     }
 }
 
-/// The short name of the group that a test belongs to: its module in the program [`INTEGRATION`], or else its program.
+/// The short name of the group that a test belongs to: its module in the test binary [`INTEGRATION`], or else its test
+/// binary.
 pub fn group_of<'a>(program: &'a str, test: &'a str) -> &'a str {
     if program == INTEGRATION { test.split("::").next().unwrap_or(test) } else { program }
 }
 
-/// Asks cargo for the crates.
+/// Queries cargo for the crates.
 ///
 /// # Errors
-/// When a manifest is wrong.
+/// When a manifest is invalid.
 pub fn crates() -> Result<Vec<Crate>, String> {
     let metadata = run::output(run::cargo_command().args(["metadata", "--no-deps", "--format-version=1"]))?;
     // A package's name and targets come before the path of its manifest.
@@ -92,7 +93,7 @@ fn read_crate(before_manifest: &str, from_manifest: &str) -> Option<Crate> {
     Some(Crate { dir, package, targets })
 }
 
-/// The folder of a manifest, relative to the root of the source tree.
+/// The directory of a manifest, relative to the root of the source tree.
 pub fn folder_of(manifest: &str) -> Option<String> {
     let dir = Path::new(manifest).parent()?;
     Some(dir.strip_prefix(run::root()).unwrap_or(dir).display().to_string())

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// The lines of `cargo tree` with these arguments, without repetitions.
+/// The lines of `cargo tree` with these arguments, without duplicates.
 fn tree(arguments: &[&str]) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["tree", "--locked", "--offline", "--prefix=none"]).args(arguments);

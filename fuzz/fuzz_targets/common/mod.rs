@@ -1,4 +1,4 @@
-//! An image store in memory for the fuzz targets. The canary file `witness` is next to the store's directory. If that
+//! An in-memory image store for the fuzz targets. The canary file `witness` is next to the store's directory. If that
 //! file changes, an image has written outside the store.
 
 use std::collections::HashSet;
@@ -18,7 +18,7 @@ pub struct Node {
 const WITNESS: &str = "untouched";
 
 impl Node {
-    /// Creates an empty store on a file system in memory.
+    /// Creates an empty image store on an in-memory file system.
     pub fn new() -> Self {
         let dir = tempfile::tempdir_in("/dev/shm").expect("a directory in /dev/shm");
         std::fs::write(dir.path().join("witness"), WITNESS).expect("a file");

@@ -1,6 +1,5 @@
-//! Generates equivalent configurations for the proxies of the `gateway` benchmark. Each route has a host of its own,
-//! and all lead to one endpoint. Each proxy keeps its connections to that endpoint, and sets the headers
-//! `X-Forwarded-*`.
+//! Generates equivalent configurations for the reverse proxies in the `gateway` benchmark. Each route has its own host,
+//! and all routes share one endpoint. Every proxy reuses its upstream connections and sets the `X-Forwarded-*` headers.
 
 use std::net::SocketAddr;
 
@@ -16,7 +15,7 @@ pub struct Setting {
     pub http: SocketAddr,
     pub https: SocketAddr,
     pub backend: SocketAddr,
-    /// Has the file `pair.pem`, with the certificate and its key.
+    /// Contains `pair.pem`, with the certificate and its key.
     pub directory: String,
     pub pair: String,
 }
@@ -125,7 +124,7 @@ pub fn traefik(setting: &Setting, routes: usize) -> String {
     )
 }
 
-/// traefik would ask the internet for a new version, and would wait 2 seconds between two changes.
+/// By default, traefik checks online for a new version and throttles configuration changes to one every 2 seconds.
 pub fn traefik_arguments(setting: &Setting) -> [String; 6] {
     [
         "--global.checkNewVersion=false".into(),

@@ -1,5 +1,5 @@
-//! The load generator and backend of the `gateway` benchmark. They do as little as HTTP allows, so that the proxy is
-//! the slowest part.
+//! The load generator and backend of the `gateway` (reverse proxy) benchmark. They do as little as HTTP allows, so that
+//! the proxy is the bottleneck.
 
 use std::{
     io,
@@ -18,9 +18,9 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// The bodies for `/` and for `/large`. The large one has a megabyte, so its requests in a second are MB/s.
+/// The body sizes for `/` and `/large`. The large body is one megabyte, so its requests per second equal MB/s.
 const BODY_BYTES: [usize; 2] = [100, 1_000_000];
-/// The time after which a proxy counts as hanging.
+/// The time after which a proxy is considered hung.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The host of a route.
@@ -58,7 +58,7 @@ async fn answer(mut stream: TcpStream, answers: Arc<[String; 2]>) -> io::Result<
     Ok(())
 }
 
-/// Clients that each send their next request when they have the last answer.
+/// Closed-loop clients: each sends its next request as soon as it has the previous response.
 #[derive(Clone, Copy)]
 pub struct Load {
     pub connections: usize,
@@ -66,7 +66,7 @@ pub struct Load {
     /// The requests go to this many hosts in turn.
     pub hosts: usize,
     pub is_tls: bool,
-    /// If not, each request has a new connection, and with TLS a full handshake.
+    /// If false, each request opens a new connection, with a full handshake for TLS.
     pub keeps_connections: bool,
 }
 
@@ -75,7 +75,7 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 impl Load {
-    /// The time of each request. One failed request fails the run.
+    /// Returns the latency of each request. One failed request fails the run.
     pub async fn run(self, address: SocketAddr, time: Duration) -> io::Result<Vec<Duration>> {
         let tls = connector().map_err(io::Error::other)?;
         let requests: Arc<[String]> = (0..self.hosts).map(|route| request(self.path, route)).collect();
@@ -162,7 +162,7 @@ fn connector() -> Result<TlsConnector, Error> {
     provider.kx_groups = vec![ring::kx_group::X25519];
     let builder = ClientConfig::builder_with_provider(provider.into());
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?.dangerous();
-    // Checking a signature takes longer than making it, so a client that checks would be slower than the proxy.
+    // Verifying a signature is slower than signing, so a verifying client would be the bottleneck.
     let mut config = builder.with_custom_certificate_verifier(Arc::new(AnyCertificate)).with_no_client_auth();
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config).into())

@@ -1,8 +1,8 @@
-//! Measures the gateway against nginx, haproxy and traefik: `cargo xtask bench gateway`. It prints lines of `key
-//! value`.
+//! Benchmarks the gateway (the built-in reverse proxy) against nginx, haproxy and traefik: `cargo xtask bench gateway`.
+//! It prints `key value` lines.
 //!
-//! Each proxy gets the first processor. The clients and the backend share the second. Arguments name the proxies to
-//! measure; the default is all four. `docs/reference/benchmarks.md` has the method.
+//! Each proxy is pinned to the first CPU, and the clients and the backend share the second. Arguments select the
+//! proxies to measure; the default is all four. `docs/reference/benchmarks.md` describes the method.
 
 mod configs;
 mod load;
@@ -29,9 +29,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The proxies alternate, and each result is the median of this many rounds.
 const ROUNDS: usize = 5;
-/// The time of one proxy in one round.
+/// How long each proxy is measured per round.
 const TURN: Duration = Duration::from_millis(1_500);
-/// The routes of the large table.
+/// The number of routes in the large routing table.
 const ROUTES: usize = 1_000;
 
 #[derive(Debug, clap::Args)]
@@ -41,7 +41,8 @@ pub struct Flags {
     proxies: Vec<Kind>,
 }
 
-/// Measures in a thread with a network of its own. There the ports 80 and 443 are free, and no firewall has rules.
+/// Runs the benchmark on a thread with its own network namespace, where ports 80 and 443 are free and there are no
+/// firewall rules.
 pub fn run(flags: Flags) -> std::result::Result<(), String> {
     let in_own_network = move || -> Result<()> {
         unshare(CloneFlags::CLONE_NEWNET).map_err(|error| format!("make a network namespace, as root: {error}"))?;
@@ -54,7 +55,7 @@ pub fn run(flags: Flags) -> std::result::Result<(), String> {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Moves this thread, and the processes that it starts from now on, to one processor.
+/// Pins this thread, and any processes it starts later, to one CPU.
 fn move_to(processor: usize) -> Result<()> {
     let mut set = CpuSet::new();
     set.set(processor)?;
@@ -89,7 +90,7 @@ async fn measure(kinds: &[Kind]) -> Result<()> {
         println!("{}rss_mb {:.1}", proxy.kind.prefix(), proxy.resident_bytes() as f64 / 1e6);
         let mut times = Vec::new();
         for route in ROUTES..ROUTES + ROUNDS {
-            // The proxy must have finished the last change.
+            // Let the proxy finish applying the previous change.
             tokio::time::sleep(Duration::from_secs(1)).await;
             let written: Instant = proxy.set_routes(route + 1)?;
             proxy.wait_for_route(route).await?;
@@ -100,7 +101,7 @@ async fn measure(kinds: &[Kind]) -> Result<()> {
     Ok(())
 }
 
-/// Prints the requests in a second as `rate_key`. The keys of the latency and of the CPU time begin with `start`.
+/// Prints the requests per second as `rate_key`. `start` is the prefix of the latency and CPU time keys.
 async fn compare(proxies: &[Proxy], load: Load, rate_key: &str, start: &str) -> Result<()> {
     let mut rounds = vec![Vec::new(); proxies.len()];
     for _ in 0..ROUNDS {

@@ -35,13 +35,13 @@ impl Kind {
         format!("{self:?}").to_lowercase()
     }
 
-    /// The start of its keys.
+    /// The prefix of its result keys.
     pub fn prefix(self) -> String {
         if self == Kind::Minipod { String::new() } else { self.name() + "_" }
     }
 }
 
-/// A running proxy. It ends when it is dropped.
+/// A running proxy, which is stopped on drop.
 pub struct Proxy {
     pub kind: Kind,
     pub setting: Setting,
@@ -64,13 +64,13 @@ impl Proxy {
 
         let mut command =
             Command::new(if kind == Kind::Minipod { bin_dir().join("minipod-nodeagent") } else { kind.name().into() });
-        // Debian has nginx and haproxy in a directory that only root's PATH names.
+        // Debian installs nginx and haproxy in a directory that is only on root's PATH.
         command.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH")?));
         match kind {
             Kind::Minipod => {
                 setting.http.set_port(80);
                 setting.https.set_port(443);
-                // The gateway gives up root, and runs while its lock file exists.
+                // minipod's proxy drops root privileges, and runs while its lock file exists.
                 fs::set_permissions(&path, Permissions::from_mode(0o755))?;
                 File::create(format!("{path}/lock.draft"))?;
                 command.env_clear().args(["--serve-gateway", &path, "80,443", "/proc/self/ns/net"])
@@ -91,7 +91,7 @@ impl Proxy {
         Ok(proxy)
     }
 
-    /// Gives the proxy this many routes. Returns the time at which their file was complete.
+    /// Configures this many routes. Returns when the configuration file was completely written, as an `Instant`.
     pub fn set_routes(&mut self, routes: usize) -> Result<Instant> {
         let (contents, file, signal) = match self.kind {
             Kind::Minipod => (configs::minipod(&self.setting, routes), "table", None),
@@ -114,7 +114,7 @@ impl Proxy {
         Ok(kill(Pid::from_raw(child.id().try_into()?), signal)?)
     }
 
-    /// Waits until the route answers.
+    /// Waits until the route responds.
     pub async fn wait_for_route(&self, route: usize) -> Result<()> {
         let end = Instant::now() + Duration::from_secs(60);
         while let Err(error) = load::probe(self.setting.http, route).await {
@@ -127,12 +127,12 @@ impl Proxy {
         Ok(())
     }
 
-    /// The sum of a field of `/proc/PID/stat` for the process and its children. proc(5) has the fields' numbers.
+    /// The sum of a field of `/proc/PID/stat` for the process and its children. See proc(5) for the field numbers.
     fn sum_of_field(&self, number: usize) -> u64 {
         let own = self.child.as_ref().map(|child| child.id().to_string());
         let field = |entry: fs::DirEntry| {
             let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
-            // The second field is the program's name in brackets, and may have spaces.
+            // The second field is the command name in parentheses, and may contain spaces.
             let from_third: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
             let is_ours = own.as_deref().is_some_and(|own| entry.file_name() == own || from_third[1] == own);
             from_third.get(number - 3).filter(|_| is_ours)?.parse::<u64>().ok()
@@ -140,7 +140,7 @@ impl Proxy {
         fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(field).sum()
     }
 
-    /// The time in the program and in the kernel. Linux counts it in ticks of 10 ms.
+    /// User plus system CPU time. Linux counts it in 10 ms ticks.
     pub fn cpu_time(&self) -> Duration {
         Duration::from_millis(10 * (self.sum_of_field(14) + self.sum_of_field(15)))
     }
@@ -153,7 +153,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // With SIGTERM, nginx and haproxy end their workers too.
+        // On SIGTERM, nginx and haproxy also stop their workers.
         let _ = self.signal(Some(Signal::SIGTERM));
         if let Some(child) = &mut self.child {
             let _ = child.wait();

@@ -13,7 +13,7 @@ use crate::{percentile, print_measurement};
 
 const TURNS: usize = 3;
 
-/// A move counts from the start of `minictl volume move` until the pod runs again.
+/// A move is timed from the start of `minictl volume move` until the pod runs again.
 pub async fn moves(divisor: u64) -> Result<(), Failure> {
     let files = Files { count: 200 / divisor, file_bytes: 10 * MB };
     let site = VolumeCluster::with_claim(claims::CLASS).await?;
@@ -48,8 +48,8 @@ pub async fn small_files(divisor: u64) -> Result<(), Failure> {
     beside_restic(files, "small_files_per_s", files.count as f64).await
 }
 
-/// Each turn has new repositories, whose creation does not count. minipod's data goes through the API server to the
-/// other node, and restic writes to the same disk directly.
+/// Each run uses new backup repositories, whose creation is not timed. minipod sends its data through the API server to
+/// the other node, while restic writes directly to the same disk.
 async fn beside_restic(files: Files, unit: &str, amount: f64) -> Result<(), Failure> {
     let site = VolumeCluster::with_claim(claims::CLASS).await?;
     let place = site.place().await;

@@ -1,5 +1,5 @@
-//! The highest anonymous memory of the daemons during a move and a backup. The pages of files do not count, because the
-//! kernel can drop them. The kernel keeps no such maximum, so a thread samples the memory.
+//! Measures the daemons' peak anonymous memory during a volume move and a backup. File-backed pages are excluded
+//! because the kernel can reclaim them. The kernel does not track this peak, so a thread samples it.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +36,7 @@ pub async fn million_files(divisor: u64) -> Result<(), Failure> {
     measure(site, &format!("{}_files", dirs * 1_000)).await
 }
 
-/// The move comes first, because a daemon may keep some memory of the backup, which needs more.
+/// The move runs first, because a backup needs more memory and a daemon may retain some of it.
 async fn measure(mut site: VolumeCluster, case: &str) -> Result<(), Failure> {
     let place = site.place().await;
     sync(&place.dir)?;
@@ -49,7 +49,7 @@ async fn measure(mut site: VolumeCluster, case: &str) -> Result<(), Failure> {
     site.stop()
 }
 
-/// Prints the peak of each daemon during `work`, and the time of the work.
+/// Prints each daemon's peak memory during `work`, and how long `work` took.
 fn peaks(
     site: &mut VolumeCluster,
     place: &DataLocation,

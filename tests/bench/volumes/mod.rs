@@ -52,7 +52,7 @@ enum Part {
     ManyFiles,
 }
 
-/// Runs each part in a process of its own, so that a part that panics does not end the others.
+/// Runs each part in its own process, so that a panic does not abort the others.
 pub async fn run(flags: &Flags) -> Result<(), String> {
     let parts = flags.parts.as_slice();
     if let [part] = parts {

@@ -9,7 +9,7 @@ use crate::{percentile, print_measurement};
 
 const MOVES: usize = 3;
 const BACKUPS: usize = 3;
-/// The largest size has its copy on the same disk, and both must fit into 10 GB.
+/// The largest file and its copy share one disk, and must fit in 10 GB together.
 const LARGE_FILE_MB: [u64; 3] = [100, 1_000, 4_000];
 
 pub async fn many_files(divisor: u64) -> Result<(), Failure> {

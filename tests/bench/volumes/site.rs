@@ -17,15 +17,16 @@ use minipod_tests::wait;
 use super::Failure;
 
 pub const NODES: [&str; 2] = ["a", "b"];
-/// The name of the claim, and of its pod.
+/// The name of both the PVC and its pod.
 pub const CLAIM: &str = "data";
-/// The classes with a standby copy, without and with automatic failover.
+/// The StorageClasses with a standby copy (an asynchronous replica on the other node), without and with automatic
+/// failover.
 pub const STANDBY: &str = "standby";
 pub const AUTOMATIC: &str = "automatic";
 pub const MB: u64 = 1_000_000;
 
-/// The pod writes the machine's uptime and its node into `beats` 20 times a second, and once more after TERM. Between
-/// two beats it overwrites 8 kB of each file that `changing` names, at one of 1,000 places.
+/// The pod writes the machine's uptime and its node into `beats` 20 times a second, and once more after SIGTERM.
+/// Between two beats it overwrites 8 kB of each file listed in `changing`, at one of 1,000 offsets.
 const SCRIPT: &str = r#"trap 'is_ending=yes' TERM
 while :; do
   read -r uptime _ < /proc/uptime
@@ -39,7 +40,7 @@ while :; do
 done
 "#;
 
-/// A moment at which the pod has run.
+/// A heartbeat: a moment at which the pod was running.
 pub struct Beat {
     pub uptime_ms: f64,
     pub node: String,
@@ -64,7 +65,7 @@ impl VolumeCluster {
         VolumeCluster { cluster }
     }
 
-    /// As [`VolumeCluster::start`], with an empty claim of this class and its pod.
+    /// Like [`VolumeCluster::start`], but also creates an empty PVC of this class and its pod.
     pub async fn with_claim(class: &str) -> Result<VolumeCluster, Failure> {
         let site = VolumeCluster::start().await;
         let outside = site.new_dir("outside")?;
@@ -92,13 +93,13 @@ impl VolumeCluster {
         self.cluster.local.names()
     }
 
-    /// A directory on the disk of the nodes, which ends with the cluster.
+    /// Creates a directory on the nodes' disk, which is removed with the cluster.
     pub fn new_dir(&self, name: &str) -> io::Result<PathBuf> {
         let dir = self.slot().data().join(name);
         fs::create_dir(&dir).map(|()| dir)
     }
 
-    /// Names the files of the claim that the pod changes from now on.
+    /// Sets which files in the volume the pod keeps modifying.
     pub fn keep_changing(&self, files: &[&str]) -> io::Result<()> {
         fs::write(self.slot().data().join("outside/changing"), files.join(" ") + "\n")
     }
@@ -143,12 +144,12 @@ impl VolumeCluster {
         Ok(began.elapsed())
     }
 
-    /// Moves the claim to the other node, and returns the time until its pod runs there.
+    /// Moves the volume to the other node, and returns the time until its pod runs there.
     pub fn move_claim(&self, place: &DataLocation) -> Result<Duration, Failure> {
         self.minictl(&["volume", "move", CLAIM, "--to", NODES[place.other], "--timeout", "20m"])
     }
 
-    /// Deletes the copy that a move has left at `former`, so that the next move begins with nothing.
+    /// Deletes the copy that a move has left at `former`, so that the next move starts from scratch.
     pub async fn discard(&self, former: &DataLocation) -> Result<(), Failure> {
         self.minictl(&["volume", "discard", CLAIM])?;
         let uid = self.claim(CLAIM).await.uid().to_owned();
@@ -159,7 +160,7 @@ impl VolumeCluster {
         Ok(())
     }
 
-    /// Creates a destination in a new directory of the node that does not have the claim.
+    /// Creates a backup destination in a new directory on the node that does not hold the volume.
     pub fn add_destination(&self, name: &str, place: &DataLocation) -> Result<(), Failure> {
         let dir = format!("--directory={}:{}", NODES[place.other], self.new_dir(name)?.display());
         self.minictl(&["backup", "destination", name, &dir]).map(drop)
@@ -174,7 +175,7 @@ impl VolumeCluster {
     }
 }
 
-/// The location of a claim's data. The nodes are indexes of [`NODES`].
+/// The location of a volume's data. The nodes are indexes into [`NODES`].
 pub struct DataLocation {
     pub node: usize,
     pub other: usize,
@@ -201,7 +202,7 @@ impl Files {
         })
     }
 
-    /// Gives each measurement the same start: the files are in the page cache, and the disk has nothing to write.
+    /// Gives each measurement the same initial state: the files are in the page cache, and there are no dirty pages.
     pub fn prepare(self, dir: &Path) -> io::Result<()> {
         for index in 0..self.count {
             io::copy(&mut File::open(dir.join(index.to_string()))?, &mut io::sink())?;
@@ -214,7 +215,7 @@ pub fn sync(dir: &Path) -> io::Result<()> {
     Ok(nix::unistd::syncfs(File::open(dir)?)?)
 }
 
-/// Runs a program that must succeed, and returns the time that it took.
+/// Runs a command that must succeed, and returns how long it took.
 pub fn timed(command: &mut Command) -> Result<Duration, Failure> {
     let began = Instant::now();
     let done = command.output().map_err(|error| format!("start {command:?}: {error}"))?;

@@ -1,5 +1,6 @@
-//! An sshd in the network namespace of one node, and rsync from the other node to it. The keys and the configuration
-//! are in the cluster's directory, and the daemon listens only on its node's address.
+//! The baseline for the volume move benchmark: runs sshd in one node's network namespace, and rsync from the other
+//! node. The keys and the configuration are in the cluster's directory, and the daemon listens only on its node's
+//! address.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use minipod_tests::wait;
 use super::Failure;
 use super::site::{DataLocation, VolumeCluster, timed};
 
-/// The daemon ends when this value is dropped, and with this process.
+/// A running sshd, which stops on drop or when this process exits.
 pub struct Ssh {
     daemon: Child,
     dir: PathBuf,
@@ -18,7 +19,7 @@ pub struct Ssh {
 }
 
 impl Ssh {
-    /// Starts the daemon on the node that does not have the claim.
+    /// Starts the daemon on the node that does not hold the volume.
     pub fn start(site: &VolumeCluster, place: &DataLocation) -> Result<Ssh, Failure> {
         let dir = site.new_dir("ssh")?;
         for key in ["host", "user"] {
@@ -41,7 +42,7 @@ impl Ssh {
         fs::write(dir.join("sshd_config"), server)?;
         fs::write(dir.join("ssh_config"), client)?;
 
-        // sshd does not start without this empty directory, which Debian's unit creates.
+        // sshd does not start without this empty directory, which Debian's systemd unit creates.
         fs::create_dir_all("/run/sshd")?;
         let mut sshd = inside(&site.slot().netns_path(place.other));
         sshd.args(["setpriv", "--pdeathsig=KILL", "/usr/sbin/sshd", "-D", "-f"]).arg(dir.join("sshd_config"));
@@ -66,10 +67,10 @@ impl Ssh {
 
 impl Drop for Ssh {
     fn drop(&mut self) {
-        // An error means that the daemon has ended already.
+        // An error means that the daemon has already exited.
         let _ = self.daemon.kill();
         let _ = self.daemon.wait();
-        // The directory is gone if the cluster has ended first.
+        // The directory is gone if the cluster was torn down first.
         let _ = fs::remove_dir_all(&self.dir);
     }
 }

@@ -1,4 +1,5 @@
-//! The costs of a standby copy for a database and for an idle volume, the age of the copy, and the time of a failover.
+//! Benchmarks standby copies (asynchronous volume replicas on a second node): the overhead for a database and for an
+//! idle volume, the replication lag (the copy's age), and the failover time.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +13,15 @@ use super::site::{AUTOMATIC, CLAIM, MB, NODES, STANDBY, VolumeCluster};
 use crate::{millis, percentile, print_measurement};
 
 const TURNS: u32 = 2;
-/// A turn spans three renewals of the copy.
+/// Each run spans three syncs of the copy.
 const TURN_SECONDS: u32 = 15;
 const CLIENTS: u32 = 4;
 /// How often the standby copy's age is sampled.
 const AGE_PERIOD: Duration = Duration::from_millis(100);
-/// The time between two heartbeats of an agent.
+/// The node agent's heartbeat interval.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const LOSSES: u32 = 2;
-/// Two commit intervals of btrfs.
+/// Two btrfs commit intervals.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -44,8 +45,8 @@ async fn written_bytes(site: &VolumeCluster) -> u64 {
     (0..NODES.len()).map(|node| device_writes(&disk_file(&site.slot().node_data_dir(node), &claim)).bytes).sum()
 }
 
-/// pgbench runs at full speed, in turns on a plain directory and on a claim with a standby copy. The age counts only
-/// during the turns of that claim.
+/// Runs pgbench at full speed, alternating between an ordinary directory and a PVC with a standby copy. The copy's age
+/// is sampled only during the PVC's runs.
 pub async fn pgbench() -> Result<(), Failure> {
     let site = VolumeCluster::start().await;
     let start = async |name, class| {
@@ -70,7 +71,7 @@ pub async fn pgbench() -> Result<(), Failure> {
             tps = standby.pgbench(&site.cluster, CLIENTS, TURN_SECONDS) => standby_tps += tps? / f64::from(TURNS),
             failure = record_ages(&site, &claim, &mut ages_s) => return Err(failure),
         }
-        // The copy of the last changes must not slow down the plain directory's turn.
+        // Replicating the last changes must not slow down the run on the ordinary directory.
         until_new_copy(&site, &claim).await;
         plain_tps += plain.pgbench(&site.cluster, CLIENTS, TURN_SECONDS).await? / f64::from(TURNS);
     }
@@ -82,7 +83,7 @@ pub async fn pgbench() -> Result<(), Failure> {
     site.stop()
 }
 
-/// Returns only if the claim has lost its copy.
+/// Samples the copy's age. Returns only if the PVC loses its copy.
 async fn record_ages(site: &VolumeCluster, claim: &str, ages_s: &mut Vec<f64>) -> Failure {
     loop {
         let data = site.claim(claim).await.data();
@@ -107,8 +108,8 @@ async fn until_new_copy(site: &VolumeCluster, claim: &str) {
     .await;
 }
 
-/// The time from a cut link until the pod runs on the other node. It depends on the time since the last heartbeat, so
-/// each loss comes at another point between two heartbeats, and the result is the longest.
+/// The time from cutting the link until the pod runs on the other node. It depends on the time since the last
+/// heartbeat, so each loss happens at a different point in the heartbeat interval, and the result is the longest.
 pub async fn failover() -> Result<(), Failure> {
     let site = VolumeCluster::with_claim(AUTOMATIC).await?;
     let mut longest_ms: f64 = 0.0;

@@ -1,6 +1,6 @@
-//! Starts the Kubernetes side of the `whole-cluster` benchmark in its isolated machine: Kubernetes' control plane with
-//! etcd, and one node with kubelet, kube-proxy and containerd. The programs keep their default paths, because `/run`
-//! and `/var/lib` are private there.
+//! Starts the Kubernetes side of the `whole-cluster` benchmark in its isolated set of Linux namespaces: Kubernetes'
+//! control plane with etcd, and one node with kubelet, kube-proxy and containerd. The daemons keep their default paths,
+//! because `/run` and `/var/lib` are private there.
 
 use std::fs;
 use std::io;
@@ -12,13 +12,13 @@ use minipod_tests::plane::ControlPlane;
 use minipod_tests::wait;
 use serde_json::json;
 
-/// The programs that must still run at the end of a measurement.
+/// The daemons that must still be running after a measurement.
 pub const DAEMONS: &[&str] =
     &["etcd", "kube-apiserver", "kube-scheduler", "kube-controller-manager", "kubelet", "kube-proxy", "containerd"];
 
-/// The directory of the configuration. `containerd.toml` names it too.
+/// The configuration directory. It also appears in `containerd.toml`.
 const CONFIG: &str = "/run/peer";
-/// The node's address, from a range for documentation (RFC 5737). The kubelet refuses a loopback address.
+/// The node's address, from a documentation range (RFC 5737). The kubelet refuses a loopback address.
 const NODE_IP: &str = "192.0.2.1";
 const POD_RANGE: &str = "10.244.0.0/24";
 
@@ -28,12 +28,12 @@ pub async fn start_control_plane() -> Result<ControlPlane, String> {
     let kubeconfig = plane.admin_kubeconfig();
     let root_ca = format!("--root-ca-file={}", kubeconfig.with_file_name("certs/cluster/ca.pem").display());
     plane.start_client("kube-scheduler", &[])?;
-    // The default of this directory is on the real machine, and the controller manager would create it.
+    // By default, the controller manager would create this directory on the host.
     plane.start_client("kube-controller-manager", &[&root_ca, "--flex-volume-plugin-dir=/var/lib/flex-volumes"])?;
     Ok(plane)
 }
 
-/// Starts the programs of the node, loads the images, and waits until kube-proxy has written its rules.
+/// Starts the node's daemons, loads the images, and waits until kube-proxy has written its rules.
 pub async fn start_node(plane: &mut ControlPlane) -> Result<(), String> {
     let runtime = std::env::var_os("MINIPOD_PEER_RUNTIME");
     let runtime = runtime.ok_or("MINIPOD_PEER_RUNTIME is not set: use `cargo xtask bench whole-cluster`")?;
@@ -51,7 +51,7 @@ pub async fn start_node(plane: &mut ControlPlane) -> Result<(), String> {
     let kubeconfig = format!("--kubeconfig={}", plane.admin_kubeconfig().display());
     let kubelet = [kubeconfig.clone(), format!("--config={CONFIG}/kubelet.yaml"), format!("--node-ip={NODE_IP}")];
     plane.spawn("kubelet", &ControlPlane::kubernetes_binary("kubelet")?, &kubelet)?;
-    // By default, kube-proxy would change the real machine's limit of tracked connections.
+    // By default, kube-proxy would change the host's conntrack limit.
     let proxy = [kubeconfig, "--conntrack-max-per-core=0".to_owned(), "--oom-score-adj=0".to_owned()];
     plane.spawn("kube-proxy", &ControlPlane::kubernetes_binary("kube-proxy")?, &proxy)?;
     let has_rules =
@@ -60,7 +60,7 @@ pub async fn start_node(plane: &mut ControlPlane) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes the files of [`CONFIG`]. `runtime` has the unpacked packages of containerd and the CNI plugins.
+/// Writes the files in [`CONFIG`]. `runtime` contains the unpacked packages of containerd and the CNI plugins.
 fn configure(runtime: &Path) -> io::Result<()> {
     let dir = Path::new(CONFIG);
     let addresses = json!({"type": "host-local", "subnet": POD_RANGE, "routes": [{"dst": "0.0.0.0/0"}]});

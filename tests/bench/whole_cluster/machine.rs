@@ -1,6 +1,6 @@
 //! The isolated ("private") machine in which the `whole-cluster` benchmark runs minipod or Kubernetes: new namespaces
 //! for network, mounts, processes, host name, IPC and cgroups. `machine.sh` prepares it. Its processes, mounts, links
-//! and files end with its first process, so only its cgroups have to be removed.
+//! and files disappear with its first process, so only its cgroups have to be removed.
 
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The command that makes the namespaces. The machine ends with `unshare`, and `unshare` ends with this process.
+/// The command that creates the namespaces. The machine dies with `unshare`, which in turn dies with this process.
 const UNSHARE: &str =
     "--pdeathsig KILL unshare --net --mount --pid --uts --ipc --propagation private --mount-proc --fork --kill-child";
 /// Joins the cgroups, makes them the roots of a cgroup namespace, and runs the script in `$0`.
@@ -23,10 +23,10 @@ const JOIN_CGROUPS: &str =
     r#"for dir in $CGROUPS; do echo $$ >"$dir/cgroup.procs"; done; exec unshare --cgroup sh -euc "$0" machine "$@""#;
 /// The file that `machine.sh` creates last.
 const READY_FILE: &str = "/run/whole-cluster/ready";
-/// How long the kernel may need to end the processes of a machine.
+/// How long the kernel may need to kill a machine's processes.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs this program with `arguments` in a new machine, and returns its output. Removes the machine in any case.
+/// Runs this binary with `arguments` in a new machine, and returns its output. Always removes the machine afterwards.
 pub async fn run(arguments: &[String]) -> Result<String, String> {
     let listen = |kind| signal(kind).map_err(|error| format!("listen for signals: {error}"));
     let mut interrupt = listen(SignalKind::interrupt())?;
@@ -72,8 +72,7 @@ pub fn pss_kb() -> f64 {
     processes().iter().filter_map(|process| kernel::pss_kb(process.pid)).sum::<u64>() as f64
 }
 
-/// The CPU time of this private machine until now, without that of the benchmark. It includes processes that have
-/// ended.
+/// The CPU time that this private machine has used so far, including exited processes but excluding the benchmark.
 pub fn cpu_time() -> Result<Duration, String> {
     let root = Cgroups::detect().map_err(|error| error.to_string())?.root("");
     let all = Duration::from_micros(root.cpu_used_us().ok_or("no cgroup counts the CPU time")?);
@@ -86,7 +85,7 @@ async fn output_of(arguments: &[String], cgroups: &[PathBuf]) -> io::Result<Stri
     command.args(UNSHARE.split(' ')).args(["sh", "-euc", JOIN_CGROUPS, include_str!("machine.sh")]);
     command.arg(std::env::current_exe()?).args(arguments);
 
-    // Other variables could name a proxy, a collector of traces, or a socket of the real machine.
+    // Other environment variables could point to a proxy, a trace collector or a socket on the host.
     let is_needed = |name: &str| name == "PATH" || name.starts_with("MINIPOD_");
     command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_needed)));
     command.env("CGROUPS", cgroups.iter().map(|dir| dir.to_string_lossy()).collect::<Vec<_>>().join(" "));
@@ -105,9 +104,9 @@ fn create_cgroups(created: &mut Vec<PathBuf>) -> io::Result<()> {
     let memberships = fs::read_to_string("/proc/self/cgroup")?;
     for mount in fs::read_to_string("/proc/self/mounts")?.lines() {
         let parent = match mount.split(' ').collect::<Vec<_>>()[..] {
-            // Below the cgroup of this process, the limits of this process still hold.
+            // Nest under this process's cgroup, so that its limits still apply.
             [_, point, "cgroup", options, ..] => Path::new(point).join(own_cgroup(&memberships, options)),
-            // In version 2, a cgroup with processes passes no controllers on.
+            // In cgroup v2, a cgroup that contains processes cannot delegate controllers.
             [_, point, "cgroup2", ..] => PathBuf::from(point),
             _ => continue,
         };
@@ -115,7 +114,7 @@ fn create_cgroups(created: &mut Vec<PathBuf>) -> io::Result<()> {
         fs::create_dir(&dir)?;
         created.push(dir.clone());
 
-        // A new cpuset of version 1 takes no process until it has processors and memory.
+        // A new v1 cpuset accepts no processes until it has CPUs and memory nodes.
         if dir.join("cgroup.clone_children").exists() && dir.join("cpuset.cpus").exists() {
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 fs::write(dir.join(file), fs::read(parent.join(file))?)?;
@@ -127,7 +126,7 @@ fn create_cgroups(created: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// The cgroup of this process in the hierarchy of version 1 that has these mount options, as a relative path.
+/// This process's cgroup in the v1 hierarchy with these mount options, as a relative path.
 fn own_cgroup<'a>(memberships: &'a str, options: &str) -> &'a str {
     let mut rows = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
     let row = rows.find(|(controllers, _)| options.split(',').any(|name| controllers.split(',').next() == Some(name)));
@@ -140,7 +139,7 @@ fn remove_cgroup(dir: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    // runc freezes a container for a moment. With version 1, a frozen process ends only when it thaws.
+    // runc briefly freezes containers. In cgroup v1, a frozen process cannot exit until it is thawed.
     if dir.join("freezer.state").exists() {
         fs::write(dir.join("freezer.state"), "THAWED")?;
     }

@@ -1,5 +1,5 @@
-//! Measures one side of the `whole-cluster` benchmark, minipod or Kubernetes, from within its private machine. Both
-//! sides get the same requests through Kubernetes' HTTP API.
+//! Measures one side of the `whole-cluster` benchmark, minipod or Kubernetes, from within its "machine" (an isolated
+//! set of Linux namespaces). Both sides get the same requests through Kubernetes' HTTP API.
 
 use std::time::{Duration, Instant};
 
@@ -14,15 +14,15 @@ use crate::{millis, percentile, print_measurement};
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The command of each container. It differs from that of the image `minipod.local/pause`.
 const APP: &str = "sleep 86400";
-/// The shortest pause before a start.
+/// The minimum delay before each pod start.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The kubelet looks at its containers once in this time. The pauses before the starts are spread evenly over it.
-/// With equal pauses, every start would meet the same moment of that period.
+/// How often the kubelet polls its containers. The delays before pod starts are spread evenly over this period, because
+/// equal delays would always hit the same phase.
 const KUBELET_PERIOD: Duration = Duration::from_secs(1);
-/// The time after the last start whose CPU time still counts. A side writes events and statuses then.
+/// How long CPU time is still counted after the last pod start, while events and statuses are being written.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// Prints the results of the side that `rest` leads to. Fails unless all `daemons` have run until the end.
+/// Prints the results for the side that `rest` connects to. Fails unless all `daemons` are still running at the end.
 pub async fn run(rest: &RestClient, load: &Load, daemons: &[&str]) -> Result<(), String> {
     let rest_time = Duration::from_secs(load.rest_s);
     let pods = u32::from(load.pods);
@@ -54,7 +54,7 @@ pub async fn run(rest: &RestClient, load: &Load, daemons: &[&str]) -> Result<(),
     Ok(())
 }
 
-/// The machine's CPU time and the time of the clock since one moment.
+/// Measures the machine's CPU time and the wall-clock time from a common start.
 struct CpuMeter {
     began: Instant,
     cpu_before: Duration,
@@ -119,7 +119,7 @@ async fn start_pod(rest: &RestClient, name: &str) -> Result<Duration, String> {
     Err(format!("the pod {name} does not become ready; its last event: {}", String::from_utf8_lossy(&last)))
 }
 
-/// Whether an event of a watch shows a ready pod.
+/// Whether a watch event shows a ready pod.
 fn is_ready(event: &[u8]) -> bool {
     let event: Json = serde_json::from_slice(event).unwrap_or_default();
     let mut conditions = event["object"]["status"]["conditions"].as_array().into_iter().flatten();
@@ -130,12 +130,12 @@ fn pod(name: &str) -> Json {
     let command: Vec<&str> = APP.split(' ').collect();
     let container =
         json!({"name": "app", "image": "minipod.local/busybox", "imagePullPolicy": "Never", "command": command});
-    // With a grace period, a deleted pod stays in the API until its node has ended it.
+    // With a grace period, a deleted pod stays in the API until its node has terminated it.
     let spec = json!({"terminationGracePeriodSeconds": 1, "containers": [container]});
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
 }
 
-/// Fails if a daemon or a pod's container does not run, because the side would then look smaller than it is.
+/// Fails if a daemon or a pod's container is not running, because the side would then look smaller than it is.
 fn check_processes(daemons: &[&str], pods: usize) -> Result<(), String> {
     let processes = machine::processes();
     let programs: Vec<&str> =

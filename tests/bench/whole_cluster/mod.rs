@@ -1,8 +1,8 @@
-//! The benchmark `whole-cluster`: one machine of minipod compared with one machine of Kubernetes, in turns.
-//! `docs/reference/benchmarks.md` has the method.
+//! The `whole-cluster` benchmark: alternates between single-machine minipod and single-machine Kubernetes, the two
+//! "sides". `docs/reference/benchmarks.md` describes the method.
 //!
-//! For each turn of a side, this program starts itself in a private [`machine`]. There it starts minipod or
-//! [`kubernetes`], and [`measure`] prints the results.
+//! For each run, this binary re-executes itself in a private [`machine`], an isolated set of Linux namespaces. There it
+//! starts minipod or [`kubernetes`], and [`measure`] prints the results.
 
 mod kubernetes;
 mod machine;
@@ -19,7 +19,7 @@ use minipod_tests::target::Target;
 use crate::{one_node, percentile, print_measurement};
 
 const MINIPOD_DAEMONS: &[&str] = &["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent"];
-/// Number of lines that a failed side shows from the end of each log.
+/// How many trailing lines of each log to print on failure.
 const LOG_LINES: usize = 10;
 
 #[derive(Debug, Args)]
@@ -48,7 +48,7 @@ pub enum Side {
     Kubernetes,
 }
 
-/// Measures both sides in turns, and prints the median of each measurement.
+/// Measures both sides alternately, and prints the median of each measurement.
 pub async fn run(flags: &Flags) -> Result<(), String> {
     let mut samples: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for turn in 1..=flags.turns {
@@ -95,7 +95,7 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
     }
 }
 
-/// Does `work`. If it fails or panics, prints the logs in the directory of `kubeconfig`, because they vanish with the
+/// Runs `work`. If it fails or panics, prints the logs in the directory of `kubeconfig`, because they vanish with the
 /// private machine.
 async fn with_logs_on_failure(kubeconfig: &Path, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let dir = kubeconfig.with_file_name("");

@@ -66,7 +66,7 @@ fn unbind(target: &str) -> io::Result<()> {
     if is_mounted(target)? { Ok(umount(target)?) } else { Ok(()) }
 }
 
-/// Acts on the fault that the test has set for this point.
+/// Injects the fault that the test has configured for this point, if any.
 async fn pass(point: &str, handle: &str) -> tonic::Result<()> {
     let file = state(&format!("fault-{point}-{handle}"));
     while let Ok(fault) = fs::read_to_string(&file) {

@@ -104,7 +104,7 @@ async fn watch_all(client: &Client, revision: i64, pods: usize) -> Result<usize,
     Ok(events)
 }
 
-/// Makes a binding for every pod and distributes the pods evenly over the nodes.
+/// Builds a binding for every pod and distributes the pods evenly over the nodes.
 async fn items(client: &Client, nodes: usize) -> Result<Vec<Item>, String> {
     let pods = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     let item = |(index, pod): (usize, &Pod)| Item {

@@ -1,8 +1,8 @@
-//! Generates the load of the benchmark `schedule-e2e`: simulated nodes and pods, over several connections, as if they
+//! Generates the load for the `schedule-e2e` benchmark: simulated nodes and pods, over several connections, as if they
 //! came from several users.
 //!
-//! Each node receives its pods through a *session*, a stream from the API server. A [`PodTracker`] names a set of pods, and
-//! records when each of them was created and when it reached its node.
+//! Each node receives its pods through a *session*, a stream from the API server. A [`PodTracker`] names a set of pods,
+//! and records when each of them was created and when it reached its node.
 
 use std::convert::identity;
 use std::ops::Range;
@@ -173,7 +173,7 @@ async fn create_many(
     }
 }
 
-/// Applies the connection settings that the library `minipod-client` uses.
+/// Applies the connection settings that `minipod-client` uses.
 fn like_client(endpoint: Endpoint) -> Endpoint {
     endpoint.tcp_nodelay(true).initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20)
 }

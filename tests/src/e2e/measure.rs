@@ -12,7 +12,7 @@ use super::workload::Workload;
 use super::{load, verify};
 use crate::plane::{ControlPlane, Port, USER};
 
-/// The benchmark fails if no pod reaches a node for this time.
+/// The benchmark fails if no pod reaches a node for this long.
 pub const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The name of the scheduler that binds the benchmark's pods.
 pub const SCHEDULER: &str = "default-scheduler";
@@ -65,7 +65,7 @@ pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> R
     Ok(measurements(workload.name, &measured, &before, &after))
 }
 
-/// A manifest that gives a user the role `edit`.
+/// A manifest that grants a user the `edit` role.
 fn editor(user: &str) -> String {
     format!(
         "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {{name: {user}}}\n\

@@ -1,12 +1,12 @@
 //! The benchmark `schedule-e2e`. It measures the time from a pod's create request until the pod appears in its node's
-//! session, with the real API server, scheduler and store.
+//! session (the node's stream from the API server), using the real API server, scheduler and datastore.
 //!
 //! - [`workload`] describes what to run: the workloads of scheduler_perf, kube-scheduler's own benchmark.
 //! - [`pod_tracker`] records when and where each pod appeared.
-//! - [`load`] makes nodes and pods.
+//! - [`load`] creates nodes and pods.
 //! - [`measure`] runs one workload on a new cluster and returns the results.
 //! - [`limits`] measures each step separately, to show which one is the slowest.
-//! - [`queries`] measures how long `Explain` requests and evictions take under load.
+//! - [`queries`] measures how long `Explain` requests (why is a pod unbound?) and evictions take under load.
 //! - [`verify`] checks the final state of the cluster.
 
 pub mod limits;

@@ -1,8 +1,8 @@
-//! Measures requests under load. While the scheduler binds pods, several clients call `Explain` without a pause. They
-//! ask about a pod that fits on none of thousands of nodes. Then pods are evicted under a disruption budget that covers
-//! thousands of pods.
+//! Measures requests under load. While the scheduler binds pods, several clients call `Explain` in a tight loop for a
+//! pod that fits on none of thousands of nodes. Then pods are evicted under a disruption budget that covers thousands
+//! of pods.
 //!
-//! `Explain` asks the scheduler why a pod is not bound. The answer has an entry for every node.
+//! `Explain` asks the scheduler why a pod is not bound. The response has an entry for every node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::plane::{ControlPlane, Port};
 
 /// The name for `--workload`.
 pub const NAME: &str = "questions";
-/// Number of clients that call `Explain`. Each client calls again as soon as it has an answer.
+/// Number of clients that call `Explain`. Each client calls again as soon as it has a response.
 const ASKERS: usize = 4;
 /// Number of pods that are evicted, one after the other.
 const EVICTED: usize = 200;
@@ -38,7 +38,7 @@ const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata
 /// budget. All numbers are divided by `divisor`.
 ///
 /// # Errors
-/// When a process does not start, the API server refuses a request, or an answer is wrong.
+/// When a process does not start, the API server refuses a request, or a response is wrong.
 pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Measurements, String> {
     let init = (PodShape::TooLarge, 1);
     let measured = (PodShape::Default, 10_000 / divisor);

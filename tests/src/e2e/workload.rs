@@ -17,14 +17,14 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 pub enum PodShape {
     /// Requests 100m CPU and 500Mi memory.
     Default,
-    /// As `Default`, with an affinity to the zone of the other pods of this kind.
+    /// Like `Default`, with an affinity to the zone of the other pods of this kind.
     Affinity,
-    /// As `Default`, with an anti-affinity to other pods of its colour on the same node. There are four colours, so
+    /// Like `Default`, with an anti-affinity to other pods of its colour on the same node. There are four colours, so
     /// that 10,000 pods fit on 5,000 nodes.
     AntiAffinity,
-    /// As `Default`, with a node affinity that names two zones.
+    /// Like `Default`, with a node affinity for two zones.
     NodeAffinity,
-    /// As `Default`, spread over the zones with a maximum skew of 5.
+    /// Like `Default`, spread over the zones with a maximum skew of 5.
     Spread,
     /// Requests 900m CPU, with low priority.
     Low,
@@ -37,7 +37,7 @@ pub enum PodShape {
 /// A workload to measure.
 #[derive(Debug, Clone, Copy)]
 pub struct Workload {
-    /// Its name. The keys of its results begin with it.
+    /// Its name, which prefixes its result keys.
     pub name: &'static str,
     /// Number of nodes. Each has 4 CPUs, 32Gi memory and a limit of 110 pods.
     pub nodes: usize,

@@ -1,5 +1,5 @@
-//! Starts a real control plane of Kubernetes, with which the tests of `cargo xtask judge` and the benchmarks compare
-//! minipod.
+//! Starts a real Kubernetes control plane as the reference for the differential tests (`cargo xtask judge`) and the
+//! benchmarks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,10 +21,10 @@ impl ControlPlane {
     /// A bearer token that kube-apiserver accepts as the administrator's.
     pub const TOKEN: &str = "token-for-tests";
 
-    /// The path of one of the programs that `cargo xtask judge` installs.
+    /// The path of one of the Kubernetes binaries that `cargo xtask judge` installs.
     ///
     /// # Errors
-    /// When `MINIPOD_JUDGES` does not name their directory.
+    /// When `MINIPOD_JUDGES` does not point to their directory.
     pub fn kubernetes_binary(program: &str) -> Result<PathBuf, String> {
         let dir = std::env::var_os("MINIPOD_JUDGES").ok_or("MINIPOD_JUDGES is not set: use `cargo xtask judge`")?;
         Ok(Path::new(&dir).join(program))
@@ -73,8 +73,8 @@ impl ControlPlane {
         Ok((plane, etcd))
     }
 
-    /// Writes a kubeconfig that trusts any server, because kube-apiserver makes its own certificate. Also writes the
-    /// file with the administrator's token.
+    /// Writes a kubeconfig that trusts any server, because kube-apiserver generates its own certificate. Also writes
+    /// the file with the administrator's token.
     fn write_kubeconfig(&self, port: u16) -> Result<(), Box<dyn std::error::Error>> {
         let file = self.admin_kubeconfig();
         LocalPki::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
@@ -101,10 +101,10 @@ impl ControlPlane {
         self.spawn(program, &ControlPlane::kubernetes_binary(program)?, &arguments)
     }
 
-    /// Kills the process with this name, if it runs.
+    /// Kills the process with this name, if it is running.
     pub fn end(&mut self, name: &str) {
         for (_, mut child) in self.processes.extract_if(.., |(own, _)| *own == name) {
-            // This fails if the process has ended already.
+            // This fails if the process has already exited.
             let _ = child.kill().and_then(|()| child.wait());
         }
     }

@@ -1,4 +1,5 @@
-//! Starts a control plane without nodes: store, API server and scheduler, each as a process that listens on loopback.
+//! Starts a control plane without nodes: datastore, API server and scheduler, each as a process that listens on
+//! loopback.
 
 mod kubernetes;
 
@@ -17,18 +18,18 @@ use crate::kernel;
 use crate::port::free_port;
 use crate::target::Target;
 
-/// Maximum time from the start of a process until it serves.
+/// How long a process may take to start serving.
 const START: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The cluster's range of pod addresses. It is large enough to give a /24 to each of 65,536 nodes.
+/// The cluster's pod CIDR. It is large enough to give a /24 to each of 65,536 nodes.
 const CIDR: &str = "--cluster-cidr=10.0.0.0/8";
-/// The API server marks a node as not ready when it has heard nothing from it for this time. The time is long because
-/// the heartbeats of simulated nodes, due every five seconds, can be late on a busy machine.
+/// The API server marks a node as not ready when it has heard nothing from it for this duration. The time is long
+/// because the heartbeats of simulated nodes, due every five seconds, can be late on a busy machine.
 const GRACE: &str = "--node-grace=60s";
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
 
-/// The user name with which [`ControlPlane::user`] logs in when the clients use TLS.
+/// The user name with which [`ControlPlane::user`] authenticates when the clients use TLS.
 pub const USER: &str = "developer";
 
 /// The port of the API server that all clients use.
@@ -40,23 +41,23 @@ pub enum Port {
     Secure,
 }
 
-/// The running processes. Dropping this value ends them and removes their data.
+/// The running processes. Dropping this value stops them and removes their data.
 pub struct ControlPlane {
     processes: Vec<(&'static str, Child)>,
     dir: PathBuf,
     admin: Target,
     user: Target,
-    /// The address of the scheduler's metrics.
+    /// The address of the scheduler's metrics endpoint.
     metrics: String,
-    /// The API server's command line, without the program.
+    /// The API server's command-line arguments.
     apiserver_arguments: Vec<String>,
-    /// Issues the clients' certificates; `None` if the clients use the plain port.
+    /// Issues the clients' certificates; `None` if the clients use the plaintext port.
     local_pki: Option<LocalPki>,
 }
 
 impl ControlPlane {
     /// Starts all processes, with a new data directory below `parent`. `parent` should be on a real disk, because the
-    /// store flushes its writes.
+    /// datastore flushes its writes.
     ///
     /// # Errors
     /// When a process cannot be started. The error contains the process's log.
@@ -167,7 +168,7 @@ impl ControlPlane {
     /// The value of a scheduler metric that has no labels.
     ///
     /// # Errors
-    /// When the scheduler does not answer or has no such metric.
+    /// When the scheduler does not respond or has no such metric.
     pub fn scheduler_count(&self, name: &str) -> Result<f64, String> {
         let text = http_get(&self.metrics, "/metrics");
         let text = text.map_err(|error| format!("the scheduler's metrics at {}: {error}", self.metrics))?;
@@ -232,7 +233,8 @@ impl ControlPlane {
         format!("--{name}={}", self.dir.join(file).display())
     }
 
-    /// Starts a further process, which ends with the others. Its output goes to `NAME.log` in the data directory.
+    /// Starts an additional process, which is stopped with the others. Its output goes to `NAME.log` in the data
+    /// directory.
     ///
     /// # Errors
     /// When the process cannot be started.
@@ -264,7 +266,7 @@ impl ControlPlane {
     }
 }
 
-/// Gets a page from a daemon's monitoring endpoint. Returns the whole response, headers and body.
+/// Fetches a path from a daemon's monitoring endpoint. Returns the whole response, headers and body.
 ///
 /// # Errors
 /// When the connection fails, or the response is not text.
@@ -277,7 +279,7 @@ pub fn http_get(address: impl ToSocketAddrs, path: &str) -> io::Result<String> {
 
 impl Drop for ControlPlane {
     fn drop(&mut self) {
-        // Ends the processes in reverse order, so that each one ends before those it depends on. Errors are ignored:
+        // Stops the processes in reverse order, so that each one exits before its dependencies. Errors are ignored:
         // they mean that the process or directory is already gone.
         for (_, child) in self.processes.iter_mut().rev() {
             let _ = child.kill();

@@ -1,7 +1,8 @@
-//! A simulated node that treats the API server as the real agent does.
+//! A simulated node that loads the API server as the real node agent does.
 //!
-//! It has a TLS connection and a certificate of its own, and sends heartbeats. It reports each new pod as pending and
-//! then as running. It repeats unacknowledged reports in its next session. It sends no events and fetches no tokens.
+//! It has its own TLS connection and certificate, and sends heartbeats over its session, the node's control stream to
+//! the API server. It reports each new pod as pending and then as running, and resends unacknowledged reports after
+//! reconnecting. It sends no events and fetches no tokens.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -101,12 +102,12 @@ struct EncodedReport {
     sequence: u64,
 }
 
-/// The counts of all nodes together.
+/// Counters summed over all nodes.
 #[derive(Debug, Default)]
 pub struct Totals {
-    /// Sessions in which the node has got its pods and its routes, ended ones included.
+    /// Sessions in which a node has received its pods and routes, including closed ones.
     pub sessions: AtomicUsize,
-    /// Pods whose status Running the API server has stored.
+    /// Pods that the API server has stored as Running.
     pub running: AtomicUsize,
     /// Reports that the API server has refused, and pods that were missing in a snapshot.
     pub faults: AtomicUsize,
@@ -119,7 +120,7 @@ struct OwnPod {
     uid: String,
     /// `None` until the container runs.
     restarts: Option<i32>,
-    /// The number of the pod's newest report, until the API server acknowledges it.
+    /// The sequence number of the pod's newest report, until the API server acknowledges it.
     unacknowledged: Option<u64>,
 }
 
@@ -130,7 +131,7 @@ pub struct Agent {
     tracker: Arc<PodTracker>,
     totals: Arc<Totals>,
     pods: Vec<OwnPod>,
-    /// The number of the newest report.
+    /// The sequence number of the newest report.
     sequence: u64,
     routes_version: String,
     /// The pod whose container restarts next.
@@ -156,8 +157,8 @@ impl Agent {
         Agent { index, target, tracker, totals, pods: Vec::new(), sequence: 0, routes_version, next_restart: 0 }
     }
 
-    /// Keeps a session until the future is dropped. For each number from `restarts`, the node reports that one of its
-    /// containers has restarted so often.
+    /// Keeps a session open until the future is dropped. For each value from `restarts`, the node reports that restart
+    /// count for one of its containers.
     pub async fn run(mut self, servers: Servers, mut restarts: mpsc::UnboundedReceiver<i32>) {
         let mut rotation = Rotation::new(&servers, &node_name(self.index));
         loop {

@@ -26,12 +26,12 @@ use crate::plane::{ControlPlane, Port};
 
 /// Number of pods for each node.
 const PODS_PER_NODE: usize = 20;
-/// The nodes start one after the other over at least this time, which is two intervals of heartbeats. So their
-/// heartbeats are spread evenly, which costs the API server most.
+/// Node starts are spread over at least this long, which is two heartbeat intervals. That spaces the heartbeats evenly,
+/// the most expensive case for the API server.
 const JOINING: Duration = Duration::from_secs(10);
 /// Maximum number of new nodes that register at the same time. After the kill, all nodes come back at once.
 const MAX_JOINING: usize = 32;
-/// The time for the store to finish a snapshot, before the idle cost is measured.
+/// The time for the datastore to finish a snapshot, before the idle cost is measured.
 const SETTLE: Duration = Duration::from_secs(10);
 /// The length of the idle period. It contains one run of each task that the API server runs once a minute.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ struct Cluster {
     _agents: JoinSet<()>,
 }
 
-/// Runs the benchmark, and calls `show` with the results of each step. The store keeps its data below `dir`.
+/// Runs the benchmark, and calls `show` with the results of each step. The datastore keeps its data below `dir`.
 ///
 /// # Errors
 /// When a process does not start, the API server refuses something, or a step makes no progress.
@@ -68,7 +68,8 @@ pub async fn run(nodes: usize, dir: &Path, show: impl Fn(Measurements)) -> Resul
 }
 
 impl Cluster {
-    /// Starts the control plane and the nodes, and waits for their sessions.
+    /// Starts the control plane and the nodes, and waits until each node has opened its session (its control stream to
+    /// the API server).
     async fn start(nodes: usize, dir: &Path) -> Result<Cluster, String> {
         let plane = ControlPlane::start(Store::Embedded, Port::Secure, dir)?;
         let servers = Servers::new([plane.admin().url()]).map_err(|error| error.to_string())?;
@@ -124,8 +125,8 @@ impl Cluster {
         ])
     }
 
-    /// Lets the nodes report restarts at a steady rate. The delay of a report begins when it is due at its node, and
-    /// ends when a watcher of all pods gets the change. The count of restarts tells the watcher which report it is.
+    /// Has the nodes report restarts at a steady rate. A report's latency runs from when it is due at its node until a
+    /// watcher of all pods sees the change. The watcher identifies the report by its restart count.
     async fn stream(&self) -> Result<Vec<(&'static str, f64)>, String> {
         let client = self.plane.admin().client()?;
         let none = Query::all().with_fields("spec.nodeName=none");
@@ -135,7 +136,7 @@ impl Cluster {
         let pods = self.tracker.pods();
         let events = rate * STREAM_S;
 
-        // Each report is about another pod, so that the API server cannot merge two of them.
+        // Each report is about a different pod, so that the API server cannot merge two of them.
         let nodes = (0..events).filter_map(|event| self.tracker.node(event * pods / events));
         let senders: Vec<_> = nodes.map(|node| self.restarts[node].clone()).collect();
         let cpu_s = self.cpu_seconds();
@@ -195,7 +196,7 @@ impl Cluster {
     }
 }
 
-/// Waits until a count has reached a value. Fails if the count stands still for long.
+/// Waits until a counter reaches a value. Fails if it stalls for too long.
 async fn reach(what: &str, count: &AtomicUsize, wanted: usize) -> Result<(), String> {
     let mut last = 0;
     let mut since = Instant::now();

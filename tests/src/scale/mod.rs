@@ -1,11 +1,10 @@
-//! The benchmark `apiserver`: one API server with its store carries a large cluster of simulated nodes.
+//! The `apiserver` benchmark: one API server and its datastore serve a large cluster of simulated nodes.
 //!
-//! - `agent` is a simulated node that connects, reports and reconnects as the real agent does. It uses the agent's own
-//!   files for the settings of a connection (`dialer`), for its heartbeats, and for the waits between two sessions
-//!   (`rotation`).
-//! - `objects` makes the Node objects and the pods' statuses.
+//! - `agent` is a simulated node that connects, reports and reconnects like the real node agent. It shares the agent's
+//!   source files for connection settings (`dialer`), heartbeats, and reconnect back-off (`rotation`).
+//! - `objects` builds the Node objects and pod statuses.
 //! - `watcher` watches all pods.
-//! - [`measure`] fills the cluster and measures it.
+//! - [`measure`] populates the cluster and measures it.
 
 mod agent;
 #[expect(dead_code, reason = "a simulated node opens no tunnels")]

@@ -1,4 +1,4 @@
-//! The Node objects and the pods' statuses of simulated nodes. They have the fields that a real agent fills in.
+//! Node objects and pod statuses for simulated nodes. They have the fields that a real agent fills in.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -81,7 +81,7 @@ pub fn node(index: usize) -> Node {
 /// The encoded status of the pod with the number `slot` on a node. `restarts` is `None` until its container runs.
 ///
 /// The parts that all pods share are encoded only once, because the nodes share the cores with the API server. Protobuf
-/// merges messages that follow each other.
+/// merges concatenated messages.
 pub fn pod_status(uid: &str, (node, slot): (usize, usize), restarts: Option<i32>) -> Vec<u8> {
     static SHARED: LazyLock<[[Vec<u8>; 2]; 2]> = LazyLock::new(|| {
         let start = now();

@@ -1,5 +1,5 @@
-//! A client that watches all pods. It gets them whole, but decodes only their restart counts, because it shares the
-//! cores with the API server.
+//! A client that watches all pods. It receives the full objects, but decodes only their restart counts, because it
+//! shares the cores with the API server.
 
 use minipod_proto::Kind;
 use minipod_proto::v1::WatchRequest;

@@ -1,4 +1,4 @@
-//! Plays the CSI external-attacher for the test driver, and records protocol violations.
+//! Acts as the CSI external-attacher for the test driver, and records protocol violations.
 
 use std::error::Error;
 use std::fs;
@@ -13,7 +13,7 @@ pub(super) async fn run(client: Client, state: PathBuf) {
     loop {
         let listed = client.list_objects(Kind::VolumeAttachment, &Query::all()).await;
         for attachment in listed.map(|listed| listed.items).unwrap_or_default() {
-            // The next round repeats a step that has failed.
+            // The next iteration retries a failed step.
             let _ = handle(&client, &state, &attachment).await;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

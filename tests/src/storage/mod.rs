@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `data-HANDLE/` | the content of a volume |
 //! | `attached-HANDLE`, `staged-HANDLE` | the node that has the volume |
-//! | `fault-POINT-HANDLE`, `reached-POINT-HANDLE` | a [`Fault`] at a point such as `after-stage`; a call has met it |
+//! | `fault-POINT-HANDLE`, `reached-POINT-HANDLE` | a [`Fault`] at a point such as `after-stage`; a call has reached it |
 //! | `lie-HANDLE` | the driver reports an unpublish that it has not done |
-//! | `calls`, `violations` | one line for each call; for each broken rule of CSI |
+//! | `calls`, `violations` | one line for each call; for each CSI protocol violation |
 //!
 //! All functions panic when something fails.
 
@@ -26,12 +26,12 @@ use crate::{kernel, wait};
 /// The driver's name.
 pub const DRIVER: &str = "test.minipod.dev";
 
-/// The behaviour of the driver at one point of a call, until the test ends it.
+/// The behaviour of the driver at one point of a call, until the test clears it.
 #[derive(Debug, Clone, Copy)]
 pub enum Fault {
     /// The call fails.
     Fail,
-    /// The call waits. The test can kill the driver, the agent or the machine meanwhile.
+    /// The call blocks. The test can kill the driver, the agent or the machine meanwhile.
     Hang,
 }
 
@@ -77,8 +77,8 @@ impl TestDriver {
         kernel::kill(kernel::containers(pod.uid()).get("app").expect("the driver runs").pid);
     }
 
-    /// Creates a volume with the file `kept`, and its claim. `name` is the handle and the name of both. `csi` has more
-    /// fields for `spec.csi`, and `spec` has more for both specs.
+    /// Creates a PersistentVolume containing the file `kept`, and its PVC. `name` is the volume handle and the name of
+    /// both. `csi` adds fields to `spec.csi`, and `spec` adds fields to both specs.
     pub async fn create_volume(&self, cluster: &Cluster, name: &str, csi: &str, spec: &str) {
         fs::create_dir(self.path(&format!("data-{name}"))).expect("created");
         fs::write(self.path(&format!("data-{name}/kept")), name).expect("written");
@@ -96,7 +96,7 @@ impl TestDriver {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// The calls whose lines have this part, such as `node-a stage HANDLE`.
+    /// The calls whose lines contain `part`, such as `node-a stage HANDLE`.
     pub fn calls(&self, part: &str) -> Vec<String> {
         self.read("calls").lines().filter(|line| line.contains(part)).map(str::to_owned).collect()
     }
@@ -108,19 +108,19 @@ impl TestDriver {
         fs::write(self.path(&format!("fault-{point}-{handle}")), format!("{fault:?}")).expect("written");
     }
 
-    /// Waits until a call has met the fault.
+    /// Waits until a call has reached the fault.
     pub async fn until_reached(&self, point: &str, handle: &str) {
         let name = format!("reached-{point}-{handle}");
         wait::until_true(&name, || self.path(&name).exists()).await;
     }
 
-    /// Ends a fault.
+    /// Clears a fault.
     pub fn clear(&self, point: &str, handle: &str) {
         fs::remove_file(self.path(&format!("fault-{point}-{handle}"))).expect("removed");
     }
 
-    /// Waits until no volume is attached, in use or mounted. Then checks that no rule was broken, and that each volume
-    /// has its data.
+    /// Waits until no volume is attached, in use or mounted. Then checks that the CSI protocol was never violated, and
+    /// that each volume has its data.
     pub async fn until_all_free(&self, cluster: &Cluster) {
         let top = self.state.parent().expect("the cluster's directory").display();
         wait::until("all volumes to be free", || async {
@@ -146,7 +146,7 @@ impl TestDriver {
     }
 }
 
-/// The manifest of a PersistentVolume and its claim, both with this name. `spec` has fields for both.
+/// The manifest of a PersistentVolume and its PVC, both with this name. `spec` has fields for both.
 pub fn volume_with_claim(name: &str, source: &str, spec: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: PersistentVolume, metadata: {{name: {name}}}, spec: {{storageClassName: test, \
@@ -167,18 +167,18 @@ pub fn pod_with_volume(name: &str, node: &str, source: &str) -> Pod {
     ))
 }
 
-/// As [`pod_with_volume`], for a claim.
+/// Like [`pod_with_volume`], for a PVC.
 pub fn pod_with_claim(name: &str, node: &str, claim: &str) -> Pod {
     pod_with_volume(name, node, &format!("persistentVolumeClaim: {{claimName: {claim}}}"))
 }
 
-/// Runs a shell command in such a pod, as soon as it succeeds there.
+/// Retries a shell command in such a pod until it succeeds.
 pub async fn shell(cluster: &Cluster, pod: &str, command: &str) -> String {
     let words = ["sh", "-c", command];
     wait::until(&format!("{command:?} in {pod}"), || cluster.exec(pod, "app", &words)).await.trim().to_owned()
 }
 
-/// The pod `reader-NODE`, which has the volumes of all pods below `/data`, like the agent of a backup program.
+/// The pod `reader-NODE`, which mounts the volumes of all pods below `/data`, like a backup tool's agent.
 pub fn volume_reader(node: &str) -> Pod {
     let mut pod = pod_with_volume(&format!("reader-{node}"), node, "hostPath: {path: /var/lib/kubelet/pods}");
     pod.spec_mut().containers[0].volume_mounts[0].mount_propagation = "HostToContainer".into();

@@ -1,4 +1,4 @@
-//! A strict client of HTTP/1.1. It never repeats a request, so it shows each failure.
+//! A strict HTTP/1.1 client. It never retries, so every failure is visible.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::wait;
 
-/// A client that keeps its connection to port 80 of a node, until an answer tells it to close.
+/// A client that keeps its connection to a node's port 80 open until a response asks to close it.
 pub struct Client {
     node: Ipv4Addr,
-    /// More lines for the head of each request.
+    /// Extra header lines for each request.
     headers: String,
     /// The connect and read timeout.
     timeout: Duration,
@@ -23,7 +23,7 @@ impl Client {
         Client { node, headers: String::new(), timeout: wait::WAIT_TIMEOUT, stream: None }
     }
 
-    /// Adds a line to the head of each request.
+    /// Adds a header line to each request.
     #[must_use]
     pub fn with_header(self, line: &str) -> Client {
         Client { headers: format!("{}{line}\r\n", self.headers), ..self }
@@ -38,7 +38,7 @@ impl Client {
     /// Returns the status and the body, as in `200 hello`.
     ///
     /// # Errors
-    /// When the connection fails, or the answer is incomplete.
+    /// When the connection fails, or the response is incomplete.
     pub fn get(&mut self, host: &str, path: &str) -> io::Result<String> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
@@ -64,8 +64,8 @@ impl Client {
     }
 }
 
-/// Sends requests on new connections until an answer begins with `start`. Returns that answer. A request
-/// that a lost machine has swallowed delays the next one only a little.
+/// Sends requests on new connections until a response begins with `start`, and returns it. A request lost to a dead
+/// machine delays the next one only briefly.
 pub fn until_answer(node: Ipv4Addr, host: &str, path: &str, start: &str) -> String {
     let client = || Client::new(node).with_timeout(Duration::from_secs(2));
     wait::blocking(&format!("{start:?} for {host}{path} at {node}"), || match client().get(host, path) {

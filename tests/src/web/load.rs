@@ -1,4 +1,4 @@
-//! Clients that call the web site all the time, and accept no failure.
+//! Clients that continuously send requests to the test web site and tolerate no failures.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -16,15 +16,15 @@ const CLIENTS: usize = 6;
 
 /// Clients that send one request after the other.
 pub struct Load {
-    /// The number of requests, by their answer or error.
+    /// Request counts, by response or error.
     outcomes: Arc<Mutex<BTreeMap<String, usize>>>,
-    /// The clients end when this is dropped.
+    /// The clients stop when this is dropped.
     running: Arc<()>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Load {
-    /// Starts the clients. They take turns in choosing one of the addresses. Each waits for `interval` after an answer.
+    /// Starts the clients, assigning the addresses round-robin. Each client waits for `interval` after a response.
     #[must_use]
     pub fn start(addresses: &[Ipv4Addr], interval: Duration) -> Load {
         let mut load = Load { outcomes: Arc::default(), running: Arc::default(), clients: Vec::new() };
@@ -55,7 +55,7 @@ impl Load {
         self.outcomes.lock().expect("no client panics").values().sum()
     }
 
-    /// Waits for a thousand more requests, and checks all answers so far.
+    /// Waits for a thousand more requests, and checks all responses so far.
     pub fn goes_on(&self, after: &str) {
         let wanted = self.count() + 1_000;
         wait::blocking("more requests", || if self.count() >= wanted { Ok(()) } else { Err(after.to_owned()) });
@@ -63,7 +63,7 @@ impl Load {
         assert!(outcomes.keys().all(|outcome| outcome.starts_with("200 version ")), "after {after}: {outcomes:#?}");
     }
 
-    /// Ends the clients.
+    /// Stops the clients.
     pub fn stop(self) {
         drop(self.running);
         self.clients.into_iter().for_each(|client| client.join().expect("no client panics"));

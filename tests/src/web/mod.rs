@@ -1,4 +1,4 @@
-//! A web site, its routes and its clients, for the tests of the gateway.
+//! A web site with routes and clients, for testing the gateway (the built-in reverse proxy).
 
 pub mod client;
 pub mod load;
@@ -9,8 +9,8 @@ use std::process::Command;
 use crate::cluster::{Cluster, text};
 use crate::wait;
 
-/// The Deployment and the Service `web`. Each answer is `version N for CLIENT`. `/peer` answers with the address from
-/// which the gateway has called.
+/// The `web` Deployment and Service. Each response is `version N for CLIENT`. `/peer` returns the source address of the
+/// gateway's connection.
 pub const WEB: &str = r#"
 apiVersion: apps/v1
 kind: Deployment
@@ -51,7 +51,7 @@ spec:
   ports: [{port: 80, targetPort: http}]
 "#;
 
-/// Definitions of the Gateway API's kinds, without schemas and defaults. The conformance suite runs with the real ones.
+/// The Gateway API CRDs, without schemas and defaults. The conformance suite runs with the real ones.
 #[must_use]
 pub fn definitions() -> String {
     let definition = |(kind, plural, scope): (&str, &str, &str)| {
@@ -83,7 +83,7 @@ spec:
     kinds.map(definition).join("---\n")
 }
 
-/// The manifest of a Gateway that asks for this address, and leads all requests to the Service `web`.
+/// The manifest of a Gateway that requests this address and routes all requests to the Service `web`.
 #[must_use]
 pub fn gateway(name: &str, address: Ipv4Addr) -> String {
     format!(
@@ -103,7 +103,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: web, por
     )
 }
 
-/// The manifest of an Ingress that leads a host to the Service `web`.
+/// The manifest of an Ingress that routes a host to the Service `web`.
 #[must_use]
 pub fn ingress(name: &str, host: &str) -> String {
     let path = "{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}";
@@ -111,7 +111,7 @@ pub fn ingress(name: &str, host: &str) -> String {
     format!("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {{name: {name}}}\nspec: {spec}\n")
 }
 
-/// The address of the node with this position in the cluster's options.
+/// The address of the node with this index.
 #[must_use]
 pub fn node_ip(cluster: &Cluster, index: usize) -> Ipv4Addr {
     cluster.local.names().node_ip(index)
@@ -124,7 +124,7 @@ pub fn free_address(cluster: &Cluster, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(a, b, c, last)
 }
 
-/// The positions of the nodes whose kernels have the address.
+/// The indexes of the nodes that currently have this virtual IP assigned.
 #[must_use]
 pub fn holders(cluster: &Cluster, address: Ipv4Addr) -> Vec<usize> {
     let has = |index: &usize| {
@@ -135,7 +135,7 @@ pub fn holders(cluster: &Cluster, address: Ipv4Addr) -> Vec<usize> {
     (0..cluster.local.options().nodes.len()).filter(has).collect()
 }
 
-/// Waits until one node alone has the address, and it is none of `others`.
+/// Waits until exactly one node owns the virtual IP, and it is not one of `others`.
 pub fn until_holder(cluster: &Cluster, address: Ipv4Addr, others: &[usize]) -> usize {
     wait::blocking(&format!("one holder of {address}"), || match holders(cluster, address)[..] {
         [one] if !others.contains(&one) => Ok(one),

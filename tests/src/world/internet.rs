@@ -1,8 +1,8 @@
 //! Simulates the links and routers between the machines of a [`WanCluster`](super::WanCluster). All of it is in the
-//! namespaces of one cluster, and has no route to the outside.
+//! network namespaces of one cluster, and has no route to the outside.
 //!
-//! The site with the number N has the public addresses 198.18.N.10 and 2001:db8:N::10 (RFC 2544, RFC 3849). Behind a
-//! router, its machine has 192.168.N.10.
+//! A site is one machine's network location. Site N has the public addresses 198.18.N.10 and 2001:db8:N::10 (RFC 2544,
+//! RFC 3849). Behind a router, its machine has 192.168.N.10.
 
 use std::net::Ipv4Addr;
 
@@ -13,25 +13,25 @@ use crate::netns::Netns;
 /// Where a machine is located, which determines its connectivity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Site {
-    /// Public, with IPv4 and IPv6. It has the API server.
+    /// Public, with IPv4 and IPv6. It runs the API server.
     Hub,
     /// Public, with IPv4 and IPv6. Its path to `Cloud` carries only [`NARROW_BYTES`], and drops fragments.
     Rented,
     /// Behind 1:1 NAT.
     Cloud,
-    /// Behind NAT that keeps ports.
+    /// Behind port-preserving NAT.
     Home,
     /// Behind NAT with random ports.
     Mobile,
     /// Public, with IPv6 only.
     Six,
-    /// Behind NAT that keeps ports, as `Home`.
+    /// Behind port-preserving NAT, like `Home`.
     Cabin,
 }
 
-/// The largest packet between `Rented` and `Cloud`. Larger ones get lost without a message.
+/// The largest packet between `Rented` and `Cloud`. Larger ones are silently dropped.
 pub const NARROW_BYTES: i32 = 1_280;
-/// The namespaces of the routers have these numbers and higher ones, so the removal of the cluster finds them.
+/// Router namespaces are numbered from here up, so that cluster teardown finds them.
 const FIRST_ROUTER: usize = 100;
 
 impl Site {
@@ -44,7 +44,7 @@ impl Site {
         ["hub", "rented", "cloud", "home", "mobile", "six", "cabin"][self as usize]
     }
 
-    /// The IPv4 address at which the internet sees the site at first. `Six` has none.
+    /// The site's initial public IPv4 address. `Six` has none.
     #[must_use]
     pub fn public_address(self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self as u8, 10)
@@ -56,7 +56,7 @@ impl Site {
         Ipv4Addr::new(192, 168, self as u8, 10)
     }
 
-    /// Whether no packet gets from one of the two sites to the other, whatever they try.
+    /// Whether the two sites cannot reach each other directly, so that a third node must relay their packets.
     #[must_use]
     pub fn needs_relay_to(self, other: Site) -> bool {
         use Site::{Cabin, Cloud, Home, Mobile, Six};
@@ -64,7 +64,7 @@ impl Site {
         matches!(pair, (Cloud | Home | Mobile, Six) | (Six | Mobile, Cabin) | (Home, Mobile))
     }
 
-    /// The rules of the site's router for new connections from the internet and to it. `None` without a router.
+    /// The router's NAT rules for inbound and outbound connections. `None` if the site has no router.
     fn translations(self) -> Option<(String, &'static str)> {
         match self {
             Site::Hub | Site::Rented | Site::Six => None,
@@ -206,14 +206,13 @@ impl Internet<'_> {
         ));
     }
 
-    /// Lets all packets from and to a site get lost, or pass again.
+    /// Starts or stops dropping all packets to and from a site.
     pub fn cut(self, site: Site, is_cut: bool) {
         let verb = if is_cut { "add" } else { "delete" };
         self.backbone().run(&format!("nft '{verb} element inet internet cut {{ line{} }}'", site as u8));
     }
 
-    /// Gives a site's router another public address. The router forgets its connections, and the machine is not
-    /// notified.
+    /// Gives a site's router a new public address. The router forgets its connections, and the machine is not notified.
     pub fn change_address(self, site: Site) {
         let number = site as u8;
         self.router(site).run(&format!(

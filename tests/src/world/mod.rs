@@ -1,8 +1,8 @@
-//! An encrypted cluster across a simulated wide-area network (WAN), with machines: at providers, behind NAT, and with
-//! IPv6 only. [`internet`] has the network between them. The nodes join with a token, and nobody tells them their
-//! addresses.
+//! An encrypted cluster across a simulated wide-area network (WAN). Each machine is at its own site: at a hosting
+//! provider, behind NAT, or IPv6-only. [`internet`] simulates the network between them. The nodes join with a token and
+//! are not told their addresses.
 //!
-//! The test itself runs on the machine of the API server, so the cluster's client and minictl work as usual.
+//! The test itself runs on the API server's machine, so the cluster's client and minictl work as usual.
 
 pub mod internet;
 
@@ -24,15 +24,16 @@ use crate::netns::Netns;
 use crate::wait;
 use internet::{Internet, Site};
 
-/// The first is a relay because it has the API server, and the second by its label.
+/// The nodes that forward packets between nodes without a direct path. The first is a relay because it runs the API
+/// server, and the second because of its label.
 pub const RELAYS: [Site; 2] = [Site::Hub, Site::Rented];
-/// Shorter than [`wait::PART_TIMEOUT`], because a test goes on after a part has failed.
+/// Shorter than [`wait::WAIT_TIMEOUT`], because the test continues after a subtest fails.
 const PART_TIMEOUT: Duration = Duration::from_secs(90);
 /// The name of the API server's daemon.
 const API_SERVER: &str = "apiserver";
 /// Prints a machine's addresses, rules and routes.
 const SHOW_NETWORK: &str = "ip -brief address; ip -4 rule; ip -4 route show table all | grep -v 'table local'";
-/// In a script on a machine, the name of its WireGuard device. All machines see the sockets of every wireguard-go.
+/// A shell expression for a machine's WireGuard device name. All machines see the sockets of every wireguard-go.
 pub const DEVICE: &str = "\"$(ip -brief link | grep -o '^mpw[0-9a-f]*')\"";
 
 /// The cluster and its network.
@@ -49,7 +50,7 @@ impl WanCluster {
     /// Starts a cluster with the [`RELAYS`] and the nodes of these sites, and calls `test` when all paths work.
     ///
     /// # Panics
-    /// When the cluster does not start, or the test or one of its parts fails.
+    /// When the cluster does not start, or the test or one of its subtests fails.
     pub fn run(sites: &[Site], test: fn(&mut WanCluster)) {
         let mut world = WanCluster::build();
         let hub = world.internet().machine(Site::Hub);
@@ -63,7 +64,7 @@ impl WanCluster {
         world.cluster.local.stop().expect("taken down");
     }
 
-    /// Runs a part of a test. After a failure, it prints the state of the network, and the test goes on.
+    /// Runs a subtest. On failure, prints the network state and lets the test continue.
     pub fn part(&mut self, name: &str, part: impl FnOnce(&mut WanCluster)) {
         let start = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| part(self)));
@@ -75,7 +76,7 @@ impl WanCluster {
         }
     }
 
-    /// An ordinary cluster lends its namespaces, its command lines and its removal. Nothing of its data stays.
+    /// Reuses an ordinary cluster's namespaces, command lines and teardown, but discards its data.
     fn build() -> WanCluster {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
@@ -95,7 +96,7 @@ impl WanCluster {
         let world = WanCluster { cluster: Cluster { local }, members: Vec::new(), runtime, failures: Vec::new() };
         world.internet().create();
 
-        // The runtime's only worker makes the connections of the cluster's client.
+        // The runtime's only worker opens the connections for the cluster's client.
         let hub = world.internet().machine(Site::Hub);
         world.block_on(world.runtime.spawn(async move { hub.enter() })).expect("the worker is at the hub");
         world
@@ -152,8 +153,8 @@ impl WanCluster {
         }
     }
 
-    /// Creates a pod with the label `name`. It serves the files of [`WanCluster::shared_dir`] at the TCP port 8080, and
-    /// appends all that comes to the UDP port 9000 to the file `heard` there.
+    /// Creates a pod with the label `name`. It serves the files of [`WanCluster::shared_dir`] on TCP port 8080, and
+    /// appends everything received on UDP port 9000 to the file `heard` there.
     pub fn start_server(&self, name: &str, site: Site, has_host_network: bool) {
         let node = site.name();
         let dir = self.shared_dir().display().to_string();
@@ -179,7 +180,7 @@ impl WanCluster {
         Internet(self.cluster.local.names())
     }
 
-    /// Starts a daemon again. Kills it first if it runs.
+    /// Restarts a daemon, killing it first if it is running.
     ///
     /// # Panics
     /// When the daemon does not start.
@@ -215,7 +216,7 @@ impl WanCluster {
     /// Runs minictl, and returns its standard output. Spaces separate the arguments.
     ///
     /// # Errors
-    /// When minictl fails. The error has all that it has printed.
+    /// When minictl fails. The error includes its output.
     pub fn try_minictl(&self, line: &str) -> Result<String, String> {
         let output = self.cluster.minictl(&Vec::from_iter(line.split(' ')));
         let printed = text(&output.stdout);
@@ -239,7 +240,7 @@ impl WanCluster {
         self.block_on(self.cluster.client().get("", site.name())).map_err(|error| error.to_string())
     }
 
-    /// Waits until a pod runs. Returns its address and its namespace.
+    /// Waits until a pod runs. Returns its address and its network namespace.
     pub fn pod(&self, name: &str) -> (String, Netns) {
         until(&format!("pod {name} to run"), || {
             let pod: Pod = self.block_on(self.cluster.pod(name))?;
@@ -250,7 +251,7 @@ impl WanCluster {
         })
     }
 
-    /// Waits until all nodes encrypt, all their paths work, and exactly those paths have a relay that need one.
+    /// Waits until encryption is on everywhere, all node-to-node paths work, and relays are used exactly where needed.
     pub fn until_paths_work(&self) {
         until("the best paths", || {
             let listed = self.block_on(self.cluster.client().list::<Node>(&Query::all()));
@@ -293,7 +294,7 @@ impl WanCluster {
     }
 }
 
-/// The name of the server that each node gets when it joins.
+/// The name of the server pod that each node gets when it joins.
 #[must_use]
 pub fn pod_of(site: Site) -> String {
     format!("pod-{}", site as u8)

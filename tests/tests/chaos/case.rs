@@ -7,7 +7,8 @@ use std::sync::Arc;
 use crate::journal::Journal;
 use crate::run::{Run, Setup};
 
-/// The variable with the seed. The seed decides all choices of a test, but not how the kernel schedules the processes.
+/// The environment variable for the seed. The seed determines all of a test's random choices, but not how the kernel
+/// schedules the processes.
 const SEED: &str = "MINIPOD_CHAOS_SEED";
 
 /// The number in an environment variable, or `default` if the variable is not set.
@@ -18,9 +19,9 @@ pub fn number_in(variable: &str, default: u64) -> u64 {
 
 /// Why a test has failed.
 pub struct Failure {
-    /// The violated invariant, or the expectation that did not come true.
+    /// The violated invariant, or the unmet expectation.
     pub cause: String,
-    /// The cause with the seed and the place of the logs.
+    /// The cause with the seed and the log location.
     pub report: String,
 }
 
@@ -45,7 +46,7 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
             return run.assert_daemons_run();
         }
 
-        // The check of watches needs two writes.
+        // The watch check needs two writes.
         run.until_writes().await;
         run.settle().await;
         body(run).await;
@@ -79,7 +80,7 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
 
 fn save_logs(run: &mut Run, name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("chaos").join(name);
-    // The report of the failure matters more than a log that cannot be saved.
+    // Reporting the failure matters more than saving every log.
     let _ = std::fs::create_dir_all(&dir);
     for (name, daemon) in run.cluster.local.daemons() {
         let _ = std::fs::copy(daemon.log(), dir.join(format!("{name}.log")));

@@ -1,5 +1,6 @@
 //! Injects and heals the basic disruptions from which chaos tests are built. Each disruption records which pods it may
-//! affect. All others must stay untouched (invariant A).
+//! affect. All others must stay untouched (invariant A of `docs/development/chaos.md`). A *round* is one cycle of
+//! breaking, healing and checking the cluster.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,7 +12,8 @@ use crate::network::{self, ChildGuard, Direction, SlowLink};
 use crate::run::Run;
 use crate::{pods, syncs};
 
-/// A way to break a cluster. The text is the name of a daemon. A node and an API server are also machines.
+/// A way to break a cluster. The string is a daemon's name. For a node or an API server, it also identifies the
+/// machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Disruption {
     /// SIGKILL.
@@ -21,25 +23,25 @@ pub enum Disruption {
     /// The machine sends and receives nothing.
     Cut(String),
     CutOneWay(String, Direction),
-    /// The API server reaches no other one. Nodes and clients still reach it.
+    /// The API server cannot reach its peers. Nodes and clients still reach it.
     CutFromStore(String),
-    /// A firewall closes the port of the node's encrypted paths.
+    /// A firewall blocks the node's WireGuard port.
     CloseWireGuard(String),
     /// 30 % of the machine's packets in one direction are lost.
     Lose(String, Direction),
     /// The machine's packets are late and out of order.
     Delay(String),
-    /// The machine's present connections carry nothing, and nobody closes them.
+    /// The machine's existing connections are black-holed without being closed.
     HalfOpen(String),
     SlowSyncs(String),
     FailSyncs(String),
-    /// The node loses its power.
+    /// The node loses power.
     PowerOff(String),
-    /// SIGKILL for a process of the node's pinned pod.
+    /// SIGKILL for a process of the test pod that is pinned to the node (named `keeper-…`).
     KillInKeeper(String, PodProcess),
 }
 
-/// A process of a pod.
+/// A pod's process: its supervisor (shim), its pause container or its sidecar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodProcess {
     Supervisor,
@@ -47,10 +49,10 @@ pub enum PodProcess {
     Sidecar,
 }
 
-/// The effects of a round's disruptions that the healing must undo.
+/// The effects of a round's disruptions that healing must undo.
 #[derive(Default)]
 pub struct Damage {
-    /// Daemons that have ended or will end, because the test wants it.
+    /// Daemons that have exited or will exit, as the test intends.
     pub down: BTreeSet<String>,
     stopped: BTreeSet<String>,
     drops_packets: bool,
@@ -111,8 +113,8 @@ impl Run {
         }
     }
 
-    /// Allows the failover pods of all nodes to restart or move in this round, because no lease may be renewed for
-    /// long.
+    /// Allows failover-enabled pods on all nodes to restart or move in this round. Such pods run only while their node
+    /// renews a lease, which may be impossible for a long time.
     pub fn allow_lost_leases(&mut self) {
         self.baseline.out_of_contact.extend(self.nodes.iter().cloned());
     }
@@ -129,7 +131,7 @@ impl Run {
         self.damage.tracers.push(tracer);
     }
 
-    /// The file with a line for each sync of an API server, since its syncs were last disturbed.
+    /// The log of an API server's fsync calls since they were last disrupted, one per line.
     pub fn syncs_log(&self, server: &str) -> PathBuf {
         self.slot().data().join(format!("{server}.syncs"))
     }
@@ -147,7 +149,7 @@ impl Run {
         down.iter().for_each(|name| self.restart(name));
     }
 
-    /// Starts a daemon again. Kills it first if it runs.
+    /// Restarts a daemon, killing it first if it is running.
     pub fn restart(&mut self, name: &str) {
         self.damage.down.remove(name);
         self.cluster.local.restart(name).unwrap_or_else(|error| panic!("start {name}: {error}"));
@@ -161,7 +163,7 @@ impl Run {
         }
     }
 
-    /// Waits until a daemon has ended by itself. Returns its exit status and the end of its log.
+    /// Waits until a daemon exits by itself. Returns its exit status and the tail of its log.
     pub async fn until_ended(&mut self, name: &str) -> (String, String) {
         self.damage.down.insert(name.to_owned());
         minipod_tests::wait::until_true(&format!("{name} to end"), || self.daemon(name).ended().is_some()).await;
@@ -170,7 +172,7 @@ impl Run {
     }
 }
 
-/// The process id of a part of the pod with this uid.
+/// The PID of one of the processes of the pod with this uid.
 pub fn pid_of(uid: &str, part: PodProcess) -> Option<u32> {
     let process = match part {
         PodProcess::Supervisor => {

@@ -1,5 +1,5 @@
-//! Checks the Sidecar rollouts of the background load: they restart no app (invariant A), and the injected sidecars
-//! converge (invariant H).
+//! Checks the rollouts of injected sidecars that the chaos tests' background load performs: they restart no app
+//! (invariant A of `docs/development/chaos.md`), and the injected sidecars converge (invariant H).
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ fn main_processes<'a>(pod: &'a Pod, processes: &'a [Process]) -> impl Iterator<I
 pub struct OwnContainers {
     /// The process id and the start time, by `NAME.ATTEMPT`.
     processes: BTreeMap<String, (u32, u64)>,
-    /// The app's restart count. `None` if the status is about another run than the kernel has, as just after a fault.
+    /// The app's restart count. `None` if the status describes a different attempt than the running process, as happens
+    /// just after a fault.
     restarts: Option<i32>,
 }
 

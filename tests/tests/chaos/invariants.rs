@@ -16,11 +16,11 @@ use crate::load::{counter, rollouts};
 use crate::pods::{self, GANG_SIZE, ONE_START};
 use crate::run::Run;
 
-/// How long the nodes of a converged cluster may take to remove the remains of pods.
+/// How long the nodes of a converged cluster may take to clean up after deleted pods.
 const CLEAN_UP_TIME: Duration = Duration::from_secs(40);
 /// The polling interval. Each poll costs CPU time that the cluster needs.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Upper bounds for a daemon of a debug build: its highest resident memory so far, and its open files now.
+/// Upper bounds on a debug-build daemon's peak resident memory and currently open files.
 const MAX_PEAK_KB: u64 = 400 << 10;
 const MAX_OPEN_FILES: usize = 200;
 /// Upper bound for all files of a cluster.
@@ -29,11 +29,12 @@ const MAX_DISK_KB: u64 = 1 << 20;
 /// The running pods at the beginning of a round, and the pods that the round's disruptions may affect.
 #[derive(Default)]
 pub struct Baseline {
-    /// Each pod with its containers, and the marks of its init containers.
+    /// Each pod with its containers, and the start markers that its init containers wrote.
     pods: Vec<(Pod, OwnContainers, Vec<String>)>,
     /// Names of pods, and of nodes with all their pods.
     pub disturbed: BTreeSet<String>,
-    /// Names of nodes that may lose their lease. Their failover pods may then restart or move.
+    /// Names of nodes that may lose their lease. Their failover pods (pods that are replaced when their node is lost)
+    /// may then restart or move.
     pub out_of_contact: BTreeSet<String>,
 }
 
@@ -113,8 +114,8 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
     }
 }
 
-/// C and H: waits until all nodes are ready, all pods run with the right sidecars or have ended, and the watchers have
-/// caught up. Returns the pods.
+/// Invariants C and H: waits until all nodes are ready, all pods run with the right sidecars or have finished, and the
+/// watchers have caught up. Returns the pods.
 pub async fn converged(run: &mut Run) -> Vec<Pod> {
     let deadline = Instant::now() + wait::WAIT_TIMEOUT;
     loop {
@@ -136,13 +137,13 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
     let pods = run.client().list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     let processes = processes(run);
 
-    // A gang is incomplete if a request of the load has failed.
+    // A gang is incomplete if one of the background load's requests failed.
     let members = |gang| pods.iter().filter(|pod| pods::gang_of(pod) == Some(gang)).count();
     for pod in &pods {
         let waits_for_gang =
             pod.node_name().is_none() && pods::gang_of(pod).is_some_and(|gang| members(gang) < GANG_SIZE);
 
-        // After a fault the status may still be the old one, so the kernel must agree.
+        // After a fault the status may still be stale, so the kernel must agree.
         let has_app = OwnContainers::of(pod, &processes).has_app();
         if pod.is_terminating() || !(pod.is_terminal() || waits_for_gang || (pod.condition_true("Ready") && has_app)) {
             let name = pod.name();
@@ -159,8 +160,8 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
     Ok(pods)
 }
 
-/// O: nothing is left of pods that are gone, and each node has a link only for each of its running pods and for its
-/// gateway.
+/// Invariant O: deleted pods leave nothing behind, and each node has network links only for its running pods and its
+/// built-in reverse proxy.
 async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     let mut gone: BTreeSet<String> = lock(&run.load.pods).nodes.keys().cloned().collect();
     gone.retain(|uid| pods.iter().all(|pod| pod.uid() != uid));
@@ -184,7 +185,7 @@ async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     broken
 }
 
-/// B: memory, descriptors and disk are within fixed bounds.
+/// Invariant B: memory, file descriptors and disk usage are within fixed bounds.
 fn bounded(run: &mut Run) -> Vec<String> {
     let mut broken = Vec::new();
     for (name, daemon) in run.cluster.local.daemons() {
@@ -215,7 +216,7 @@ fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
     {
         let name = before.name();
         let Some(pod) = pods.iter().find(|pod| pod.uid() == before.uid()) else {
-            // The load deletes its own pods, which are checked against its acknowledged writes.
+            // The background load deletes its own pods, which are checked against its acknowledged writes.
             if name.starts_with("keeper-") || node_loss::is_movable(before) {
                 broken.push(format!("A: the pod {name} is gone or replaced"));
             }
@@ -234,7 +235,7 @@ fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
     broken
 }
 
-/// I: the containers of each pod ran in their order. Those of a new pod that nothing has disturbed ran once.
+/// Invariant I: each pod's containers ran in order, and exactly once in a new, undisturbed pod.
 fn in_order(run: &Run, pods: &[Pod]) -> Vec<String> {
     let is_new = |pod: &Pod| run.baseline.pods.iter().all(|(old, ..)| old.uid() != pod.uid());
     let is_wrong = |pod: &&Pod| {

@@ -1,4 +1,4 @@
-//! The journal of a test: what happened when, and the first violation of an invariant.
+//! The journal of a chaos test: what happened when, and the first violation of an invariant.
 
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-/// Locks a mutex, also after a panic of the test, because the report of the failure needs the data.
+/// Locks a mutex even if it is poisoned, because the failure report needs the data.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -26,7 +26,8 @@ impl Journal {
         eprintln!("{:8.1} s  {what}", self.began.elapsed().as_secs_f64());
     }
 
-    /// Records a violation, which ends the test. `what` begins with the invariant's letter and a colon.
+    /// Records a violation, which ends the test. `what` begins with the invariant's letter (see
+    /// `docs/development/chaos.md`) and a colon.
     pub fn violated(&self, what: String) {
         self.note(format_args!("VIOLATION {what}"));
         self.violation.send_modify(|first| *first = first.take().or(Some(what)));

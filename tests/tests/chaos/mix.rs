@@ -1,5 +1,5 @@
-//! The `mix` chaos test: rounds of random, overlapping disruptions. The seed alone decides the rounds, so a second run
-//! repeats them.
+//! The `mix` chaos test: rounds of random, overlapping disruptions. The seed alone determines the rounds, so a second
+//! run reproduces them.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,8 @@ use crate::disruptions::{Disruption, PodProcess};
 use crate::network::Direction;
 use crate::run::{Run, Setup};
 
-/// No node loses its lease if the disruptions of a round last less than this. A lease lasts 22 s from a heartbeat,
-/// which may be 5 s old, and connections need some seconds to come back.
+/// No node loses its lease, which lets its failover-enabled pods run, if the disruptions of a round last less than
+/// this. A lease lasts 22 s from a heartbeat, which may be 5 s old, and connections need a few seconds to recover.
 const SHORT: Duration = Duration::from_secs(4);
 /// Disruptions of this length cause an unreachable node's failover pods to be replaced.
 const LONG_MS: u64 = 30_000;
@@ -68,7 +68,7 @@ fn random_disruption(rng: &mut Rng, daemon: &str) -> Disruption {
     rng.choice(choices).expect("a strike")
 }
 
-/// The rounds of a test. They go on for `MINIPOD_CHAOS_MINUTES`.
+/// The rounds of a test. They continue for `MINIPOD_CHAOS_MINUTES`.
 pub struct Rounds {
     rng: Rng,
     end: Instant,
@@ -81,7 +81,7 @@ impl Rounds {
         Rounds { rng: run.rng.fork(), end: Instant::now() + length, number: 0 }
     }
 
-    /// Begins a round and returns its number; `None` when the time is over.
+    /// Begins a round and returns its number; `None` when the time is up.
     pub fn next(&mut self, run: &Run) -> Option<u32> {
         self.number += 1;
         let round = Some(self.number).filter(|_| Instant::now() < self.end);

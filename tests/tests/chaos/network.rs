@@ -14,11 +14,11 @@ pub enum Direction {
     Received,
 }
 
-/// A process that ends when this value is dropped.
+/// A child process that is killed on drop.
 pub struct ChildGuard(Child);
 
 impl ChildGuard {
-    /// Starts a program of this Debian package. Its standard input stays open, because wirefilter ends without it.
+    /// Starts a command from this Debian package. Its standard input stays open, because wirefilter exits otherwise.
     pub fn start(command: &mut Command, package: &str) -> ChildGuard {
         let started = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         ChildGuard(started.unwrap_or_else(|error| panic!("start {command:?}: {error}: apt-get install {package}")))
@@ -27,7 +27,7 @@ impl ChildGuard {
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // An error means that the process has ended already.
+        // An error means that the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -40,7 +40,7 @@ pub fn output(command: &mut Command) -> String {
     text(&done.stdout)
 }
 
-/// A command in a network namespace. `line` has the program and its arguments, separated by spaces.
+/// A command in a network namespace. `line` holds the command and its arguments, separated by spaces.
 fn inside(netns: &str, line: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{netns}")).args(line.split(' '));
@@ -51,7 +51,7 @@ fn at_switch(slot: &Slot, line: &str) -> String {
     output(&mut inside(&slot.switch_netns(), line))
 }
 
-/// Drops those packets of a machine that match `condition`, which is in the language of nftables.
+/// Drops a machine's packets that match `condition`, an nftables expression.
 pub fn drop_packets(slot: &Slot, machine: usize, direction: Direction, condition: &str) {
     let port = if direction == Direction::Sent { "iifname" } else { "oifname" };
     at_switch(
@@ -64,13 +64,13 @@ pub fn drop_packets(slot: &Slot, machine: usize, direction: Direction, condition
     );
 }
 
-/// Ends the effect of all calls of [`drop_packets`].
+/// Undoes all calls to [`drop_packets`].
 pub fn drop_nothing(slot: &Slot) {
     at_switch(slot, "nft flush ruleset");
 }
 
-/// Drops all packets of the TCP connections that a machine has now. New connections work. A router that has lost its
-/// state does this.
+/// Drops all packets of a machine's existing TCP connections, like a router that has lost its state. New connections
+/// work.
 pub fn forget_connections(slot: &Slot, machine: usize) {
     let table = output(&mut inside(&slot.netns(machine), "ss --no-header --numeric --tcp state established"));
     for line in table.lines() {
@@ -84,7 +84,7 @@ pub fn forget_connections(slot: &Slot, machine: usize) {
     }
 }
 
-/// The number of links at a node's bridge for pods.
+/// The number of interfaces on a node's pod bridge.
 pub fn pod_links(slot: &Slot, node: usize) -> usize {
     let links = output(&mut inside(&slot.netns(node), "ip -oneline link show type veth"));
     links.lines().filter(|line| line.contains(&format!("master {} ", slot.node_bridge(node)))).count()
@@ -124,7 +124,7 @@ impl SlowLink {
         SlowLink { machine, helpers: vec![wire, hub] }
     }
 
-    /// Connects the machine directly again. The packets on their way are lost.
+    /// Connects the machine directly again. Packets in flight are lost.
     pub fn remove(self, slot: &Slot) {
         let SlowLink { machine, helpers } = self;
         at_switch(slot, &format!("ip link set {} master switch", slot.switch_port(machine)));

@@ -1,5 +1,5 @@
-//! Enables deliberate bugs in the daemons through failpoints. The test of a fault must then fail, with the right
-//! invariant. This shows that the chaos tests can fail.
+//! Plants deliberate bugs in the daemons through failpoints. The matching chaos test must then report a violation of
+//! the right invariant, which shows that the chaos tests can fail.
 
 use crate::case;
 use crate::claims::{self, moves, promotions};
@@ -8,10 +8,11 @@ use crate::run::{Run, Setup};
 
 /// A bug, and how a test must find it.
 struct Bug {
-    /// A part of the name of its test.
+    /// A substring of its test's name.
     name: &'static str,
     failpoint: &'static str,
-    /// The cause of the failure must have a line that begins with this letter, and contains `words`.
+    /// The failure's cause must have a line that begins with this invariant letter (see `docs/development/chaos.md`)
+    /// and contains `words`.
     letter: char,
     words: &'static str,
 }

@@ -5,7 +5,7 @@
 //! - A *pinned pod* (named `keeper-…`) stays on its node, and has a sidecar.
 //! - A *failover pod* is replaced when its node is lost. It writes its uid to a heartbeat file (*beats*) five times a
 //!   second. All nodes share this file, because they share a machine.
-//! - Both kinds are *long-lived*, and the load's Sidecar injects a container into them.
+//! - Both kinds are *long-lived*, and the background load's Sidecar object injects a container into them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,12 +25,12 @@ pub const INJECTED_SIDECAR: &str = "helper";
 /// The marks of the init containers of a pod that has started once.
 pub const ONE_START: [&str; 2] = ["first", "second"];
 
-/// The parts in which pods differ. The texts are YAML.
+/// The fields in which the test pods differ. The strings are YAML.
 #[derive(Clone)]
 pub struct Template {
     pub name: String,
     pub annotations: String,
-    /// More lines of the spec.
+    /// Extra lines for the spec.
     pub spec: Vec<String>,
     /// The script of `second`, before it writes its mark.
     pub second: String,
@@ -39,10 +39,10 @@ pub struct Template {
     pub image: String,
     /// The script of `app`, after it has written its mark.
     pub app: String,
-    /// One more field of `app`.
+    /// An extra field for `app`.
     pub app_field: String,
     pub resources: String,
-    /// The directory of the node that `app` gets as `/beats`.
+    /// The host directory that `app` mounts at `/beats`.
     pub beats: Option<String>,
     pub grace_s: u32,
 }
@@ -128,7 +128,7 @@ pub fn pinned_pod(node: &str) -> Template {
     Template { has_sidecar: true, is_long_lived: true, ..Template::new(&pinned_pod_of(node)) }.on(node)
 }
 
-/// A failover pod that begins on `node`. Its program ignores SIGTERM, so it runs until its deadline.
+/// A failover pod that starts on `node`. Its process ignores SIGTERM, so it runs until its deadline.
 pub fn failover_pod(name: &str, node: &str, beats: &Path) -> Template {
     Template {
         annotations: format!("{}: {}", node_loss::ANNOTATION, node_loss::MOVE),
@@ -140,12 +140,12 @@ pub fn failover_pod(name: &str, node: &str, beats: &Path) -> Template {
     .bound_to(node)
 }
 
-/// A pod whose second init container waits until the file `go` is beside the marks.
+/// A pod whose second init container waits until the file `go` appears next to the marks.
 pub fn waiting_in_init(name: &str) -> Template {
     Template { second: "until [ -e /marks/go ]; do sleep 0.2; done".to_owned(), ..Template::new(name) }
 }
 
-/// Whether the pod is made from a [`Template`]. Only the apps of other namespaces are not.
+/// Whether the pod was built from a [`Template`]. Only the apps of other namespaces are not.
 pub fn has_marks(pod: &Pod) -> bool {
     pod.meta().namespace == "default"
 }
@@ -154,8 +154,8 @@ pub fn gang_of(pod: &Pod) -> Option<&str> {
     pod.meta().annotations.get(GANG).map(String::as_str)
 }
 
-/// Whether no container has started before the init containers in front of it had ended. `first` may come at any time,
-/// because it begins a new sandbox. A container may repeat.
+/// Whether each container started only after the preceding init containers had finished. `first` may appear at any
+/// time, because it starts a new sandbox. A container may repeat.
 pub fn is_in_order(marks: &[String]) -> bool {
     let position = |mark: &String| ["first", "second", "app"].iter().position(|known| known == mark);
     let mut last = None;

@@ -11,7 +11,8 @@ const WITH_FAILPOINTS: [&str; 2] = ["minipod-apiserver", "minipod-nodeagent"];
 
 fn cargo(dir: &Path) -> Command {
     let mut cargo = Command::new(env!("CARGO"));
-    // Some build scripts read the variables that cargo has set for this test, and cargo would then run them again.
+    // Some build scripts read the environment variables that cargo has set for this test, and cargo would then run them
+    // again.
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
         cargo.env_remove(name);
@@ -28,7 +29,7 @@ pub fn with_failpoints() -> PathBuf {
     for (name, program) in programs.into_iter().chain([("minipod-scheduler", "minipod-scheduler".to_owned())]) {
         let program = bin_dir().join(program);
         assert!(program.is_file(), "{} is missing: run the test with `cargo xtask chaos`", program.display());
-        // The link may exist from an earlier run. If it is missing, the start of the cluster says so.
+        // The link may exist from an earlier run. If it is missing, cluster startup reports that.
         let _ = std::os::unix::fs::symlink(program, dir.join(name));
     }
 

@@ -17,9 +17,9 @@ use crate::run::Run;
 pub const HANGS: &str = "hangs";
 /// The proxy sends the beginning of a blob, and closes the connection.
 pub const TRUNCATES: &str = "truncates";
-/// The proxy changes a byte of a blob, so that the blob has another digest.
+/// The proxy changes a byte of a blob, so that its digest does not match.
 pub const LIES: &str = "lies";
-/// Smaller blobs are no layers, and pass unchanged.
+/// Smaller blobs are not layers, and pass through unchanged.
 const MIN_LAYER_BYTES: usize = 10_000;
 
 pub struct BadRegistry {
@@ -53,12 +53,12 @@ impl BadRegistry {
         format!("{}/{repository}:latest", self.address)
     }
 
-    /// The number of answers that the proxy has spoiled.
+    /// The number of responses that the proxy has tampered with.
     pub fn spoiled(&self) -> usize {
         self.spoiled.load(Ordering::Relaxed)
     }
 
-    /// From now on the proxy passes all answers on unchanged.
+    /// Makes the proxy forward all further responses unchanged.
     pub fn repair(&self) {
         self.is_repaired.send_replace(true);
     }
@@ -72,7 +72,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// Answers one request, which has no body.
+    /// Handles one request, which has no body.
     async fn answer(mut self, client: TcpStream) -> std::io::Result<()> {
         let mut client = BufReader::new(client);
         let mut request = String::new();
@@ -93,7 +93,7 @@ impl Proxy {
             let middle = answer.len() / 2;
             answer[middle] ^= 1;
         } else {
-            // An agent continues a broken download. With so few bytes each time, it never gets the whole blob.
+            // An agent resumes an interrupted download. With so few bytes each time, it never gets the whole blob.
             answer.truncate(MIN_LAYER_BYTES / 10);
         }
 

@@ -1,4 +1,4 @@
-//! The cluster of a chaos test under its load. A test consists of *rounds*: it breaks something, and then
+//! A chaos test's cluster and its background load. A test consists of *rounds*: it breaks something, and then
 //! [`Run::settle`] heals everything and checks the invariants.
 
 use std::collections::BTreeMap;
@@ -35,11 +35,12 @@ pub struct Setup {
     pub server_flags: &'static [&'static str],
     /// Whether agents and API servers are the builds with failpoints.
     pub has_failpoints: bool,
-    /// A variable that all agents and API servers get.
+    /// An environment variable for all agents and API servers.
     pub variable: Option<(&'static str, &'static str)>,
-    /// The factor for the pauses of the load.
+    /// The multiplier for the load's delays.
     pub slowness: u64,
-    /// Whether the test is about the data of claims. The load then has no pods, and operations can stop at their steps.
+    /// Whether the test is about PVC data. The load then creates no pods, and volume operations can be paused at each
+    /// step.
     pub is_for_claims: bool,
     /// Without the load, a test checks no invariants, and cannot call [`Run::settle`].
     pub has_load: bool,
@@ -58,7 +59,7 @@ impl Setup {
         has_load: true,
     };
 
-    /// The variables of all daemons.
+    /// The environment variables for all daemons.
     fn environment(&self, steps_dir: &Path) -> Vec<(String, String)> {
         let mut variables: BTreeMap<&str, String> = self.variable.iter().map(|it| (it.0, it.1.to_owned())).collect();
         if self.is_for_claims {
@@ -74,7 +75,7 @@ pub struct Run {
     pub rng: Rng,
     pub journal: Arc<Journal>,
     pub load: Arc<Load>,
-    /// The effects of the disruptions. This field comes before the cluster, so that its processes end first.
+    /// The effects of the disruptions. This field comes before the cluster, so that its processes are stopped first.
     pub damage: Damage,
     pub cluster: Cluster,
     pub nodes: Vec<String>,
@@ -82,9 +83,9 @@ pub struct Run {
     pub schedulers: Vec<String>,
     /// The pods at the beginning of the round, and those that the round may disturb.
     pub baseline: Baseline,
-    /// The files that stop operations on claims at their steps.
+    /// Holds the files that pause volume operations at their steps.
     pub steps_dir: TempDir,
-    /// The disk space that the test's claims may reserve.
+    /// The disk space that the test's PVCs may reserve.
     pub reserved_kb: u64,
     has_long_lived_pods: bool,
     last_number: usize,
@@ -164,7 +165,7 @@ impl Run {
         drop(paused);
     }
 
-    /// Ends the load and deletes all pods. Nothing of them may stay.
+    /// Stops the load and deletes all pods, which must leave nothing behind.
     pub async fn empty(&mut self) {
         let _paused = Arc::clone(&self.load.writers).write_owned().await;
         *lock(&self.load.acknowledged_writes) = Default::default();
@@ -175,8 +176,8 @@ impl Run {
         invariants::check(self).await;
     }
 
-    /// Gives each node its pinned pod, and a failover pod if it has none: at the start, and after evictions and moves.
-    /// Returns whether a pod was missing.
+    /// Ensures that each node has a pod pinned to it and a failover-enabled pod: at the start, and after evictions and
+    /// moves. Returns whether a pod was missing.
     async fn add_long_lived_pods(&mut self, pods: &[Pod]) -> bool {
         let mut missing = Vec::new();
         let (failover_pods, others): (Vec<&Pod>, Vec<&Pod>) =
@@ -243,7 +244,7 @@ impl Run {
         self.rng.choice(&self.servers).expect("a server").clone()
     }
 
-    /// The API server whose member leads the store.
+    /// The API server that hosts the datastore leader.
     pub async fn leader(&self) -> String {
         self.cluster.store_leader().await
     }
@@ -252,7 +253,7 @@ impl Run {
         self.slot().data().join("beats")
     }
 
-    /// The directory that a pod has as `/marks`.
+    /// The directory that a pod mounts at `/marks`, where its containers record their starts.
     pub fn marks_dir(&self, pod: &Pod) -> PathBuf {
         let node = self.slot().node_data_dir(self.machine(pod.node_name().expect("the pod is bound")));
         node.join("pods").join(pod.uid()).join("volumes/marks")
@@ -287,7 +288,7 @@ impl Run {
         wait::until(&format!("the pod {name}"), || self.cluster.pod(name)).await
     }
 
-    /// Creates a pod, and repeats the request as long as the cluster cannot answer it.
+    /// Creates a pod, retrying while the cluster is unavailable.
     pub async fn create(&self, template: &Template) -> Pod {
         wait::until(&format!("the creation of {}", template.name), || async {
             match self.client().create(template.pod()).await {
@@ -313,7 +314,7 @@ impl Run {
         .await;
     }
 
-    /// Waits until the load's writer has got two more acknowledgements.
+    /// Waits until the load's writer has received two more acknowledgements.
     pub async fn until_writes(&self) {
         let began = Instant::now();
         let before = lock(&self.load.counter).writes;
@@ -321,7 +322,7 @@ impl Run {
         self.journal.note(format_args!("two writes took {} ms", began.elapsed().as_millis()));
     }
 
-    /// Waits until the cluster has done a user's work: writes, a new pod on `node`, and a program in that pod.
+    /// Waits until the cluster has served a typical user: writes, a new pod on `node`, and an exec in that pod.
     pub async fn until_served(&mut self, node: &str) {
         self.until_writes().await;
         let name = format!("probe-{}", self.next_number());

@@ -1,5 +1,5 @@
-//! Makes the disk of a running daemon slow or broken. strace changes the daemon's calls of fsync and fdatasync, so the
-//! daemon is the ordinary build.
+//! Makes the disk of a running daemon slow or broken. strace intercepts the daemon's fsync and fdatasync calls, so no
+//! special build is needed.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +17,7 @@ pub fn disturb(pid: u32, how: &str, log: &Path) -> ChildGuard {
     strace.args(["-f", "-e", "trace=fsync,fdatasync", "-e", &format!("inject=fsync,fdatasync:{how}")]);
     let strace = ChildGuard::start(strace.arg("-o").arg(log).args(["-p", &pid.to_string()]), "strace");
     let status = || std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    // A process whose syncs fail may have ended already.
+    // A process whose syncs fail may have already exited.
     until("strace to attach", || !status().contains("TracerPid:\t0\n") || status().contains("(zombie)"));
     strace
 }

@@ -1,6 +1,6 @@
 //! Random disruptions during workload updates. Before each round, a Deployment and a StatefulSet start an update and a
-//! new Job starts. All must converge (invariant W). The StatefulSet's pods and the Job's indexes write heartbeats,
-//! which show that none runs twice (invariant S).
+//! new Job starts. All must converge (invariant W of `docs/development/chaos.md`). The StatefulSet's pods and the Job's
+//! indexes write heartbeats, which show that none runs twice (invariant S).
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ fn manifests(run: &Run, round: u32) -> String {
     let job =
         beating(&format!("job-parts-{round}"), "for i in $(seq 15)", &format!("part-{round}-$JOB_COMPLETION_INDEX"));
 
-    // With this policy an index gets its next pod only when the last one has ended.
+    // With this policy an index gets its next pod only when the previous one has terminated.
     let indexed =
         format!("completionMode: Indexed\n  completions: {PARTS}\n  parallelism: 2\n  podReplacementPolicy: Failed");
     [
@@ -80,7 +80,7 @@ async fn updated(run: &Run, app: &str, count: usize, round: u32) -> Result<Vec<P
     }
 }
 
-/// W: the workloads have their pods, the Service has its endpoints, and the Job is complete.
+/// Invariant W: the workloads have their pods, the Service has its endpoints, and the Job is complete.
 async fn converged(run: &Run, round: u32) -> Result<(), String> {
     updated(run, "db", 1, round).await?;
     let web = updated(run, "web", REPLICAS, round).await?;
@@ -99,7 +99,7 @@ async fn converged(run: &Run, round: u32) -> Result<(), String> {
     }
 }
 
-/// Deletes a workload, and waits until the garbage collector has ended its pods.
+/// Deletes a workload, and waits until the garbage collector has deleted its pods.
 async fn delete(run: &Run, kind: &str, name: &str) {
     run.minictl(&["delete", kind, name, "--ignore-not-found"]).await;
     wait::until(&format!("W: the pods of {name} to go"), || async {
@@ -112,7 +112,7 @@ async fn delete(run: &Run, kind: &str, name: &str) {
 #[test]
 fn mix_with_workloads() {
     case::passes("mix_with_workloads", &Setup::USUAL, async |run: &mut Run| {
-        // This gives the test other disruptions than the mix has with the same seed.
+        // This gives the test different disruptions from the `mix` test with the same seed.
         run.rng = run.rng.fork();
         let mut rounds = Rounds::of(run);
         let file = run.slot().data().join("workloads.yaml");

@@ -1,4 +1,5 @@
-//! Backups of a namespace: restic reads them, restores are careful, and schedules and failures are visible.
+//! Tests namespace backups: restic can read them, restores are safe, and schedules and failures are visible. A
+//! *destination* is where backups are stored, and a *plan* is a BackupPlan.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -28,7 +29,7 @@ spec:
   afterHooks: [{selector: {matchLabels: {app: web}}, command: [rm, /data/dump]}]
   exclude: [{claim: web, path: /note}]";
 
-/// A cluster whose namespace `shop` has the Deployment `web` with a claim.
+/// A cluster whose namespace `shop` has the Deployment `web` with a PVC.
 struct Shop {
     cluster: Cluster,
     user: User,
@@ -57,7 +58,7 @@ impl Shop {
         .await
     }
 
-    /// Lets the plan `nightly` find that its time has come. The shortest schedule would take a minute for each backup.
+    /// Makes the plan `nightly` due immediately. Even the shortest schedule would take a minute per backup.
     async fn make_due(&self) {
         let patch = format!(r#"{{"status": {{"dueAt": "{}"}}}}"#, Time::from_unix_ms(now_ms() as i64));
         self.cluster.client().patch_status(Kind::BackupPlan, "shop", "nightly", &patch).await.expect("patched");
@@ -93,7 +94,8 @@ async fn a_namespace_is_saved_and_restored() {
     user.ok(&format!("backup restore {backup} --claim web --overwrite"));
     assert_eq!(web.read(cluster).await, "first");
 
-    // The next backup records the destination's node as the claim's, and the restore must still avoid it.
+    // The next backup records that the volume was on the destination's node, and the restore must still avoid that
+    // node.
     let backup_node = user.ok("get backupdestination default -o jsonpath={.spec.directory.node}");
     let moved = both(&user.run("volume move web"));
     assert_has(&moved, &["claim web moved", "warning: claim web and its backups in destination default are both on"]);

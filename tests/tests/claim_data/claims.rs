@@ -24,7 +24,7 @@ pub fn other_node(node: &str) -> &'static str {
     if node == "node-a" { "node-b" } else { "node-a" }
 }
 
-/// The class `standby`, whose copies are renewed every two seconds.
+/// The StorageClass `standby`, whose volumes have a standby copy: a replica on a second node, synced every two seconds.
 pub fn standby_class(failover: &str) -> String {
     format!(
         "apiVersion: storage.k8s.io/v1
@@ -45,14 +45,14 @@ pub fn claim_manifest(name: &str, class: &str) -> String {
     )
 }
 
-/// A pod that has the claim of the same name at `/data`, and does nothing.
+/// An idle pod that mounts the PVC of the same name at `/data`.
 pub struct VolumePod {
     user: User,
     name: String,
 }
 
 impl VolumePod {
-    /// Starts a pod without a controller, on a claim that exists.
+    /// Starts a bare pod on an existing PVC.
     pub async fn pod(cluster: &Cluster, user: &User, name: &str) -> VolumePod {
         let spec = pod_spec(name);
         user.apply(&format!(
@@ -61,7 +61,7 @@ impl VolumePod {
         VolumePod::of(cluster, user, name).await
     }
 
-    /// Creates a claim of the built-in class, and a Deployment.
+    /// Creates a PVC of the built-in class, and a Deployment.
     pub async fn deployment(cluster: &Cluster, user: &User, name: &str) -> VolumePod {
         let claim = claim_manifest(name, "local-path");
         let spec = pod_spec(name);
@@ -122,12 +122,12 @@ fn pod_spec(claim: &str) -> String {
     )
 }
 
-/// A claim of the namespace `default`.
+/// Reads a PVC in the `default` namespace.
 pub async fn claim(cluster: &Cluster, name: &str) -> PersistentVolumeClaim {
     cluster.client().get("default", name).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Waits until `find` finds something in a claim of the namespace `default`.
+/// Waits until `find` returns a value for a PVC in the `default` namespace.
 pub async fn until_claim<T>(
     cluster: &Cluster,
     name: &str,
@@ -145,13 +145,13 @@ pub async fn node_of(cluster: &Cluster, name: &str) -> String {
     until_claim(cluster, name, "the node", |claim| claim.node().map(str::to_owned)).await
 }
 
-/// Waits until the claim's standby copy has every write before `time_ms`.
+/// Waits until the PVC's standby copy has every write before `time_ms`.
 pub async fn until_standby_has(cluster: &Cluster, name: &str, time_ms: u64) {
     until_claim(cluster, name, "a new standby copy", |claim| {
         let data = claim.data();
         let copy = data.standby.filter(|copy| copy.time_ms() >= time_ms as i64);
 
-        // The record of an idle volume does not say when it was last checked.
+        // An idle volume's replication state does not record when it was last checked.
         if copy.is_none() && data.standby_idle {
             standby_disks::provoke_round(claim);
         }

@@ -1,5 +1,5 @@
 //! Tests PostgreSQL and SQLite under continuous writes while their volumes are moved, restored, and failed over to a
-//! standby copy.
+//! standby copy (an asynchronous replica, which a *promotion* makes the primary).
 
 use std::path::Path;
 
@@ -34,7 +34,8 @@ async fn databases_survive_a_move_and_a_restore() {
     admin.ok(&format!("backup restore {backup} --overwrite"));
     databases.until_running(&cluster).await;
     let missing = assert_complete_until(&cluster, &databases, &acknowledged, stated_ms).await;
-    // A transaction is recorded a moment after its commit, so only the last one is surely newer than the backup.
+    // A transaction is recorded a moment after its commit, so only the last one is guaranteed to be newer than the
+    // backup.
     for engine in Engine::ALL {
         let last = acknowledged.iter().rfind(|one| one.engine == engine).expect("a transaction");
         assert!(last.time_ms > ended_ms && missing.contains(last), "{engine:?} was not restored");
@@ -76,12 +77,12 @@ async fn databases_with_a_standby_copy_survive_a_move_and_a_promotion() {
     cluster.local.stop().expect("taken down");
 }
 
-/// Moves one claim by name. The other claim of the pod must come along.
+/// Moves one PVC by name. The pod's other PVC must move with it.
 async fn move_loses_nothing(cluster: &Cluster, databases: &Databases) {
     let admin = User::admin(cluster);
     let from = node_of(cluster, "db-postgres").await;
     let to = other_node(&from);
-    // A pod may run before its claim has got the name of its PersistentVolume.
+    // A pod may run before its PVC shows the name of its PersistentVolume.
     let bound =
         |name| until_claim(cluster, name, "the volume", |it| (!it.volume_name().is_empty()).then(|| it.clone()));
     let before = [bound("db-postgres").await, bound("db-sqlite").await];
@@ -107,7 +108,8 @@ async fn move_loses_nothing(cluster: &Cluster, databases: &Databases) {
     }
 }
 
-/// Checks the databases, and that they have each transaction before `time_ms`. Returns the later ones that they lack.
+/// Checks the databases' integrity, and that they contain every transaction before `time_ms`. Returns the later ones
+/// that are missing.
 async fn assert_complete_until(
     cluster: &Cluster,
     databases: &Databases,
@@ -124,7 +126,7 @@ async fn assert_complete_until(
     missing
 }
 
-/// The time up to which a backup of the namespace `default` says that it has every write.
+/// The recovery point of a backup of the `default` namespace: the time up to which it claims to contain every write.
 async fn time_of_backup(cluster: &Cluster, name: &str) -> u64 {
     let channel = Target::plain(cluster.local.server().to_owned()).channel(|endpoint| endpoint).expect("a channel");
     let repository =

@@ -20,7 +20,8 @@ use super::claims::{
 };
 use super::user::{User, assert_has};
 
-/// Longer than two checks of the class `standby`, and than the interval between two renewals of the leader's key.
+/// Longer than two sync intervals of the `standby` StorageClass, and than the renewal interval of the leader election
+/// key.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 const MAX_LOSS: Duration = Duration::from_secs(20);
 
@@ -58,7 +59,7 @@ async fn an_idle_volume_writes_nothing_and_its_lost_or_damaged_copy_is_sent_agai
     })
     .await;
 
-    // The pod's other volume has a round of its own.
+    // The pod's other volume is replicated independently.
     app.shell(&cluster, "echo changed >/busy/note").await;
     until_standby_has(&cluster, "busy", now_ms()).await;
     assert_eq!((device_writes(&original), device_writes(&copy)), writes);
@@ -75,7 +76,7 @@ async fn an_idle_volume_writes_nothing_and_its_lost_or_damaged_copy_is_sent_agai
     assert_eq!(node_of(&cluster, "files").await, standby);
     assert_eq!(app.shell(&cluster, "md5sum /data/file; cat /busy/note").await, format!("{checksum}\nchanged"));
 
-    // A promotion for the lost volume takes along the one whose data is still good.
+    // Failing over (promoting the copy of) the lost volume also moves the one whose data is still intact.
     until_idle(&cluster, "busy").await;
     damage(&disk_on(&cluster, &source).await, "PRECIOUS");
     fs::remove_file(directory_of(&cluster, "busy").await).expect("deleted");
@@ -155,7 +156,7 @@ async fn until_idle(cluster: &Cluster, name: &str) {
     until_claim(cluster, name, "the idle mark", |claim| claim.data().standby_idle.then_some(())).await;
 }
 
-/// A node's disk for the claim `files`.
+/// A node's disk image for the PVC `files`.
 async fn disk_on(cluster: &Cluster, node: &str) -> PathBuf {
     disk_file(&cluster.local.names().node_data_dir((node == "node-b").into()), &claim(cluster, "files").await)
 }

@@ -1,4 +1,5 @@
-//! Other backup programs find volumes below `/var/lib/kubelet/pods`. Those mounts harm no data and hold up nothing.
+//! Tests the mirror mounts below `/var/lib/kubelet/pods`, where third-party backup tools look for volumes. They must
+//! neither damage data nor block any operation.
 
 use minipod_proto::Resource;
 use minipod_tests::cluster::Cluster;
@@ -9,7 +10,7 @@ use super::claims::{VolumePod, claim, claim_manifest, node_of, other_node, stand
 use super::repository::Destination;
 use super::user::User;
 
-/// The file `note` of a claim, as the reader on its node finds it.
+/// Reads the file `note` in a volume through the reader pod on its node, which stands in for a backup tool.
 async fn note_for_reader(cluster: &Cluster, volume_pod: &VolumePod, name: &str) -> String {
     let pod = volume_pod.running(cluster).await;
     let file = format!("/data/{}/volumes/*/{}/note", pod.uid(), claim(cluster, name).await.own_volume_name());
@@ -35,7 +36,7 @@ async fn a_volume_reader_sees_all_volumes_and_blocks_no_move_or_restore() {
     cluster.create(volume_reader(other_node(&node))).await;
     let reader = cluster.create(volume_reader(&node)).await;
     shell(&cluster, reader.name(), &format!("test -d /data/{}", reader.uid())).await;
-    // This pod has copies of the mounts, which no unmount on the node reaches.
+    // This pod has private copies of the mounts, to which unmounts on the node do not propagate.
     let private = cluster.create(pod_with_volume("private", &node, "hostPath: {path: /var/lib/kubelet}")).await;
     cluster.until_phase("private", "Running").await;
     let private = kernel::containers(private.uid())["app"].pid.to_string();

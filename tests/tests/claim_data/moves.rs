@@ -1,4 +1,5 @@
-//! Tests volume moves, in which a PersistentVolumeClaim's data follows its pods to another node.
+//! Tests volume moves, in which a PersistentVolumeClaim's data follows its pods to another node. Some cases involve a
+//! standby copy, an asynchronous replica that a *promotion* makes the primary.
 
 use std::path::Path;
 use std::time::Duration;
@@ -101,7 +102,7 @@ async fn a_node_without_the_image_gets_no_claim(cluster: &Cluster, bare: &Volume
     assert_eq!(bare.running(cluster).await.uid(), before.uid());
 }
 
-/// `node-a` lacks the image, so each refusal shows how far the choice has come.
+/// `node-a` lacks the image, so every move is refused, and the error shows how far node selection got.
 async fn a_template_stands_for_the_pods_that_admission_allows(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     admin.ok("taint node node-a repair:NoSchedule");
@@ -124,7 +125,7 @@ async fn a_template_stands_for_the_pods_that_admission_allows(cluster: &Cluster,
     web.running(cluster).await;
 }
 
-/// The record names the directory that pods get, and the copies that nodes delete.
+/// The PVC's record of its data locations determines which directory pods mount and which copies nodes delete.
 async fn clients_cannot_write_the_record(cluster: &Cluster) {
     let client = cluster.client();
     let mut changed = claim(cluster, "bare").await;
@@ -166,7 +167,7 @@ async fn a_move_waits_for_a_budget_and_outlives_minictl(cluster: &Cluster, web: 
     assert_eq!(web.read(cluster).await, "while the move waits");
 }
 
-/// `kubectl drain` does only this.
+/// Cordoning and evicting is all that `kubectl drain` does.
 async fn an_eviction_from_a_cordoned_node_moves_the_claim(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     web.write(cluster, "before the eviction").await;
@@ -182,7 +183,7 @@ async fn an_eviction_from_a_cordoned_node_moves_the_claim(cluster: &Cluster, web
     assert_eq!(web.read(cluster).await, "before the eviction");
 }
 
-/// The time in which a move that must not happen would begin. The API server looks once a second.
+/// Long enough for an unwanted move to begin. The API server checks once a second.
 const TIME_FOR_A_MOVE: Duration = Duration::from_secs(2);
 
 async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &VolumePod) {
@@ -202,7 +203,8 @@ async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &VolumePod) {
     assert_eq!(node_of(cluster, "web").await, "node-b");
 }
 
-/// Starts with `node-b` cordoned. The objects of `compose config` have no record of their origin, like those of 0.1.2.
+/// Starts with `node-b` cordoned. The objects from `compose config` have no record of their origin, like those of
+/// 0.1.2.
 async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster, host_path: &Path) {
     let admin = User::admin(cluster);
     let keys = "image: minipod.local/busybox, command: sleep 600, init: true, stop_grace_period: 1s";
@@ -258,7 +260,8 @@ async fn host_paths_hold_a_removal_and_a_failover_but_no_recovery(cluster: &mut 
     admin.ok("delete node node-b");
     admin.until_says("events --for pvc/rows", &["FailoverHeld", reason]).await;
 
-    // The anchor has no standby copy, so the pod could not start after a promotion.
+    // The PVC `node-paths`, which ties the service to the node with its host paths, has no standby copy. So the pod
+    // could not start after a promotion.
     admin.ok("annotate pvc/node-paths --overwrite compose.minipod.dev/paths-copied-to=node-a");
     admin.refused("volume promote rows", "minictl delete pvc/node-paths -n default");
     assert_eq!(node_of(cluster, "rows").await, "node-b");
@@ -268,7 +271,7 @@ async fn host_paths_hold_a_removal_and_a_failover_but_no_recovery(cluster: &mut 
     admin.until_says("exec deployment/db -- cat /rows/note", &["saved"]).await;
 }
 
-/// The claim's class has `moveOnDrain`, and the other node fits.
+/// The PVC's StorageClass has `moveOnDrain`, and the other node fits.
 async fn a_drain_can_leave_the_claims(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     let before = web.running(cluster).await;
@@ -321,7 +324,7 @@ async fn waiting_requests_stop_neither_a_standby_copy_nor_its_promotion() {
     cluster.local.stop().expect("taken down");
 }
 
-/// The manifests of equal requests, with the names `r0`, `r1` and so on.
+/// The manifests of `count` identical objects, named `r0`, `r1` and so on.
 pub fn requests(kind: &str, count: usize, spec: &str) -> String {
     let head = format!("apiVersion: minipod.dev/v1, kind: {kind}, spec: {{{spec}}}");
     Vec::from_iter((0..count).map(|number| format!("{{{head}, metadata: {{name: r{number}}}}}"))).join("\n---\n")

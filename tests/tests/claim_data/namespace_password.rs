@@ -1,5 +1,5 @@
-//! A user has lost the cluster, and has only backups of a namespace, with its password or with the cluster's. These
-//! steps are a part of a test in `backups.rs`.
+//! Restores a namespace after the cluster is lost, from only its backups and either the namespace's or the cluster's
+//! backup password. These steps are part of a test in `backups.rs`.
 
 use std::fs;
 use std::process::Command;
@@ -11,8 +11,8 @@ use super::user::{User, assert_has, both};
 
 const RESTORE: &str = "backup restore latest --from default -n shop";
 
-/// Restores the deleted namespace `shop` with its own password, and checks that nothing changes the old backups.
-/// `node` has the destination `default`.
+/// Restores the deleted namespace `shop` with its own password, and checks that nothing changes the old backups. `node`
+/// hosts the backup destination `default`.
 pub fn restore_with_saved_password(user: &User, destination: &Destination, node: &str) {
     let printed = user.run("backup password");
     assert_has(&text(&printed.stderr), &["opens only", "backup password --from default --cluster"]);
@@ -34,7 +34,7 @@ pub fn restore_with_saved_password(user: &User, destination: &Destination, node:
     forget_destination(user);
     assert_has(&both(&user.run(&format!("{define} {of_cluster}"))), &["0 backups of the cluster", RESTORE]);
 
-    // The share was not mounted at the first attempt.
+    // Simulate a first attempt at which the network share was not mounted.
     forget_destination(user);
     let unmounted = destination.beside("unmounted");
     fs::create_dir(&unmounted).expect("a directory");

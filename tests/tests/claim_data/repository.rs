@@ -1,4 +1,4 @@
-//! A directory for backups, and the real restic as a second reader of it.
+//! A backup destination in a local directory, and the real restic as an independent reader of its repositories.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ impl Repository {
         both(&output)
     }
 
-    /// Restores a claim of a backup. Its files are then in `target/claims/CLAIM`.
+    /// Restores one PVC from a backup into `target/claims/CLAIM`.
     pub fn restore_claim(&self, backup: &str, claim: &str, target: &Path) {
         let tag = format!("--tag=backup={backup}");
         let path = format!("--path=/claims/{claim}");

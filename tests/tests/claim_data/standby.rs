@@ -1,5 +1,5 @@
 //! Tests volumes with a standby copy (an asynchronous replica on a second node): size limits, status and automatic
-//! failover.
+//! failover. A *promotion* makes the standby copy the primary.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use super::claims::{
 use super::repository::Destination;
 use super::user::{User, assert_has};
 
-/// Writes 24 MiB, which is more than the claim's first size.
+/// Writes 24 MiB, which is more than the PVC's initial size.
 const FILL: &str = "exec files -- dd if=/dev/urandom of=/data/large bs=1M count=24 conv=fsync";
 
 fn resize(size: &str) -> String {
@@ -72,7 +72,7 @@ async fn a_standby_pvc_has_a_size_limit_and_reports_its_state() {
     })
     .await;
 
-    // As after a restore of the store, a node without claims has a directory that the record does not know.
+    // Simulate a datastore restore: a node without volumes has a data directory that the PVC does not record.
     let other_dir = cluster.local.names().node_data_dir((node == "node-a").into());
     let newer = format!("claims/default_files_3.{}", claim(&cluster, "files").await.uid());
     cluster.local.daemon(other_node(&node)).expect("it runs").kill();
@@ -131,7 +131,8 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     let promotion = admin.begin("volume promote files");
     admin.until_says("get volumemoves -o wide", &["has no session"]).await;
     assert_eq!(claim(&cluster, "files").await.data().last_epoch, 0, "an attempt is used up");
-    // As after a restore of the store, the node has the epoch that the promotion would take.
+    // Simulate a datastore restore: the node already has the epoch (directory generation number) that the promotion
+    // would use.
     let newer = standby_dir.join(format!("claims/default_files_1.{}", claim(&cluster, "files").await.uid()));
     std::fs::create_dir(&newer).expect("made");
     cluster.local.restart(other_node(&lost)).expect("started again");
@@ -158,7 +159,7 @@ async fn a_database_fails_over_when_its_node_is_cut_off() {
     databases.until_running(&cluster).await;
     databases.check_integrity(&cluster).await.expect("the database is sound");
     let missing = databases.missing(&cluster, &databases.acknowledged()).await.expect("the database answers");
-    // The old pod has written on until its lease ended.
+    // The old pod kept writing until its lease, the time it may run while cut off, expired.
     assert!(!missing.is_empty() && missing.iter().all(|one| one.time_ms >= stated_ms), "{stated_ms}: {missing:?}");
     admin.until_says("events", &["Promoted", "missing"]).await;
     admin.until_says("get volumemoves -l minipod.dev/cause=failover", &["Succeeded"]).await;

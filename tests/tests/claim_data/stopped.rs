@@ -11,7 +11,7 @@ use super::claims::{claim_manifest, node_of, other_node, standby_class, two_node
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
 
-/// The second hook finds its file only in the pod in which the first one has run.
+/// The second backup hook finds its file only if it runs in the same pod as the first.
 const HOOKED: &str = "apiVersion: minipod.dev/v1
 kind: BackupPlan
 metadata: {name: hooked}
@@ -23,7 +23,7 @@ spec:
 const CLOSED: &str = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed}, \
                       spec: {podSelector: {matchLabels: {app: web}}, policyTypes: [Ingress]}}";
 
-/// Creates a workload with the claims `NAME-data` and `NAME-log`.
+/// Creates a workload with the PVCs `NAME-data` and `NAME-log`.
 fn start(admin: &User, kind: Kind, name: &str, class: &str, node_port: u16) -> SleepingApp {
     let [data, log] = ["data", "log"].map(|volume| {
         admin.apply(&claim_manifest(&format!("{name}-{volume}"), class));
@@ -39,7 +39,7 @@ fn start(admin: &User, kind: Kind, name: &str, class: &str, node_port: u16) -> S
     sleeping_app
 }
 
-/// Waits until one claim of a workload is on a node, and checks that the other one has come with it.
+/// Waits until one of a workload's PVCs is on a node, and checks that the other moved with it.
 async fn until_both_on(cluster: &Cluster, name: &str, node: &str) {
     until_claim(cluster, &format!("{name}-data"), node, |claim| (claim.node() == Some(node)).then_some(())).await;
     assert_eq!(node_of(cluster, &format!("{name}-log")).await, node);
@@ -62,7 +62,7 @@ async fn a_stopped_workload_keeps_its_claims_and_its_image() {
     its_claims_move_together(&cluster, &admin, &web).await;
     its_deleted_claim_waits(&admin);
 
-    // The node of the standby copies needs the image too.
+    // The node that holds the standby copies (volume replicas) needs the image too.
     until_standby_has(&cluster, "db-data", now_ms()).await;
     admin.ok("image prune --all");
     admin.refused("image rm minipod.local/nginx", "a stopped workload needs it");

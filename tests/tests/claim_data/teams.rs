@@ -1,4 +1,4 @@
-//! A team with a role in one namespace gets nothing through backups that its role does not give.
+//! Tests that backups do not let a tenant with a role in one namespace exceed that role's permissions.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ kind: ResourceQuota
 metadata: {name: guarded-quota}
 spec: {hard: {pods: '50'}}";
 
-/// A role that may make backups, but may not run programs in pods.
+/// A role that may create backups but not exec into pods.
 const PLANNER: &str = "apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: planner}
@@ -39,7 +39,7 @@ spec:
 
 const DENIED: &str = "cannot";
 
-/// Makes an account with a role in the namespace `shop`, as docs/guides/access.md does.
+/// Creates an account with a role in the namespace `shop`, as docs/guides/access.md does.
 fn member(cluster: &Cluster, destination: &Destination, role: &str) -> User {
     let kubeconfig = cluster.local.admin_kubeconfig();
     let admin = User::admin(cluster).in_namespace("shop").with_kubeconfig(&kubeconfig);

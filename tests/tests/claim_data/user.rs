@@ -9,7 +9,7 @@ use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::wait::{self, WAIT_TIMEOUT};
 use tempfile::NamedTempFile;
 
-/// Each attempt starts a process, so attempts are rarer than usual.
+/// Each attempt spawns a process, so poll less often than usual.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How much of each daemon's log a failure shows.
 const LOG_LINES: usize = 25;
@@ -21,7 +21,7 @@ pub struct User {
     pub namespace: String,
     /// The directory with the daemons' logs.
     logs: PathBuf,
-    /// The variables of the daemons, such as the one that shifts their clock.
+    /// The daemons' environment variables, such as the one that shifts their clock.
     environment: Vec<(String, String)>,
 }
 
@@ -84,7 +84,7 @@ impl User {
         self.ok(&format!("apply -f - <<'END'\n{manifest}\nEND"));
     }
 
-    /// Repeats a command until its standard output has all of `parts`, and returns that output.
+    /// Repeats a command until its standard output contains all of `parts`, and returns that output.
     pub async fn until_says(&self, line: &str, parts: &[&str]) -> String {
         wait::until(&format!("minictl {line} to say {parts:?}"), || async {
             let output = self.run(line);
@@ -98,7 +98,7 @@ impl User {
         .await
     }
 
-    /// Starts a command, and does not wait for its end.
+    /// Starts a command without waiting for it to exit.
     pub fn begin(&self, line: &str) -> Running {
         let output = NamedTempFile::new().expect("a file");
         let open = || File::options().append(true).open(output.path()).expect("the file");
@@ -155,7 +155,7 @@ impl Drop for Running {
     }
 }
 
-/// The standard output and the standard error as one text.
+/// Standard output and standard error, concatenated.
 pub fn both(output: &Output) -> String {
     text(&output.stdout) + &text(&output.stderr)
 }

@@ -1,5 +1,5 @@
-//! A cluster comes back on other machines, from the backup's directory and its password alone, by the commands of
-//! docs/guides/restore.md for daemons without systemd. tests/tests/install has `backup recover`.
+//! Restores a cluster on different machines from only the backup directory and its password, using the commands in
+//! docs/guides/restore.md for daemons without systemd. tests/tests/install covers `backup recover`.
 
 use std::fs;
 use std::path::Path;
@@ -62,7 +62,7 @@ async fn a_whole_cluster_is_restored_on_other_machines() {
         }
     }
 
-    // The only node has the backups too.
+    // The only node also stores the backups.
     shop.until_says("events --for pvc/web", &["OnBackupNode"]).await;
     assert_eq!(VolumePod::of(&new, &shop, "web").await.read(&new).await, "of the later backup");
     assert_eq!(VolumePod::pod(&new, &admin, "bare").await.read(&new).await, "of the bare pod");
@@ -81,7 +81,7 @@ async fn a_whole_cluster_is_restored_on_other_machines() {
     new.local.stop().expect("taken down");
 }
 
-/// The node `doomed` dies with a claim that has a backup and a standby copy.
+/// The node `doomed` dies with a volume that has both a backup and a standby copy (a replica on another node).
 async fn a_newer_standby_copy_wins(cluster: &mut Cluster) {
     let admin = User::admin(cluster);
     admin.apply(&format!("{}---\n{}", standby_class("Manual"), claim_manifest("copied", "standby")));
@@ -106,7 +106,7 @@ fn commands_of_the_manual(section: &str) -> impl Iterator<Item = &'static str> {
     rest.lines().take_while(|line| !line.starts_with('#')).filter_map(|line| line.strip_prefix("$ "))
 }
 
-/// Starts the API server on the restored store, without a node and a scheduler.
+/// Starts the API server on the restored datastore, without nodes or a scheduler.
 async fn start_on_store(cluster: &mut Cluster, store: &Path) {
     assert_eq!(cluster.local.options().store, Store::Embedded, "`store restore` makes an embedded store");
     let admin = User::admin(cluster);

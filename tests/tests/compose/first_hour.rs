@@ -1,6 +1,6 @@
-//! Runs the commands of docs/guides/first-hour.md, and checks what their comments promise. The blocks of the form
-//! `console` install machines, which tests/tests/install does. Here the machines `b` and `c` are cordoned until their
-//! section. The last machine, `d`, has a real systemd, because `backup recover` starts services.
+//! Runs the commands of docs/guides/first-hour.md, and checks what their comments promise. The `console` blocks install
+//! machines, which tests/tests/install covers. Here the machines `b` and `c` are cordoned until their section. The last
+//! machine, `d`, has a real systemd, because `backup recover` starts services.
 
 #[path = "../install/machine.rs"]
 #[allow(dead_code, reason = "the tests of the installation use the rest")]
@@ -16,7 +16,7 @@ use self::machine::Network;
 use crate::manual::shell::Shell;
 
 const PAGE: &str = include_str!("../../../docs/guides/first-hour.md");
-/// The section from which on the commands run on the machine `d`.
+/// From this section on, the commands run on machine `d`.
 const TOTAL_LOSS: &str = "\n## 7. Lose all machines\n";
 
 /// podman with a storage of its own.
@@ -25,8 +25,8 @@ exec podman --root "$HOME/storage" --runroot "$HOME/run" --tmpdir "$HOME/podman"
   --cgroup-manager cgroupfs --events-backend none "$@"
 "#;
 
-/// Makes the images that a user pulls. podman builds on no image without a history, so it copies busybox. The program
-/// of Debian's redis-tools is the server if it has that name.
+/// Builds the images that a user would pull. podman cannot build on an image without a history, so it copies busybox.
+/// The `redis-check-rdb` binary in Debian's redis-tools acts as the server when named `redis-server`.
 const IMAGES: &str = r#"set -eo pipefail; chmod +x engine; mkdir -p backups redis/root/bin
 ./engine load --input target/images/busybox.oci.tar
 printf 'FROM scratch\nCOPY --from=minipod.local/busybox / /\n' | ./engine build --tag localhost/busybox:1.37 --file - backups
@@ -75,7 +75,8 @@ async fn the_basic_compose_commands_work() {
             let failure = shell.run(&script).expect_err(command);
             assert!(failure.contains(cause), "{failure}");
         } else if command.starts_with("curl") {
-            // A request that fails counts no visit. A gateway and a restored database need a moment.
+            // A failed request does not count as a visit. The built-in reverse proxy and a restored database need a
+            // moment.
             let script = format!("{script} --fail --silent --show-error --max-time 10");
             assert_eq!(wait::blocking(command, || shell.run(&script)).trim(), promise);
         } else {
@@ -109,7 +110,7 @@ fn recover_on_a_new_machine(shell: &Shell, section: &'static str) {
         let (command, promise) = line.split_once(" # ").unwrap_or((&line, ""));
 
         if command.starts_with("curl") {
-            // The visitor is outside of the machine, and still trusts the lost cluster's certificate authority.
+            // The client is outside the machine, and still trusts the lost cluster's certificate authority.
             let options = "--fail --silent --show-error --noproxy '*' --max-time 10 --output ../answer";
             let retries = "--retry 60 --retry-delay 1 --retry-all-errors";
             network.run_on_router(&format!("cd {}/visits; {command} {options} {retries}", home.trim()));

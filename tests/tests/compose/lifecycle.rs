@@ -1,13 +1,13 @@
-//! Tests one Compose project from its first `up` to `down --volumes`, run by a team that has the role `edit` in its
-//! namespace.
+//! Tests one Compose project from its first `up` to `down --volumes`, run by a tenant ("team") with the `edit` role in
+//! its namespace.
 
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 
 use crate::manual::shell::Shell;
 
-/// `db` serves its volume, and is healthy only after a moment. `seed` and `page` end with an error if they start before
-/// the service that they wait for is done.
+/// `db` serves its volume, and is healthy only after a moment. `seed` and `page` fail if they start before the service
+/// that they depend on is done.
 const FILE: &str = r#"name: shop
 x-common: &common
   image: minipod.local/busybox
@@ -49,7 +49,7 @@ $admin create rolebinding team --clusterrole=edit --serviceaccount=shop:team
 $admin create kubeconfig team >team.conf
 mkdir goods; echo tea >goods/first; echo GREETING=hello >.env";
 
-/// The uid and the generation of each object, and the version of those without a status.
+/// The uid and the generation of each object, and the resource version of those without a status.
 const VERSIONS: &str = "for kind in deployments jobs pods pvc; do \
       minictl get $kind -n shop -o 'jsonpath={.items[*].metadata.uid} {.items[*].metadata.generation}'; done; \
     for kind in secrets networkpolicies; do minictl get $kind -n shop -o 'jsonpath={.items[*].metadata.resourceVersion}'; done";

@@ -1,5 +1,8 @@
-//! Tests an encrypted cluster of public servers and home machines behind NAT. The cluster takes long to start, so all
-//! parts of the test share it. The test continues after a failed part, and reports all failures at its end.
+//! Tests an encrypted cluster of public servers and home machines behind NAT. Each `Site` is one machine's location on
+//! a simulated internet, and a relay is a node that forwards packets between nodes without a direct path.
+//!
+//! The cluster is slow to start, so all subtests share it. The test continues after a failed subtest, and reports all
+//! failures at the end.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -15,7 +18,7 @@ use super::markers::{self, SERVICES, Talkers, host, stay_hidden, until_all_arriv
 use crate::claim_data::claims::VolumePod;
 use crate::claim_data::user::{User, assert_has};
 
-/// The files that the servers have, with their sizes in bytes. The page fills many packets too.
+/// The files that the servers serve, with their sizes in bytes. Even the smaller one spans many packets.
 const LARGE_FILE: &str = "large";
 const LARGE_FILE_BYTES: usize = 10_000_000;
 const PAGE_FILE: &str = "page";
@@ -51,7 +54,7 @@ fn machines_on_different_networks_form_one_encrypted_cluster() {
     });
 }
 
-/// The name of the pod that has the network of a site's machine.
+/// The name of the host-network pod on a site's machine.
 fn machine_of(site: Site) -> String {
     format!("machine-{}", site as u8)
 }
@@ -84,7 +87,7 @@ fn start_backends(world: &WanCluster) {
     }
 }
 
-/// Fetches a file, and compares it with the original. `server` has the last arguments of wget, up to the URL's path.
+/// Fetches a file, and compares it with the original. `server` holds wget's last arguments, up to the URL's path.
 fn fetch(world: &WanCluster, client: &Netns, server: &str, file: &str, limit_s: u32) -> Result<(), String> {
     let original = world.shared_dir().join(file);
     // The option -T crashes Debian's static busybox.
@@ -97,7 +100,7 @@ fn url(world: &WanCluster, pod: &str) -> String {
     format!("http://{}:8080", world.pod(pod).0)
 }
 
-/// Calls `check` for all members at the same time, and reports all of its errors.
+/// Calls `check` for all joined nodes concurrently, and reports all of its errors.
 fn for_all_members(world: &WanCluster, check: impl Fn(Site) -> Vec<Result<(), String>> + Sync) {
     let check = &check;
     let errors: Vec<String> = std::thread::scope(|scope| {
@@ -112,7 +115,7 @@ fn for_all_members(world: &WanCluster, check: impl Fn(Site) -> Vec<Result<(), St
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
-/// Lets the pod of each member fetch a file from each of these pods, at the first try.
+/// Has each node's pod fetch a file from each of these pods, without retries.
 fn all_fetch(world: &WanCluster, servers: &[String], file: &str) {
     let urls = Vec::from_iter(servers.iter().map(|name| url(world, name)));
     for_all_members(world, |site| {
@@ -139,7 +142,8 @@ fn services_answer_everywhere(world: &mut WanCluster) {
     });
 }
 
-/// Each Service answers at nodes that do not have its pod. `Cloud` and `Rented` use their narrow path for that.
+/// External clients reach each Service through nodes that do not run its pod. `Cloud` and `Rented` use their low-MTU
+/// path for that.
 fn visitors_get_in(world: &mut WanCluster) {
     let internet = world.internet();
     let mut entry_points: Vec<(Netns, Ipv4Addr)> =
@@ -167,7 +171,7 @@ fn pods_call_the_api(world: &mut WanCluster) {
     for_all_members(world, |site| vec![world.pod(&pod_of(site)).1.try_run(&call).map(drop)]);
 }
 
-/// A relay must keep the sender's address. Its own pods get no permissions from the packets that it forwards.
+/// A relay must preserve the source address. Its own pods get no permissions from the packets that it forwards.
 fn a_policy_knows_relayed_senders(world: &mut WanCluster) {
     world.create(&format!(
         "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: guard}}, spec: {{
@@ -243,7 +247,7 @@ fn commands_name_relayed_paths(world: &mut WanCluster) {
     let rented = world.node(Site::Rented).expect("the node");
     let paths = &rented.network().expect("its network").paths;
 
-    // WireGuard takes 60 bytes of an IPv4 packet.
+    // WireGuard adds 60 bytes of overhead over IPv4.
     let fits = |mtu| (NARROW_BYTES - 160..=NARROW_BYTES - 60).contains(&mtu);
     assert!(matches!(&paths[..], [path] if path.node == "cloud" && fits(path.mtu)), "{paths:?}");
 }
@@ -274,7 +278,7 @@ fn commands_name_a_broken_path(world: &mut WanCluster) {
     until("`check` to pass again", || world.try_minictl("check"));
 }
 
-/// The kernel or wireguard-go goes on while the agents are away.
+/// The kernel or wireguard-go keeps forwarding while the agents are down.
 fn restart_agents(world: &mut WanCluster) {
     let members = world.members.clone();
     for site in &members {
@@ -287,13 +291,13 @@ fn restart_agents(world: &mut WanCluster) {
     }
 }
 
-/// The cabin and the home both keep ports, so they must find a direct path.
+/// `Cabin` and `Home` are both behind port-preserving NAT, so they must find a direct path.
 fn join_the_cabin(world: &mut WanCluster) {
     world.join(&[Site::Cabin]);
     world.until_paths_work();
 }
 
-/// The cabin's machine runs on, but no node has its key any more.
+/// The `Cabin` machine keeps running, but no node has its key any more.
 fn remove_the_cabin(world: &mut WanCluster) {
     let key = world.node(Site::Cabin).expect("the node").network().expect("its network").public_key.clone();
     let peers = |site| world.internet().machine(site).run(&format!("wg show {DEVICE} peers"));
@@ -311,7 +315,7 @@ fn on_all_machines(world: &WanCluster, script: &str) {
     }
 }
 
-/// The device also goes when wireguard-go dies, and it takes its routes along.
+/// The WireGuard device and its routes also disappear when wireguard-go dies.
 fn delete_devices(world: &mut WanCluster) {
     on_all_machines(world, &format!("ip link delete {DEVICE}"));
 }

@@ -1,5 +1,5 @@
 //! Checks the boundary of an encrypted cluster with real agents: the administrator's allowed source ranges, and a VPN
-//! that starts beside a running agent. The network crate's tests have the details.
+//! that starts alongside a running agent. The network crate's tests cover the details.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::claim_data::user::{User, assert_has, both};
 
 const ALLOW: &str = "annotate namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges";
 
-/// The cluster's switch plays the neighbour, on a link of its own to the first node.
+/// The cluster's switch acts as a neighbouring host, with its own link to the first node.
 pub fn only_allowed_neighbours_reach(cluster: &Cluster, cluster_ip: SocketAddr) {
     let admin = User::admin(cluster);
     let names = cluster.local.names();
@@ -40,7 +40,8 @@ pub fn only_allowed_neighbours_reach(cluster: &Cluster, cluster_ip: SocketAddr) 
     node.run("ip link delete lan");
 }
 
-/// Runs `check` while the first node has rules like those of wg-quick, as soon as the agent's rules precede them.
+/// Runs `check` while the first node has routing rules like those of wg-quick, as soon as the agent's rules precede
+/// them.
 pub fn with_vpn_rules(cluster: &Cluster, check: impl FnOnce()) {
     let node = Netns::named(&cluster.local.names().netns(0));
     node.run("ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0");

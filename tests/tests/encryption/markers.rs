@@ -1,6 +1,6 @@
 //! Detects plaintext leaks. Pods ("talkers") and an external client ("visitor") keep sending a marker string over every
 //! path between the nodes, and no packet capture may contain it. Most traffic is UDP, because a misrouted TCP
-//! connection would never send its payload.
+//! connection would never send its payload. Each `Site` is one machine's location on a simulated internet.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -17,12 +17,12 @@ use super::{MARKER, plain_packets};
 
 /// The paths on which each node's talker sends.
 const OF_PODS: [&str; 5] = ["pod", "machine", "service", "machine-service", "dns"];
-/// The Services of the test: their names, which are also their hosts at the gateway, and their node ports. The first
-/// leads to a pod of `Rented`, and the second to a pod with the host's network on `Cloud`.
+/// The test's Services, with their names and node ports. The names are also their hosts at the gateway (the built-in
+/// reverse proxy). The first routes to a pod on `Rented`, and the second to a host-network pod on `Cloud`.
 pub const SERVICES: [(&str, u16); 2] = [(MARKER, 30_080), ("machine", 30_081)];
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The script of a talker. Each stream begins again after two seconds, so there are new connections and open ones.
+/// The script of a talker. Each stream restarts after two seconds, so there are both new and established connections.
 const TALK: &str = r#"
 talk() {
   while :; do
@@ -36,13 +36,13 @@ while :; do
   usleep 500000
 done"#;
 
-/// The senders. The visitor ends when this value is dropped.
+/// The senders. The visitor stops when this value is dropped.
 pub struct Talkers {
     _visitor: Arc<()>,
 }
 
 impl Talkers {
-    /// Starts a talker on each node, also on those that join later, and a visitor in the network of `Home`.
+    /// Starts a talker on each node, including those that join later, and a visitor in the network of `Home`.
     pub fn start(world: &WanCluster) -> Talkers {
         let dir = world.shared_dir();
         fs::write(dir.join(MARKER), MARKER).expect("written");
@@ -83,7 +83,7 @@ impl Talkers {
     }
 }
 
-/// Sends the marker to the node ports and to the gateway of `Home`. Failures are expected while the test disturbs.
+/// Sends the marker to the node ports and to the gateway of `Home`. Failures are expected during disruptions.
 fn visit(heard: &mut File) {
     let home = Site::Home.private_address();
     for (name, port) in SERVICES {
@@ -117,7 +117,7 @@ pub fn until_all_arrive(world: &WanCluster) {
     });
 }
 
-/// Runs `event` as a part of the test. Afterwards all markers must arrive again, and the internet must have seen none.
+/// Runs `event` as a subtest. Afterwards all markers must arrive again, and the internet must have seen none.
 pub fn stay_hidden(world: &mut WanCluster, name: &str, event: impl FnOnce(&mut WanCluster)) {
     let backbone = world.internet().backbone();
     world.part(&format!("no plain text during {name}"), |world| {
@@ -131,7 +131,7 @@ pub fn stay_hidden(world: &mut WanCluster, name: &str, event: impl FnOnce(&mut W
     });
 }
 
-/// The capture must see a marker that a machine sends unencrypted, with both versions of IP, and also one that the
+/// The capture must see a marker that a machine sends unencrypted, over both IPv4 and IPv6, and also one that the
 /// internet drops.
 pub fn the_capture_sees_plain_text(world: &mut WanCluster) {
     let internet = world.internet();

@@ -1,16 +1,16 @@
-//! The encrypted network between nodes, on clusters of real processes. The crate `nodeagent/network` tests its routes,
-//! rules and paths. These tests show that the programs work together.
+//! Tests the encrypted network between nodes, on clusters of real processes. The crate `nodeagent/network` tests its
+//! routes, rules and paths. These tests show that the daemons work together.
 
 mod anywhere;
 mod boundary;
 mod markers;
 mod switch;
 
-/// The text that nobody between the nodes may read. It is also a valid name of a Service and of a file.
+/// The string that must never be readable between the nodes. It is also a valid Service name and file name.
 const MARKER: &str = "open-secret";
 
-/// A filter for the packets that an encrypted cluster never sends in plaintext: those of its pods, those between the
-/// auxiliary addresses of its nodes, and those of the tunnel.
+/// A capture filter for the packets that an encrypted cluster never sends in plaintext: pod traffic, traffic between
+/// the nodes' auxiliary addresses (240.0.0.0/4), and the overlay tunnel.
 fn plain_packets(cluster: &minipod_tests::cluster::Cluster) -> String {
     format!("net {} or net 240.0.0.0/4 or udp port 7659", cluster.local.names().cluster_cidr())
 }

@@ -1,5 +1,5 @@
 //! Turns encryption on and off in a running cluster. The test's own threads are the clients and the servers, with
-//! sockets in the namespaces of pods and nodes. No client repeats a request.
+//! sockets in the network namespaces of pods and nodes. No client retries a request.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -21,14 +21,14 @@ const PORT: u16 = 8080;
 const NODE_PORT: u16 = 30_080;
 const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: server},
     spec: {type: NodePort, selector: {name: server}, ports: [{port: 8080, nodePort: 30080}]}}";
-/// The firewall of a machine whose owner has not opened the port.
+/// Simulates a firewall in which the WireGuard port has not been opened.
 const CLOSE_PORT: &str =
     "nft 'table inet firewall { chain input { type filter hook input priority 0; udp dport 7657 drop; }; }'";
-/// A request has this many markers, so it fills several packets of the full size.
+/// A request repeats the marker string this many times, so it fills several full-size packets.
 const MARKERS: usize = 1_000;
-/// The pause of a client between two requests.
+/// A client's delay between requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
-/// A connection that is silent for this time counts as lost.
+/// A connection that is silent for this long counts as lost.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,7 +107,7 @@ async fn start_pod(cluster: &Cluster, name: &str, node: &str) -> (String, Netns)
     (running.status().pod_ip.clone(), Netns::of_pod(&running).expect("its namespace"))
 }
 
-/// The server runs until the test's process ends.
+/// The server runs until the test process exits.
 fn serve_echoes(netns: &Netns) {
     let listener = netns.within(|| TcpListener::bind(("0.0.0.0", PORT))).expect("the port is free");
     std::thread::spawn(move || {
@@ -117,8 +117,8 @@ fn serve_echoes(netns: &Netns) {
     });
 }
 
-/// The packets between the two nodes during some requests. Those between this machine and a node port are always
-/// unencrypted.
+/// Captures the packets between the two nodes during some requests. Those between this machine and a node port are
+/// always unencrypted.
 fn listen(cluster: &Cluster, load: &Load) -> Capture {
     let names = cluster.local.names();
     Capture::during(&Netns::named(&names.switch_netns()), &format!("not host {}", names.gateway()), || load.goes_on())
@@ -163,9 +163,9 @@ impl Connection {
     }
 }
 
-/// A client that opens one connection after the other, on all paths in turn. It ends at its first failure.
+/// A client that opens one connection after the other, on all paths in turn. It stops at its first failure.
 struct Load {
-    /// The client ends when it alone has this counter.
+    /// The client stops when it holds the last reference to this counter.
     rounds: Arc<AtomicUsize>,
     client: JoinHandle<()>,
 }

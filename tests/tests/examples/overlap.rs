@@ -1,4 +1,5 @@
-//! Rolls out the proxy sidecar of `release-proxy.yaml` again and again, under as many requests as the machine can send.
+//! Repeatedly rolls out the injected proxy sidecar of `release-proxy.yaml`, under as many requests as the machine can
+//! send. Each rollout ("release") overlaps: the new version starts before the old one stops.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +19,7 @@ use crate::manual::shell::Shell;
 
 const MIN_REQUESTS: usize = 100_000;
 const MIN_RELEASES: usize = 5;
-/// With several clients, connections wait in the queue of the old version when it ends.
+/// With several clients, connections are waiting in the old version's accept queue when it exits.
 const CLIENTS: usize = 8;
 
 /// The app is nginx too, because busybox's web server starts a process for each request.
@@ -41,10 +42,10 @@ spec:
     readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
 "#;
 
-/// The number of requests, by the body of the answer or by the error.
+/// Request counts, by response body or error.
 type Outcomes = Mutex<BTreeMap<String, usize>>;
 
-/// Sends one request on a new connection, and returns the body of the answer.
+/// Sends one request on a new connection, and returns the response body.
 fn request(proxy: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(proxy)?;
     let mut answer = String::with_capacity(512);
@@ -90,7 +91,7 @@ async fn overlap_loses_none_of_100_000_requests() {
     let running = Arc::new(());
     let clients = [(); CLIENTS].map(|()| start_client(agent, proxy, Arc::clone(&outcomes), Arc::downgrade(&running)));
     let so_far = || outcomes.lock().expect("no client panics").clone();
-    // Each version answers the clients, and its predecessor ends while they go on.
+    // Each version serves the clients, and its predecessor exits while they keep sending.
     let until_it_serves_alone = |version: usize| {
         wait::blocking(&format!("version {version} to serve alone"), || {
             let proxies = kernel::containers(pod.uid()).keys().filter(|name| name.starts_with("proxy")).count();

@@ -1,4 +1,5 @@
-//! Runs the commands in the comments of `release-collector.yaml` and `release-proxy.yaml`.
+//! Runs the commands in the comments of `release-collector.yaml` and `release-proxy.yaml`, the examples of rolling out
+//! injected sidecars.
 
 use std::collections::BTreeMap;
 

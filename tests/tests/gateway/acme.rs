@@ -1,4 +1,5 @@
-//! The certificates that the cluster makes, and those that it gets by ACME from pebble, the test CA of Let's Encrypt.
+//! Tests the TLS certificates for Ingress hosts: those that the cluster issues itself, and those that it obtains
+//! through ACME from pebble, Let's Encrypt's test CA.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -17,11 +18,11 @@ use super::commands::{blocks, until_printed};
 use super::site::{ingress, node_ip};
 use crate::manual::shell::Shell;
 
-/// The hosts that the nameserver knows. The first leads to the first node, and so on; the last to the first again.
+/// The hosts that the nameserver knows. The first resolves to the first node, and so on; the last to the first again.
 const HOSTS: [&str; 4] = ["a.example.org", "b.example.org", "c.example.org", "d.example.org"];
 
-/// pebble and its nameserver, at this machine's address in the nodes' network. Each cluster has another such address,
-/// so the ports are free. The nameserver asks no other one, so pebble reaches only the nodes.
+/// pebble and its nameserver, at this machine's address in the nodes' network. Each cluster has a different such
+/// address, so the ports are free. The nameserver forwards no queries, so pebble reaches only the nodes.
 struct Pebble {
     processes: Vec<Child>,
     dir: TempDir,
@@ -29,7 +30,8 @@ struct Pebble {
 }
 
 impl Pebble {
-    /// Leaves two files in the shell's directory: `https.crt` signs pebble's HTTPS, and `root.crt` its certificates.
+    /// Leaves two files in the shell's directory: `https.crt` is the CA for pebble's HTTPS endpoint, and `root.crt` the
+    /// CA for the certificates it issues.
     fn start(cluster: &Cluster, shell: &Shell, lifetime: Duration) -> Pebble {
         Pebble::start_with(cluster, shell, lifetime, |pebble, address| {
             let mut arguments = format!(
@@ -43,7 +45,7 @@ impl Pebble {
         })
     }
 
-    /// Runs a nameserver that takes updates, and knows no address.
+    /// Runs a nameserver that accepts dynamic updates and has no address records.
     fn run_knot(&mut self, address: Ipv4Addr) {
         let dir = self.dir.path().display().to_string();
         let config = include_str!("../../../apiserver/certificates/testdata/knot.conf");
@@ -106,13 +108,13 @@ impl Pebble {
 impl Drop for Pebble {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // The process may have ended by itself.
+            // The process may have already exited.
             let _ = process.kill().and_then(|()| process.wait());
         }
     }
 }
 
-/// The serial number of the certificate that a node shows for a host, if OpenSSL accepts it with these options.
+/// The serial number of the certificate that a node presents for a host, if OpenSSL accepts it with these options.
 fn serial(shell: &Shell, node: Ipv4Addr, host: &str, options: &str) -> Result<String, String> {
     shell.run(&format!(
         "set -o pipefail
@@ -121,7 +123,7 @@ fn serial(shell: &Shell, node: Ipv4Addr, host: &str, options: &str) -> Result<St
     ))
 }
 
-/// Waits until a node shows a certificate that `root` has signed, other than `old`.
+/// Waits until a node presents a certificate that `root` has signed, other than `old`.
 fn until_signed(shell: &Shell, node: Ipv4Addr, host: &str, root: &str, old: &str) -> String {
     let options = format!("-verify_return_error -no-CApath -no-CAstore -CAfile {root}");
     wait::blocking(&format!("a certificate of {root} for {host} at {node}"), || {
@@ -192,7 +194,7 @@ async fn three_api_servers_make_one_order_although_all_are_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_home_network_commands_issue_one_wildcard_certificate_for_two_namespaces() {
-    // The API server reads its machine's trusted CAs at the first route.
+    // The API server reads its machine's trusted CAs when the first route appears.
     let authorities = tempfile::NamedTempFile::new().expect("a file");
     let environment = vec![("SSL_CERT_FILE".to_owned(), authorities.path().display().to_string())];
     let nodes = vec![NodeOptions::with_memory("node-a", "1Gi")];
@@ -204,7 +206,7 @@ async fn the_home_network_commands_issue_one_wildcard_certificate_for_two_namesp
     shell.save("tsig-key", "hmac-sha256:minipod:b25seSBmb3IgdGhlIHRlc3Rz\n");
     shell.output_of("minictl gateway set acme-ca=@https.crt acme-dns-wait=0");
     for command in blocks(include_str!("../../../docs/guides/home.md"), "").flat_map(str::lines) {
-        // Whichever CA the page names, the test asks pebble.
+        // Use pebble instead of whichever CA the guide specifies.
         let words = command.split(' ').map(|word| match word.split_once('=') {
             Some((key @ "acme-directory", _)) => format!("{key}={}", pebble.directory),
             Some((key @ "acme-dns-server", _)) => format!("{key}={nameserver}"),
@@ -281,7 +283,7 @@ async fn the_cluster_manages_its_own_certificates_and_writes_no_other_secret() {
     shell.output_of(&format!(
         "openssl verify -x509_strict -purpose sslserver -verify_hostname {host} -CAfile root.crt shop.crt"
     ));
-    // The first certificate of the CA has the same key, but not this domain.
+    // The CA's original certificate has the same key, but its name constraints exclude this domain.
     let refusal = shell.run("openssl verify -CAfile first.crt shop.crt").expect_err("the name is outside");
     assert!(refusal.contains("permitted subtree violation"), "{refusal}");
 
@@ -290,7 +292,7 @@ async fn the_cluster_manages_its_own_certificates_and_writes_no_other_secret() {
     cluster.create_all(&ingress("shop", host)).await;
     assert_eq!(secret("the cluster's CA").await.data["tls.crt"], signed.data["tls.crt"]);
 
-    // Without its annotation the Secret is that of somebody else, and stays although it has no valid certificate.
+    // Without its annotation the Secret is unmanaged, so it is left alone although it has no valid certificate.
     let name = signed.name();
     let patch = r#"{"metadata": {"annotations": {"minipod.dev/host": null}}, "data": {"tls.crt": "eA=="}}"#;
     shell.output_of(&format!("minictl patch secret {name} -n kube-system --type=merge -p '{patch}'"));
@@ -304,7 +306,7 @@ async fn the_cluster_manages_its_own_certificates_and_writes_no_other_secret() {
         .await;
     cluster.until_output_has(&["describe", "ingress", "shop"], "an Ingress names it").await;
     shell.output_of(&format!("minictl delete secret {name} -n kube-system"));
-    // A plan that gives this host its certificate has also seen the deletion.
+    // The reconcile pass that issues this host's certificate has also seen the deletion.
     cluster.create_all(&ingress("later", "later.internal")).await;
     until_secret(&cluster, &shell, "later.internal", "the cluster's CA").await;
     assert!(cluster.client().get::<Secret>("kube-system", name).await.is_err());

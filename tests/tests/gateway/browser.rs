@@ -1,4 +1,5 @@
-//! Debian's Chromium at the gateway. `testdata/browser/sites.yaml` has the pages, whose scripts act as the user.
+//! Tests the gateway (the built-in reverse proxy) with Debian's Chromium. `testdata/browser/sites.yaml` has the pages,
+//! whose scripts act as the user.
 
 use minipod_tests::cluster::Cluster;
 
@@ -28,7 +29,7 @@ async fn chromium_logs_in_loads_a_page_over_http2_and_holds_a_websocket() {
         until_printed(&shell, &format!("{curl} {request}"), answer).await;
     }
 
-    // The end of `unshare` ends all processes of the browser.
+    // When `unshare` exits, all browser processes are killed.
     let netns = cluster.local.names().netns(0);
     let output = shell.output_of(&format!(
         r#": >log; unshare --net --pid --mount-proc --kill-child sh chromium.sh {netns} >log 2>&1 &

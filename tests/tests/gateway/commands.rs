@@ -1,6 +1,6 @@
-//! Runs the commands of docs/guides/ingress.md, and then breaks one part after the other for `minictl why`. The blocks
-//! of the form `console` need public names, or another controller. All names here end in `.localhost`, so nothing asks
-//! a DNS server.
+//! Runs the commands in docs/guides/ingress.md against the gateway (the built-in reverse proxy), then breaks one
+//! component at a time for `minictl why` to diagnose. The `console` blocks are skipped, because they need public names
+//! or another controller. All names here end in `.localhost`, so nothing queries a DNS server.
 
 use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::wait;
@@ -10,7 +10,7 @@ use crate::manual::shell::Shell;
 const PAGE: &str = include_str!("../../../docs/guides/ingress.md");
 pub const HEALTHY: &str = "No step is wrong";
 
-/// The blocks of a page that have this language.
+/// A documentation page's code blocks in this language.
 pub fn blocks(page: &'static str, language: &str) -> impl Iterator<Item = &'static str> {
     let start = format!("{language}\n");
     page.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(&start))
@@ -85,7 +85,7 @@ async fn the_documented_gateway_commands_work_and_why_diagnoses_each_failure() {
             until_printed(&shell, question, &format!("The first wrong step is: {step}\n")).await;
         }
 
-        // A policy does not end the connections that the gateway has kept. The tests of policies make new ones.
+        // A NetworkPolicy does not close the gateway's pooled connections. The policy tests open new ones.
         if step != "policy" {
             until_printed(&shell, &format!("[ $({status}) != 200 ] && echo fails"), "fails").await;
         }
@@ -102,7 +102,7 @@ async fn the_documented_gateway_commands_work_and_why_diagnoses_each_failure() {
     let of_bob = until_printed(&shell, &format!("{as_bob} why {url} -n blog"), "you may not read").await;
     assert!(!of_bob.contains("default") && !of_bob.contains("endpoints"), "{of_bob}");
 
-    // Each request appears once, although `-f` asks several times.
+    // Each request appears once, although `-f` polls several times.
     let followed = shell.output_of(&format!(
         "curl -s {url}first >/dev/null; minictl logs ingress/shop -f --tail=1 >log & trap 'kill $!' EXIT
          until grep -q /first log; do sleep 0.1; done

@@ -1,4 +1,5 @@
-//! No request for an Ingress or a Gateway fails while pods, routes, the agent, the gateway and the API server change.
+//! Tests that no request to an Ingress or a Gateway fails while pods, routes, the node agent, the gateway (the built-in
+//! reverse proxy) and the API server change.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -15,14 +16,15 @@ use crate::manual::shell::Shell;
 const MIN_REQUESTS: usize = 100_000;
 const ROUTE_CHANGES: usize = 100;
 
-/// Gives the agent a program in another file, as an upgrade does.
+/// Switches the agent to a different binary file, as an upgrade does.
 fn upgrade_agent(cluster: &mut Cluster, node: &str, dir: &Path) {
     for helper in ["minipod-podshim", "minipod-pause"] {
         symlink(bin_dir().join(helper), dir.join(helper)).expect("a link");
     }
     let launch = cluster.local.daemon(node).expect("the agent").launch();
     let copy = dir.join(launch.program.file_name().expect("a file"));
-    // `fs::copy` would have the file open for writing while other threads start processes. It could not be run then.
+    // `fs::copy` would hold the file open for writing while other threads spawn processes, and executing it would then
+    // fail.
     assert!(std::process::Command::new("cp").arg(&launch.program).arg(&copy).status().expect("cp starts").success());
     launch.program = copy;
     cluster.local.restart(node).expect("the agent starts");
@@ -50,7 +52,7 @@ async fn none_of_100_000_requests_fails() {
     until_answer(node, HOST, "/", "200 version 1");
     let client = cluster.local.names().gateway();
     assert_eq!(until_answer(of_gateway, HOST, "/", "200"), format!("200 version 1 for {client}"));
-    // The gateway starts again when it gets the node's ports after the Gateway's.
+    // The gateway restarts when it gets the node's ports in addition to the Gateway's.
     let first = wait::blocking("one gateway", || match gateway_pids(&cluster, 0)[..] {
         [first] => Ok(first),
         ref all => Err(format!("{all:?}")),

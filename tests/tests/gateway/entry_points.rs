@@ -1,4 +1,5 @@
-//! Tests the gateway's entry points: public and internal addresses, shared addresses, and its Service.
+//! Tests the entry points of the gateway (the built-in reverse proxy): public and internal addresses, shared addresses,
+//! and its Service.
 
 use std::net::TcpStream;
 
@@ -71,7 +72,7 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
     }
     assert!(Client::new(of_pool).get(PUBLIC, "/").is_err());
 
-    // An excluded node gives its addresses away, but not that of the gateway to a node that lacks a port.
+    // An excluded node hands over its virtual IPs, but never the gateway's to a node on which the gateway lacks a port.
     shell.output_of(&format!("minictl label node node-1 {EXCLUDED}="));
     until_holder(&cluster, of_pool, &[1]);
     shell.output_of(&format!("minictl label node node-1 {EXCLUDED}- && minictl cordon node-0"));
@@ -79,7 +80,7 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
     assert_eq!(until_holder(&cluster, public, &[]), 0);
     shell.output_of("minictl uncordon node-0");
 
-    // A later pod waits for the gateway's port, also if it passes no scheduler.
+    // A later pod waits for the gateway's port, even if it bypasses the scheduler.
     until_gateway(&cluster, "node-1", |it| it.is_some_and(|it| it.ports == [80])).await;
     cluster.create_all(&with_host_port("scheduled", "")).await;
     cluster.until_output_has(&["why", "pod/scheduled"], "the gateway has host port 80").await;
@@ -87,7 +88,7 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
     cluster.until_output_has(&["describe", "pod", "placed"], "hostPort 80: the gateway has this port").await;
     assert!(until_answer(public, PUBLIC, "/", "").starts_with("200"));
 
-    // Without its class, an internal path does not fall to the public rule of its host.
+    // Without its IngressClass, an internal path does not fall back to its host's public rule.
     let path = "{path: /index.html, pathType: Exact, backend: {service: {name: web, port: {number: 80}}}}";
     let spec = format!("{{ingressClassName: lan, rules: [{{host: {PUBLIC}, http: {{paths: [{path}]}}}}]}}");
     let page = format!("{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: page}}, spec: {spec}}}");

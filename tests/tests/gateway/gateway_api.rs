@@ -1,5 +1,5 @@
-//! Runs the commands of docs/guides/gateway-api.md.
-//! Then it breaks one part after the other, and checks that `minictl why` names the fault.
+//! Runs the commands in docs/guides/gateway-api.md, then breaks one component at a time and checks that `minictl why`
+//! identifies the cause.
 
 use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::{wait, web};

@@ -1,4 +1,5 @@
-//! Tests how the gateway runs on a node: its process, its ports, and its address for NetworkPolicies.
+//! Tests how the gateway (the built-in reverse proxy) runs on a node: its process, its ports, and its address for
+//! NetworkPolicies.
 
 use std::fs;
 use std::net::TcpStream;
@@ -59,7 +60,7 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
 
     let [pid] = gateway_pids(&cluster, 0)[..] else { panic!("one gateway runs") };
     for thread in fs::read_dir(format!("/proc/{pid}/task")).expect("its threads").flatten() {
-        // A thread for blocking calls may have ended meanwhile.
+        // A thread from the blocking pool may have exited in the meantime.
         let Ok(status) = fs::read_to_string(thread.path().join("status")) else { continue };
         for line in ["Uid:\t65533\t65533\t65533", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"] {
             assert!(status.contains(line), "{status}");
@@ -91,10 +92,10 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
 async fn policies_see_the_gateway_as_a_pod_on_each_node() {
     let mut cluster = Cluster::start(&[("node-a", "1Gi"), ("node-b", "1Gi")]).await;
     let shell = Shell::new(&cluster);
-    // So one gateway is on the node of the pods, and the other is not.
+    // This puts one gateway on the same node as the pods, and the other on a different node.
     shell.output_of("minictl cordon node-b");
     start_web(&shell);
-    // A policy applies only to new connections, so it comes before the gateways.
+    // A policy applies only to new connections, so create it before the gateways start.
     cluster.create_all(ISOLATE).await;
     let pod = shell.output_of("minictl get pods -o jsonpath='{.items[0].metadata.name}'");
     let other = shell.output_of("minictl get pods -o jsonpath='{.items[1].status.podIP}'");
@@ -104,7 +105,7 @@ async fn policies_see_the_gateway_as_a_pod_on_each_node() {
     cluster.create_all(&ingress("web", HOST)).await;
     let nodes = [0, 1].map(|index| node_ip(&cluster, index));
     for node in nodes {
-        // The gateway needs some seconds to give up on the pods.
+        // The gateway needs a few seconds to give up on the pods.
         let answer =
             wait::blocking("an answer", || Client::new(node).get(HOST, "/").map_err(|error| error.to_string()));
         assert!(answer.starts_with("50"), "{answer}");
@@ -116,7 +117,7 @@ async fn policies_see_the_gateway_as_a_pod_on_each_node() {
     }
     assert!(neighbour_is_kept_out());
 
-    // After a power cut the gateway has no table and no connection.
+    // After a power cut the gateway has no routing table and no connections.
     cluster.local.power_off("node-b").expect("switched off");
     assert!(Client::new(nodes[0]).get(HOST, "/").is_ok_and(|answer| answer.starts_with("200")));
     cluster.local.restart("node-b").expect("switched on");

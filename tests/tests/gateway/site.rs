@@ -1,4 +1,4 @@
-//! Starts the web site of the tests, and finds the gateways of a cluster's nodes.
+//! Starts the test web site, and finds the gateway (built-in reverse proxy) processes on a cluster's nodes.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -23,7 +23,7 @@ pub fn start_web(shell: &Shell) {
     );
 }
 
-/// Listens at a port of a node, as another program of that machine would.
+/// Listens on a node's port, as an unrelated process on that machine would.
 pub fn listen_on_node(cluster: &Cluster, index: usize, port: u16) -> TcpListener {
     let netns = File::open(cluster.local.names().netns_path(index)).expect("the node");
     let inside = std::thread::spawn(move || {
@@ -33,7 +33,7 @@ pub fn listen_on_node(cluster: &Cluster, index: usize, port: u16) -> TcpListener
     inside.join().expect("the thread listens")
 }
 
-/// The process ids of a node's gateways. A former gateway runs until its connections have ended.
+/// The process ids of a node's gateways. A replaced gateway runs until its connections have closed.
 pub fn gateway_pids(cluster: &Cluster, index: usize) -> Vec<u32> {
     let dir = cluster.local.names().node_run_dir(index).join("gateway");
     kernel::processes_with_argument(&format!("--serve-gateway {}", dir.display()))

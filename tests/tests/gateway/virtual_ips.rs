@@ -1,4 +1,5 @@
-//! Tests virtual IPs that fail over between nodes, for LoadBalancers, the gateway and the API.
+//! Tests virtual IPs that fail over between nodes, for LoadBalancer Services, the gateway (the built-in reverse proxy)
+//! and the API. Each node's virtual IP daemon (a "voter") takes part in electing an address's owner (its "holder").
 
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Weak};
@@ -43,13 +44,14 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     cluster.until_output_has(&["get", "service", "first"], &first.to_string()).await;
     cluster.create_all(&balancer("third", "")).await;
     cluster.until_output_has(&["why", "service/third"], "the pool has no free one").await;
-    // A wrong pool takes no address back, and the Service that gets one of it learns why that does not work.
+    // Switching to an unusable pool revokes no address, and a Service that gets an address from it is told why it does
+    // not work.
     assert!(shell.run("minictl address set --pool 192.0.2.1 2>&1").is_ok_and(|output| output.contains("first keeps")));
     cluster.until_output_has(&["why", "service/third"], "192.0.2.1 of the pool lies in no network of the nodes").await;
     cluster.create_all(&ingress("web", "web.localhost")).await;
     cluster.until_output_has(&["get", "ingress", "web"], &of_gateway.to_string()).await;
 
-    // All three have the port 80. Only the gateway tells the pod about its client.
+    // All three use port 80. Only the gateway passes the client's address to the pod.
     let client = cluster.local.names().gateway();
     let all_answer = || {
         assert_eq!(until_answer(first, "any", "/", "200"), "200 version 1 for");
@@ -60,7 +62,7 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     assert_eq!(until_holder(&cluster, local, &[]), 0);
     cluster.until_output_has(&["address", "list"], "service default/local   node-0").await;
 
-    // A cut node keeps an address, and another node takes it too. When they hear each other, one gives way.
+    // A partitioned node keeps an address while another node also claims it. Once they reconnect, one yields.
     let cut = until_holder(&cluster, of_gateway, &[]);
     cluster.cut_link(NODES[cut].0, true);
     wait::until_true("a second holder", || holders(&cluster, of_gateway).iter().any(|holder| *holder != cut)).await;
@@ -97,7 +99,8 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     cluster.local.stop().expect("taken down");
 }
 
-/// Makes the API server answer on a node, as long as the result lives. A local cluster has its API servers elsewhere.
+/// Makes the API server reachable on a node until the result is dropped. A local cluster runs its API servers
+/// elsewhere.
 fn relay_api(cluster: &Cluster, index: usize, server: &str, port: u16) -> Arc<()> {
     let listener = listen_on_node(cluster, index, port);
     let server = server.to_owned();
@@ -110,7 +113,7 @@ fn relay_api(cluster: &Cluster, index: usize, server: &str, port: u16) -> Arc<()
             let upstream = Arc::new(upstream);
             for (from, to) in [(Arc::clone(&client), Arc::clone(&upstream)), (upstream, client)] {
                 std::thread::spawn(move || {
-                    // The other side learns of each end in the same way.
+                    // Whether the copy finishes or fails, the peer sees the same shutdown.
                     let _ = std::io::copy(&mut &*from, &mut &*to);
                     let _ = to.shutdown(Shutdown::Write);
                 });

@@ -1,9 +1,9 @@
-//! `minictl up` on a machine without a checkout.
+//! Tests `minictl up`, which starts a local development cluster, on a machine without a source checkout.
 
 use crate::machine::{Machine, Network};
 use crate::page::Page;
 
-/// From the Debian package, with its images, manual pages and completion.
+/// Installs from the Debian package, with its images, manual pages and completion.
 pub fn with_the_package(page: &Page, network: &Network) {
     let machine = Machine::new(network, "alone", 3);
     assert!(page.run(&machine, "sh release/install.sh").contains("next: `minictl up`"));
@@ -28,7 +28,7 @@ pub fn with_the_package(page: &Page, network: &Network) {
     machine.until_clean();
 }
 
-/// From the programs that `cargo install` has built. They are in `/root/cargo`.
+/// Uses the binaries that `cargo install` built, which are in `/root/cargo`.
 pub fn with_cargo(network: &Network) {
     let machine = Machine::new(network, "alone", 3);
     machine.run("apt-get install --yes --no-install-recommends nftables iproute2; ldd cargo/bin/minipod | grep libc");
@@ -39,7 +39,7 @@ pub fn with_cargo(network: &Network) {
     machine.until_clean();
 }
 
-/// A cluster of `minictl up`.
+/// A cluster started by `minictl up`.
 struct Cluster<'a> {
     machine: &'a Machine<'a>,
     /// The commands that `minictl up` has printed.
@@ -61,7 +61,7 @@ fn up<'a>(machine: &'a Machine, network: &Network, command: &str) -> Cluster<'a>
     Cluster { machine, usage: machine.run(&format!("export SSL_CERT_FILE=/root/authority.pem; {command}")) }
 }
 
-/// Both nodes pull an image from a registry beyond the machine, and their pods reach that registry too.
+/// Both nodes pull an image from a registry outside the machine, and their pods reach that registry too.
 fn runs_pods_on_both_nodes(cluster: &Cluster) {
     for (node, other) in [("node-a", "node-b"), ("node-b", "node-a")] {
         let answer = cluster.run(&format!(

@@ -1,9 +1,10 @@
-//! `init` and `join` on machines behind 1:1 NAT, and on machines with IPv6 only.
+//! Tests `minictl init` and `minictl join` on machines behind 1:1 NAT, and on machines with IPv6 only.
 
 use crate::machine::Network;
 use crate::unpacked::{self, installed};
 
-/// Gives the machine 10.0.0.N the public address 192.0.2.N. As in many clouds, a machine does not reach its own.
+/// Gives the machine 10.0.0.N the public address 192.0.2.N. As in many clouds, a machine cannot reach its own public
+/// address.
 const NAT: &str = "
     sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.{all,switch}.send_redirects=0
     nft -f - <<END
@@ -34,7 +35,7 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
     let refusal = one.try_run("minictl init --address one.example").expect_err("a name");
     assert!(refusal.contains("want an IP address") && !one.path("/var/lib/minipod").exists(), "{refusal}");
 
-    // The first run fails when the API server works. The second one must remember the address and the encryption.
+    // The first run fails after the API server is up. The second must remember the address and the encryption setting.
     one.run("mv /etc/systemd/system/minipod-scheduler.service .; systemctl daemon-reload");
     let failure = one.try_run("minictl init --address 192.0.2.1").expect_err("no scheduler");
     assert!(failure.contains("run `minictl init` again to encrypt"), "{failure}");

@@ -1,4 +1,5 @@
-//! A cluster of two machines, from the Debian package: installation, first pod, upgrade, reboots and removal.
+//! Tests a two-machine cluster installed from the Debian package: installation, first pod, upgrade, reboots and
+//! removal. `Page` supplies the commands from the installation guides.
 
 use std::fs;
 
@@ -48,7 +49,7 @@ fn install(page: &Page, one: &Machine, two: &Machine) {
     two.until("journalctl -u minipod-scheduler | grep 'the cluster is known'");
 }
 
-/// The machine `two` also stands for the user's own computer.
+/// The machine `two` also serves as the user's own computer.
 fn run_the_first_pod(page: &Page, one: &Machine, two: &Machine) {
     fs::copy(one.path("/var/lib/minipod/store/pki/admin.conf"), two.path("/root/admin.conf")).expect("a login");
     page.run(two, "config set-context");
@@ -56,7 +57,7 @@ fn run_the_first_pod(page: &Page, one: &Machine, two: &Machine) {
         let nodes = page.run(machine, "get nodes -o wide");
         assert!(nodes.contains("10.0.0.1") && nodes.contains("10.0.0.2"), "{nodes}");
     }
-    // The pod runs on another machine than the user's minictl.
+    // The pod runs on a different machine from the user's minictl.
     one.run("minictl cordon two");
     page.run(one, "minictl run web");
     page.run(one, "minictl wait pod/web");
@@ -77,7 +78,7 @@ fn run_the_first_pod(page: &Page, one: &Machine, two: &Machine) {
     );
 }
 
-/// The commands of the sections about options, problems and an etcd.
+/// Runs the commands in the sections on options, troubleshooting and external etcd.
 fn look_around(page: &Page, one: &Machine) {
     let help = page.run(one, "minipod-apiserver --help");
     for line in page::block("MINIPOD_STORE=etcd").lines() {
@@ -101,7 +102,7 @@ fn look_around(page: &Page, one: &Machine) {
     assert!(output.contains("found no Ingress"), "{output}");
 }
 
-/// An upgrade to the next package, a stop and a crash of the agent leave each container as it is, with its limits.
+/// Upgrading the package, stopping the agent and crashing it must all leave each container and its limits unchanged.
 fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     two.until("grep -q start /var/tmp/stayer");
     let containers = "for process in $(grep -lsa '^sleep.1d\\|^httpd' /proc/[0-9]*/cmdline); do \
@@ -165,7 +166,7 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     two.until_clean();
 }
 
-/// The API server must stop after the agent of its machine. Otherwise it would not learn how the pods have ended.
+/// The API server must stop after the agent of its machine. Otherwise it would not learn how the pods terminated.
 fn reboot_the_api_server(one: &mut Machine) {
     one.run("minictl apply -f - <<<\"$(sed 's/nodeName: two/nodeName: one/; /^---/,$d' /opt/test/pods.yaml)\"");
     one.run("minictl wait pod/stayer --for=condition=Ready --timeout=2m");

@@ -1,5 +1,5 @@
-//! Machines for the test. Each is a clean Debian with a real systemd, in namespaces and cgroups of its own (`boot.sh`).
-//! Its disk is a directory.
+//! Simulated machines for the installation tests. Each is a clean Debian with a real systemd, in namespaces and cgroups
+//! of its own (`boot.sh`). Its disk is a directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/install");
 
-/// Lists everything of minipod on a machine: files, cgroups, links, namespaces, routes, firewall rules, mounts,
+/// Lists every trace of minipod on a machine: files, cgroups, links, namespaces, routes, firewall rules, mounts,
 /// processes and units.
 const REMAINS: &str = "\
     find / \\( -path /proc -o -path /root -o -path /sys/kernel \\) -prune -o \\
@@ -30,7 +30,7 @@ pub fn temporary() -> TempDir {
     tempfile::Builder::new().prefix("test-machine-").tempdir_in("/var/tmp").expect("a directory")
 }
 
-/// A command whose process ends with the thread that starts it, even if the test is killed.
+/// A command whose process dies with the thread that starts it, even if the test is killed.
 fn bound_to_thread(program: &str) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig=KILL", program]).stdin(Stdio::null());
@@ -151,7 +151,7 @@ impl<'a> Machine<'a> {
         until(script, || self.try_run(script))
     }
 
-    /// Waits until nothing of minipod is left. The kernel needs a moment for links and processes.
+    /// Waits until no trace of minipod is left. The kernel needs a moment to remove links and processes.
     pub fn until_clean(&self) {
         until("nothing to be left", || {
             self.try_run(REMAINS).and_then(|left| if left.is_empty() { Ok(()) } else { Err(left) })
@@ -183,8 +183,8 @@ impl<'a> Machine<'a> {
             ["mounts", "cgroup"].map(|file| fs::read_to_string(format!("/proc/self/{file}")).expect(file));
         let hierarchy = |line: &str| {
             let [_, point, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
-            // Under version 1 the machine stays below the test's own cgroup. Version 2 gives no controllers to the
-            // children of a cgroup that has processes.
+            // With cgroup v1, the machine stays below the test's own cgroup. In v2, a cgroup that contains processes
+            // cannot delegate controllers.
             let parent =
                 own.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')).find_map(|(names, path)| {
                     let dir = PathBuf::from(format!("{point}{path}"));
@@ -206,7 +206,7 @@ impl<'a> Machine<'a> {
 
         let start = Instant::now();
         for (_, dir) in self.cgroups() {
-            // The kernel needs a moment to end the processes.
+            // The kernel needs a moment to kill the processes.
             while !remove_cgroup(&dir) && start.elapsed() < WAIT_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(50));
             }
@@ -214,7 +214,7 @@ impl<'a> Machine<'a> {
     }
 }
 
-/// Removes a cgroup with all below it. Returns whether it is gone.
+/// Removes a cgroup and its descendants. Returns whether it is gone.
 fn remove_cgroup(dir: &Path) -> bool {
     for child in fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
         remove_cgroup(&child.path());

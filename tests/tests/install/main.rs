@@ -18,7 +18,7 @@ use machine::{Machine, Network};
 use minipod_tests::cluster::{bin_dir, text};
 use page::Page;
 
-/// `cargo xtask install-test` runs this command of the page, because it builds everything once more.
+/// This documented command runs only in `cargo xtask install-test`, because it rebuilds everything.
 const CARGO_INSTALL: &str = "cargo install --locked --git URL minipod";
 /// The version of this build.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -46,7 +46,7 @@ fn the_commands_of_the_installation_work() {
         }
     });
 
-    // That restore needs claims and a backup. `claim_data::whole_cluster` runs it after the loss of a node.
+    // That restore needs PVCs and a backup. `claim_data::whole_cluster` runs it after the loss of a node.
     assert_eq!(page.left(), [CARGO_INSTALL, "minictl backup restore latest --cluster"]);
 }
 
@@ -60,7 +60,7 @@ fn binaries_from_cargo_install_run_pods() {
     alone::with_cargo(&Network::new(downloads.path()));
 }
 
-/// Makes a release of this build's programs, and checks its list of software.
+/// Packages this build's binaries as a release, and checks its SBOM.
 fn pack(page: &Page, dir: &Path, version: &str) {
     let mut dist = Command::new(bin_dir().join("xtask"));
     dist.args(page.take("xtask dist").split(' ').skip(2)).args(["--version", version]);
@@ -77,7 +77,7 @@ fn pack(page: &Page, dir: &Path, version: &str) {
 
 /// `command` is `reboot` or `poweroff`. After either, the machine stays off until the test boots it.
 fn switch_off(machine: &mut Machine, command: &str) {
-    // The shutdown may end the command before it returns.
+    // The shutdown may kill the command before it returns.
     let _ = machine.try_run(command);
     machine.until_off();
 }

@@ -1,4 +1,4 @@
-//! Finds the commands of the pages on installation, runs them on machines, and knows which ones have not run.
+//! Extracts the commands from the installation guides, runs them on machines, and tracks which have not run.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ const PAGES: [&str; 4] = [
 /// Only this page's steps must run. Its later sections need a cluster of an earlier release.
 pub const UPGRADE: &str = include_str!("../../../docs/guides/upgrade.md");
 
-/// Code within a sentence is a command if it begins with one of these programs.
+/// Inline code counts as a command if it begins with one of these names.
 const PROGRAMS: [&str; 8] = [
     "minictl ",
     "minipod-apiserver ",
@@ -42,7 +42,7 @@ pub fn block(part: &str) -> &'static str {
     blocks().find(|block| block.contains(part)).unwrap_or_else(|| panic!("no code block has {part:?}"))
 }
 
-/// The commands of a block, without their comments. A block of variables has none.
+/// The commands of a block, without their comments. A block of environment variables has none.
 fn commands_of(block: &str) -> Vec<String> {
     let joined = block.replace("\\\n", "");
     let lines = joined.lines().filter(|line| !line.starts_with("MINIPOD_"));
@@ -76,7 +76,7 @@ impl Page {
         machine.run(&self.take(part))
     }
 
-    /// As [`Page::run`]. `values` has the words that the reader must replace, with their values.
+    /// Like [`Page::run`]. `values` maps the guide's placeholders to their values.
     pub fn run_with(&self, machine: &Machine, part: &str, values: &[(&str, &str)]) -> String {
         machine.run(&values.iter().fold(self.take(part), |command, (word, value)| command.replace(word, value.trim())))
     }
@@ -88,7 +88,7 @@ impl Page {
     }
 }
 
-/// Whether a command is the one that has run, or its name, such as `minictl join`.
+/// Whether a command equals the one that ran, or just refers to it by name, such as `minictl join`.
 fn is_form_of(command: &str, run: &str) -> bool {
     command == run || (command.split(' ').count() == 2 && run.starts_with(command))
 }

@@ -1,5 +1,5 @@
-//! `backup recover` of docs/guides/restore.md. A fresh machine takes the name of a dead one, and a second one has
-//! survived.
+//! Tests `minictl backup recover` as described in docs/guides/restore.md. A fresh machine takes the name of a dead one,
+//! and a second one has survived.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::unpacked::{self, installed};
 
 const PAGE: &str = include_str!("../../../docs/guides/restore.md");
 const LOAD: &str = "minictl image load images/busybox.oci.tar";
-/// An image of single nodes is in no backup.
+/// An image that is loaded only onto specific nodes is not backed up.
 const OWN_IMAGE: &str = "--name minipod.local/own --node one --node two";
 
 #[test]
@@ -38,7 +38,7 @@ fn one_command_recovers_a_cluster() {
     ));
     new.run("grep 'image minipod.local/busybox:latest restored' said");
 
-    // One claim fits only the machine `two`, and has not survived there.
+    // One volume fits only on machine `two`, and its data there is lost.
     two.boot();
     two.run("systemctl stop minipod-nodeagent; rm -r /var/lib/minipod/claims/default_erased_*");
     two.run(&format!("minictl join {}", new.run("minictl token create")));
@@ -58,8 +58,8 @@ fn one_command_recovers_a_cluster() {
     new.run("minictl backup create --cluster; grep MINIPOD_IPV6 /etc/minipod/apiserver.env");
 }
 
-/// Lets a schedule that keeps one backup make two, the second one while `two` is off. The saved stores have the
-/// schedule as due. Returns both names.
+/// Has a schedule that retains one backup create two, the second while `two` is off. In the backed-up datastores, the
+/// schedule is still due. Returns both backup names.
 fn back_up(one: &Machine, two: &mut Machine) -> [String; 2] {
     one.run("minictl init; mkdir /mnt/old");
     two.run(&format!("minictl join {}", one.run("minictl token create")));
@@ -95,7 +95,7 @@ END"
     [complete, run_schedule(one, "Failed", "unfinished")]
 }
 
-/// Makes the plan due, waits for a phase, and returns a field of its status.
+/// Makes the backup plan due, waits for a phase, and returns a field of its status.
 fn run_schedule(machine: &Machine, phase: &str, field: &str) -> String {
     let plan = "clusterbackupplan/nightly";
     machine.until(&format!("minictl get {plan} -o jsonpath={{.status.dueAt}} | grep ."));

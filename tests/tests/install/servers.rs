@@ -1,5 +1,6 @@
-//! Three API servers, two of them from the archive: they join a running cluster, outlive a failure, are replaced,
-//! change their addresses, leave, and come back from a snapshot.
+//! Tests three API servers, two of them installed from the release archive. They join a running cluster, survive a
+//! failure, are replaced, change their addresses, leave, and are restored from a snapshot. `Page` supplies the commands
+//! from the installation guides.
 
 use std::fs;
 
@@ -60,7 +61,7 @@ fn outlive_failures(a: &mut Machine, b: &mut Machine, c: &mut Machine) {
     b.until("minictl label --overwrite namespace default survives=yes");
     b.until("minictl get events | grep 'APIServerGone.*the API server at 10.0.0.4:6443'");
 
-    // After a power failure of all machines, no member may wait for another one before it starts.
+    // After a power failure of all machines, no datastore member may wait for another one before it starts.
     switch_off(b, "poweroff");
     switch_off(c, "poweroff");
     c.boot();
@@ -70,13 +71,14 @@ fn outlive_failures(a: &mut Machine, b: &mut Machine, c: &mut Machine) {
 }
 
 fn replace(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
-    // A member without its log must not begin a second store.
+    // A member that has lost its WAL must not bootstrap a second datastore.
     c.run("systemctl stop minipod-apiserver; rm -r /var/lib/minipod/store/wal; systemctl start minipod-apiserver");
     c.until("journalctl -u minipod-apiserver | grep 'has lost its log'");
     a.until(&page.take("node remove").replace("NAME", "c"));
     c.run("minictl uninstall --yes --keep-programs");
     c.run(&format!("minictl join {}", b.run(SERVER_TOKEN)));
-    // The line B depends on the free space of the host's disk.
+    // Each letter is an invariant that `minictl check` reports. B is left out, because it depends on the host's free
+    // disk space.
     c.until("{ minictl check || true; } | grep -c '^[SDCOIARNVE]  holds' | grep -x 10");
 }
 
@@ -112,7 +114,8 @@ fn leave(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
     a.until("minictl store member list | grep -c ' yes ' | grep -x 2");
 }
 
-/// Restores a snapshot of `a` on `b`, whose options name no range. Then `b` is the only API server, and moves.
+/// Restores a snapshot of `a` on `b`, whose options specify no address range. Then `b` is the only API server, and
+/// changes its address.
 fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
     a.until("minictl store snapshot snapshot.db");
     a.run("systemctl stop minipod-apiserver");

@@ -1,4 +1,5 @@
-//! The cases of docs/guides/machines.md on installed machines: a missing disk, a wrong clock, and more than a year off.
+//! Tests the scenarios in docs/guides/machines.md on installed machines: a missing disk, a wrong clock, and more than a
+//! year of downtime.
 
 use minipod_clock::SHIFTS_VARIABLE;
 
@@ -65,7 +66,7 @@ fn a_taken_name_and_a_damaged_datastore_do_not_end_the_cluster() {
     }
     two.run(&as_machine);
 
-    // Version 0.1.2 could leave this state: the member on the machine `two` is called `one` too.
+    // Version 0.1.2 could leave this state: the datastore member on the machine `two` is called `one` too.
     two.run(r#"sed -i 's/"two"/"one"/' /var/lib/minipod/store/member.json; systemctl restart minipod-apiserver"#);
     one.until("minictl store member list | grep -c ' one  *yes ' | grep -x 2");
     one.until("minictl why node/two | grep 'node two is ready'");
@@ -120,7 +121,7 @@ fn three_api_servers_outlive_a_wrong_clock_and_two_years_off() {
     for machine in &machines {
         set_clock(machine, 0);
     }
-    // Unlike minictl, kubectl also checks the dates of the CA.
+    // Unlike minictl, kubectl also checks the CA's validity period.
     a.until("tools/kubectl --kubeconfig /var/lib/minipod/store/pki/admin.conf get --raw /api/v1/nodes/c");
     c.until("minictl --kubeconfig /var/lib/minipod/node.conf get node c");
     run_pod(b, "corrected");
@@ -133,7 +134,7 @@ fn three_api_servers_outlive_a_wrong_clock_and_two_years_off() {
     run_pod(&machines[0], "later");
 }
 
-/// Shifts the clock that minipod's programs on the machine see.
+/// Shifts the clock that minipod's processes on the machine see.
 fn set_clock(machine: &Machine, days: i64) {
     machine.write("/etc/shift.new", &format!("{}\n", days * 86_400));
     std::fs::rename(machine.path("/etc/shift.new"), machine.path("/etc/shift")).expect("renamed");

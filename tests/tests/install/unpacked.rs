@@ -1,4 +1,4 @@
-//! Installs minipod without a release.
+//! Installs minipod directly from the build output, without packaging a release.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::machine::{self, Machine, Network};
 
-/// The nodes have no other registry. They share their disk with the host, so a full disk must not end their pods.
+/// The nodes have no other registry. They share their disk with the host, so a full disk must not evict their pods.
 pub const AGENT_OPTIONS: &str = "MINIPOD_FLAGS=\"--registry-mirror=docker.io=http://10.0.0.254:5000 \
     --eviction-hard=memory.available<50Mi --image-gc-high-threshold=100\"\n";
 
@@ -24,7 +24,8 @@ pub fn downloads() -> TempDir {
     downloads
 }
 
-/// A machine with this build's programs and the units. Packing a release would take longer than the whole test.
+/// A machine with this build's binaries and the systemd units. Packaging a release would take longer than the whole
+/// test.
 pub fn installed<'a>(network: &'a Network, name: &str, number: u8) -> Machine<'a> {
     let machine = Machine::new(network, name, number);
     machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);

@@ -1,11 +1,12 @@
-//! Sends the requests of `requests.txt` to minipod and to a real kube-apiserver, and compares the answers.
+//! Sends the requests of `requests.txt` to minipod and to a real kube-apiserver, and compares the responses.
 //!
 //! A request is a line with a verb and a path. Indented lines after it are its body, in YAML. Both may have variables:
 //! `$RV` and `$CONTINUE` are the last resourceVersion and continue token that the server has sent, and `$MARK` is the
 //! `$RV` at the last line `MARK`.
 //!
-//! A line `= PATH: REASON` after a request lists the differences of its answer at and below a path. A line
-//! `* PART: REASON` lists the differences of all answers at paths that contain `PART`. Each listed one must occur.
+//! A line `= PATH: REASON` after a request lists the expected differences in its response at and below a path. A line
+//! `* PART: REASON` lists the expected differences in all responses at paths that contain `PART`. Each listed one must
+//! occur.
 
 use std::collections::{BTreeSet, HashMap};
 use std::process::Command;
@@ -22,7 +23,8 @@ use super::repository;
 /// Fields that differ between any two servers.
 const VARYING: &str = "continue creationTimestamp deletionTimestamp lastTransitionTime resourceVersion time uid";
 
-/// The schema facts of the reference Kubernetes 1.33 that are different in the version from which `facts.txt` is made.
+/// The lines of schema metadata in which the reference Kubernetes 1.33 differs from the version that `facts.txt` was
+/// generated from.
 const CHANGED_SINCE_1_33: &[&str] = &[
     r#"admissionregistration.v1.NamedRuleWithOperations scope zero default="*""#,
     r#"admissionregistration.v1.RuleWithOperations scope zero default="*""#,
@@ -46,7 +48,7 @@ const CHANGED_SINCE_1_33: &[&str] = &[
 struct Server(RestClient, HashMap<&'static str, String>);
 
 impl Server {
-    /// The code and the body of the answer, without the parts that are not compared.
+    /// The response's status code and body, without the parts that are not compared.
     async fn ask(&mut self, request: &str, body: &str) -> Json {
         let fill = |text: &str| self.1.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
         let (verb, path) = request.split_once(' ').expect("a verb and a path");
@@ -61,7 +63,7 @@ impl Server {
             plain => (plain, JSON),
         };
 
-        // A body that is no YAML goes as it is.
+        // A body that is not YAML is sent unchanged.
         let body = parse_value(&fill(body))
             .map_or_else(|_| body.to_owned(), |json| if json.is_null() { String::new() } else { json.to_string() });
         let (code, answer) = self.0.send(method, &fill(path), media_type, body).await.expect(request);
@@ -72,7 +74,7 @@ impl Server {
             self.1.extend(body["metadata"][field].as_str().map(|value| (name, value.to_owned())));
         }
 
-        // minipod has its own words for errors. A plain-text 404 of Kubernetes has no reason.
+        // minipod words its errors differently. Kubernetes' plain-text 404 has no reason.
         if code >= 400 {
             body = json!({"reason": body["reason"].as_str().filter(|_| code != 404), "conflicts": body["details"]["causes"].as_array().filter(|_| code == 409)});
         }

@@ -1,7 +1,7 @@
-//! Runs real clients of Kubernetes against a real cluster: kubectl, and Python's library.
+//! Runs real Kubernetes clients, kubectl and the Python library, against a real cluster.
 //!
-//! `cargo xtask test` uses Debian's kubectl 1.20. `cargo xtask judge` names the directory of newer programs in the
-//! variable `MINIPOD_JUDGES`.
+//! `cargo xtask test` uses Debian's kubectl 1.20. `cargo xtask judge`, which tests against upstream Kubernetes tools,
+//! points `MINIPOD_JUDGES` at a directory of newer binaries.
 
 mod differential;
 mod scenarios;
@@ -14,7 +14,7 @@ use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::manual::with_checkout_paths;
 use minipod_tests::port::free_port;
 
-/// The pages whose commands must work as they stand.
+/// The documentation pages whose commands must work as written.
 const PAGES: [&str; 4] = [
     include_str!("../../../docs/guides/kubectl.md"),
     include_str!("../../../docs/guides/admission-policies.md"),
@@ -51,7 +51,7 @@ impl Shell {
             .await
     }
 
-    /// Starts a cluster in which only the node `a` has the port 10250.
+    /// Starts a cluster in which only node `a` serves the kubelet port, 10250.
     async fn start_with_kubelet_port() -> Shell {
         Shell::start_changed(|options| options.nodes[0].flags.push("--kubelet-listen=0.0.0.0:10250".to_owned())).await
     }
@@ -102,7 +102,7 @@ impl Shell {
             }
         }
 
-        // A scenario leaves the process id of each program that it starts in the background.
+        // A scenario records the PID of each process that it starts in the background.
         self.run("cat *.pid | xargs kill");
         assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
         self.cluster.local.stop().expect("taken down");

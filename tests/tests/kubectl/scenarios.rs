@@ -1,8 +1,8 @@
 //! Gives the same objects and changes to minipod's controllers and to kube-controller-manager, and compares the states
-//! to which they converge. No pod runs: this test sets the status of each pod by the name of its image.
+//! to which they converge. No pod runs: this test sets the status of each pod based on its image name.
 //!
-//! `scenarios.txt` has the steps. `scenario-states.txt` has the state after each step, as Kubernetes 1.33.4 has reached
-//! it. So only the test that checks this file needs Kubernetes.
+//! `scenarios.txt` has the steps. `scenario-states.txt` has the state after each step, as recorded from Kubernetes
+//! 1.33.4. So only the test that checks this file needs Kubernetes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -19,9 +19,9 @@ use serde_json::{Value as Json, json};
 const STEPS: &str = include_str!("scenarios.txt");
 const STATES: &str = include_str!("scenario-states.txt");
 const MERGE: &str = "application/merge-patch+json";
-/// Kubernetes has converged when nothing has changed for this long. Its Jobs collect changes for a second.
+/// Kubernetes has converged when nothing has changed for this long. Its Job controller batches changes for a second.
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
-/// The fields of an object that are compared, beside its status.
+/// The fields of an object that are compared, besides its status.
 const FIELDS: &str = "/spec/replicas /revision /spec/template/spec/containers/0/image /spec/containers/0/image \
     /spec/containers/0/resources /spec/hostname /spec/subdomain /spec/volumes/0/persistentVolumeClaim/claimName \
     /spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/0/matchFields/0/values/0 \
@@ -56,7 +56,7 @@ fn merge(into: &mut Json, patch: Json) {
     }
 }
 
-/// A new object before the fields of its step.
+/// The defaults for a new object, to which a step adds its fields.
 fn base(kind: Kind, name: &str) -> Json {
     let labels = json!({"app": name});
     let policy = if kind == Kind::Job { "Never" } else { "Always" };
@@ -101,7 +101,7 @@ impl ScenarioNamespace<'_> {
             name = plain(&self.all(kind).await[0]["metadata"]["name"]);
         }
 
-        // `IMAGE(x)` and `OWNER(KIND NAME)` stand for longer texts.
+        // `IMAGE(x)` and `OWNER(KIND NAME)` are macros that expand to longer YAML.
         let mut fields = words[3].to_owned();
         while let Some((before, (argument, after))) =
             fields.split_once('(').and_then(|(a, b)| Some((a, b.split_once(')')?)))
@@ -176,7 +176,7 @@ impl ScenarioNamespace<'_> {
         lines.iter().map(|(line, count)| format!("    {count} {line}\n")).collect()
     }
 
-    /// Waits until the state is the `expected` one, or else until it has not changed for the time `rest`.
+    /// Waits until the state is the `expected` one, or else until it has not changed for the duration `rest`.
     async fn settle(&self, expected: Option<&str>, rest: Duration) -> String {
         let mut state = String::new();
         let mut since = Instant::now();
@@ -204,7 +204,7 @@ fn describe(kind: Kind, object: &Json) -> String {
     let mut add = |name: &str, value: &Json| {
         let mut value = value.clone();
         value.sort_all_objects();
-        // minipod needs no finalizer to keep a claim for its pods.
+        // minipod needs no finalizer to protect a PVC that is in use.
         if !["null", "0", "", "{}", "[]", "[kubernetes.io/pvc-protection]"].contains(&plain(&value).as_str()) {
             words.push(format!("{name}={}", plain(&value)));
         }
@@ -239,7 +239,7 @@ fn describe(kind: Kind, object: &Json) -> String {
     words.join(" ")
 }
 
-/// Plays all scenarios. Returns each with its steps and their states.
+/// Runs all scenarios. Returns each with its steps and their states.
 async fn play(plane: &ControlPlane, at_once: usize, expected: &[&str], rest_time: Duration) -> Vec<String> {
     let rest = RestClient::to(plane.admin()).expect("a login");
     rest.until_ready().await;
@@ -296,7 +296,7 @@ async fn play(plane: &ControlPlane, at_once: usize, expected: &[&str], rest_time
     stream::iter(STEPS.split("\n\n").skip(1)).map(one).buffered(at_once).collect().await
 }
 
-/// Fails if the played scenarios differ from the file, and leaves them for a comparison.
+/// Fails if the results differ from the recorded file, and saves them for diffing.
 fn check(played: &[String], name: &str) {
     let file = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::write(&file, played.join("--\n")).expect("written");

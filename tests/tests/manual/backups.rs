@@ -1,5 +1,5 @@
-//! Runs the commands of the pages on moves, backups and restores, and the example that the second page names. The
-//! blocks of the form `console` need a lost machine, and tests/tests/claim_data and tests/tests/install have them.
+//! Runs the commands in the guides on volume moves, backups and restores, and the example that the backup guide refers
+//! to. The `console` blocks need a lost machine, and are covered by tests/tests/claim_data and tests/tests/install.
 
 use minipod_tests::cluster::Cluster;
 
@@ -41,7 +41,7 @@ async fn the_documented_backup_commands_work() {
         shell.output_of(&command.replace("/mnt/backups", "$PWD/backups"));
     }
     shell.output_of("minictl exec db-0 -- sh -c 'echo coffee >/data/goods; touch /data/later'");
-    // Another Service takes the shop's node port.
+    // Another Service takes the node port of the Service `shop`.
     shell.output_of(
         r#"port=$(minictl get service shop -o 'jsonpath={.spec.ports[0].nodePort}') && minictl delete service shop &&
            minictl apply -f - <<<"{apiVersion: v1, kind: Service, metadata: {name: other},

@@ -32,7 +32,7 @@ impl Shell {
         std::fs::write(self.home.path().join(file), content).expect("written");
     }
 
-    /// Runs a script and returns its standard output. The error has the script and all that it has printed.
+    /// Runs a script and returns its standard output. The error includes the script and its output.
     pub fn run(&self, script: &str) -> Result<String, String> {
         let mut shell = Command::new("timeout");
         shell

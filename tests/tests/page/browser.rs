@@ -1,6 +1,7 @@
-//! Drives Debian's Chromium through the DevTools protocol. Each message is JSON with a zero byte behind it.
+//! Drives Debian's Chromium through the DevTools protocol. Each message is NUL-terminated JSON.
 //!
-//! The browser has a network of its own, with nothing but loopback. A tunnel leads to the dashboard, as `ssh -L` would.
+//! The browser has its own network namespace, with nothing but loopback. A tunnel connects it to the dashboard, as `ssh
+//! -L` would.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
@@ -32,7 +33,7 @@ pub const LAPTOP: WindowSize = WindowSize { width: 1_280, height: 800 };
 pub const PHONE: WindowSize = WindowSize { width: 375, height: 700 };
 
 pub struct Browser {
-    /// The end of `unshare` ends all processes of the browser.
+    /// When `unshare` exits, all browser processes are killed.
     process: Child,
     pipe: Mutex<DevToolsPipe>,
     _profile: TempDir,
@@ -42,7 +43,7 @@ struct DevToolsPipe {
     calls: ChildStdin,
     messages: BufReader<ChildStdout>,
     last_id: u64,
-    /// The exceptions of scripts, and the violations of the content security policy.
+    /// Script exceptions and Content Security Policy violations.
     complaints: Vec<String>,
 }
 
@@ -58,7 +59,7 @@ impl Browser {
         let pipe = DevToolsPipe { calls, messages: BufReader::new(messages), last_id: 0, complaints: Vec::new() };
         let browser = Browser { process, pipe: Mutex::new(pipe), _profile: profile };
 
-        // After the first answer, the browser's network exists.
+        // After the first response, the browser's network namespace exists.
         browser.call(None, "Browser.getVersion", json!({})).await.expect("Chromium answers");
         browser
     }
@@ -100,7 +101,7 @@ impl Browser {
         (TcpListener::from_std(listener).expect("a listener"), address)
     }
 
-    /// Leads a port of the browser's loopback to `target`, and returns its address.
+    /// Forwards a port on the browser's loopback to `target`, and returns its address.
     pub fn tunnel(&self, target: SocketAddr) -> SocketAddr {
         let (listener, address) = self.listen();
         tokio::spawn(async move {
@@ -117,7 +118,7 @@ impl Browser {
         self.open_target(json!({"url": "about:blank"}), url).await
     }
 
-    /// Opens a tab that has none of the storage of the others.
+    /// Opens a tab that shares no storage with the others.
     pub async fn open_private(&self, url: &str) -> BrowserTab<'_> {
         let context = self.call(None, "Target.createBrowserContext", json!({})).await.expect("a context");
         self.open_target(json!({"url": "about:blank", "browserContextId": context["browserContextId"]}), url).await
@@ -156,7 +157,7 @@ impl BrowserTab<'_> {
         self.call("Page.navigate", json!({"url": url})).await;
     }
 
-    /// Fails also while the tab changes its document.
+    /// Also fails while the tab is navigating.
     async fn try_run(&self, script: &str) -> Result<Value, String> {
         let params = json!({"expression": script, "awaitPromise": true, "returnByValue": true});
         let mut answer = self.browser.call(Some(&self.session), "Runtime.evaluate", params).await?;
@@ -180,7 +181,7 @@ impl BrowserTab<'_> {
         .await;
     }
 
-    /// Waits until the user can read these texts in an element.
+    /// Waits until these strings are visible in an element.
     pub async fn until_text(&self, selector: &str, texts: &[&str]) {
         let shown = format!("document.querySelector({})?.innerText", json!(selector));
         self.until(&format!("{}.every(text => {shown}?.includes(text))", json!(texts))).await;

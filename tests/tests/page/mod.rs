@@ -1,5 +1,5 @@
-//! Tests the dashboard (`minictl ui`) in Chromium, against real clusters. The tests leave screenshots in
-//! `target/test/page`.
+//! Tests the dashboard (`minictl ui`, the "page" in identifiers) in Chromium, against real clusters. The tests leave
+//! screenshots in `target/test/page`.
 
 mod browser;
 mod picture;
@@ -21,10 +21,10 @@ use tonic::transport::Endpoint;
 
 use browser::{Browser, BrowserTab, LAPTOP, PHONE, WindowSize};
 
-/// The text of `testdata/page/hostile.yaml`.
+/// The malicious markup in `testdata/page/hostile.yaml`.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 const IS_ALL_WELL: &str = "!!document.querySelector('.all-well')?.checkVisibility()";
-/// Both apps of `sleep.yaml` sleep: the pod of notes is frozen, and the pod of wiki is gone.
+/// Both idle apps in `sleep.yaml` are asleep: `notes` is frozen, and `wiki` is scaled to zero.
 const ARE_BOTH_ASLEEP: &str = "document.querySelectorAll('#apps .asleep').length === 2 \
     && document.querySelector('.tile.asleep') && !document.querySelector('.tile[data-key^=wiki], .changing')";
 
@@ -68,14 +68,14 @@ async fn next_address(addresses: &mut Lines<BufReader<ChildStdout>>) -> (SocketA
     (address.parse().expect("an address"), key.to_owned())
 }
 
-/// A cluster in which a bad state becomes a problem after a twentieth of the usual time.
+/// A cluster that reports a persistent failure as a problem after a twentieth of the usual time.
 async fn fast_alerting_cluster(nodes: &[(&str, &str)]) -> Cluster {
     let nodes = nodes.iter().map(|(name, memory)| NodeOptions::with_memory(name, memory)).collect();
     let apiserver_flags = vec!["--problem-haste=20".to_owned()];
     Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), nodes) }).await
 }
 
-/// The output of a command of minictl that must succeed.
+/// The output of a minictl command that must succeed.
 fn run(cluster: &Cluster, words: &str) -> String {
     let output = cluster.minictl(&Vec::from_iter(words.split(' ')));
     assert!(output.status.success(), "minictl {words}: {}", text(&output.stderr));
@@ -96,7 +96,7 @@ async fn save(tab: &BrowserTab<'_>, name: &str) {
     std::fs::write(dir.join(format!("{name}.png")), tab.screenshot().await).expect("written");
 }
 
-/// Saves a view on a laptop, in the dark and on a phone. The view must fit the phone's width.
+/// Saves screenshots of a view at laptop size, in dark mode and at phone size. The view must fit the phone's width.
 async fn save_all_looks(tab: &BrowserTab<'_>, name: &str) {
     let colour = "getComputedStyle(document.body).color";
     save(tab, name).await;
@@ -150,7 +150,7 @@ async fn the_dashboard_shows_empty_to_broken_clusters_and_requires_authenticatio
     tab.until_text("#problems", &["node/node-b", "deployment/hostile"]).await;
     save_all_looks(&tab, "broken").await;
 
-    // A server that hangs closes no connection.
+    // A hung server does not close its connections.
     cluster.local.daemon("apiserver").expect("it runs").pause(true);
     tab.until_text("#view", &["cannot read the cluster", "node-a"]).await;
     save(&tab, "outage").await;
@@ -325,7 +325,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_dashboard_summarizes_5000_pods() {
-    // The pods of simulated nodes start only when the test says so, and must not become problems before that.
+    // The pods of simulated nodes start only when the test says so, and must not be reported as problems before that.
     let cluster = Cluster::start(&[]).await;
     let channel = Endpoint::from_shared(cluster.local.server().to_owned()).expect("an address").connect_lazy();
     let mut nodes = Vec::new();

@@ -1,4 +1,5 @@
-//! The picture in README.md. `cargo xtask picture` runs this test, and makes `docs/page.png` from its screenshot.
+//! Takes the dashboard screenshot for README.md, showing one problem (a failure that the cluster has diagnosed). `cargo
+//! xtask picture` runs this test and generates `docs/page.png` from the result.
 
 use minipod_client::SERVER_VARIABLE;
 use minipod_tests::cluster::example;

@@ -11,11 +11,11 @@ use serde_json::{Value as Json, json};
 
 pub const BUSYBOX: &str = "minipod.local/busybox";
 
-/// The server answers with its variable and its file. It goes on after SIGTERM until the nodes have stopped to send
-/// connections to it.
+/// The server responds with its environment variable and its file's contents. After SIGTERM it keeps serving until the
+/// nodes have stopped sending it connections.
 const SERVER: &str = "trap 'sleep 2; exit' TERM; echo $GREETING `cat /secret/word` >/tmp/index.html; \
     if [ $GREETING = wrong ]; then echo cannot read the greeting; exit 1; fi; httpd -f -p 8080 -h /tmp & wait";
-/// The answer of the first version.
+/// The first version's response.
 pub const RESPONSE: &str = "hello first";
 
 pub struct App {
@@ -92,7 +92,7 @@ volumes: [{{name: secret, secret: {{secretName: {name}}}}}]"
         .await
     }
 
-    /// Waits until the app has three pods and all are ready. They are in the order of their names.
+    /// Waits until the app has three pods and all are ready. Returns them sorted by name.
     pub async fn until_three_pods(&self) -> Vec<Pod> {
         let query = Query::namespace("default").with_labels(format!("app={}", self.name));
         wait::until(&format!("three pods of {}", self.name), async || {

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::app::{App, BUSYBOX, RESPONSE, names};
 use super::visitor::Visitor;
 
-/// The names of the apps, each with a part of the cause of its failure. The first three fail within seconds.
+/// The names of the apps, each with a substring of its expected failure cause. The first three fail within seconds.
 pub const KINDS: [(&str, &str); 10] = [
     ("wrong-config", "exit"),
     ("no-probe", "exit"),
@@ -23,7 +23,7 @@ pub const KINDS: [(&str, &str); 10] = [
     ("init-fails", "exit"),
 ];
 
-/// An app that runs its first version under requests.
+/// An app that runs its first version under load.
 pub struct BadRollout {
     pub app: App,
     cause: &'static str,
@@ -86,7 +86,7 @@ impl BadRollout {
         self.app.patch(Kind::Deployment, &json!({"spec": spec})).await;
     }
 
-    /// Checks that the rollout has failed for its cause, and that the first pods have served all the time.
+    /// Checks that the rollout failed with the expected cause, and that the original pods served throughout.
     pub async fn assert_goes_back(self, cluster: &Cluster) -> App {
         let BadRollout { app, cause, first_pods, visitor } = self;
         let status = cluster.minictl(&["rollout", "status", &app.argument(), "--timeout=170s"]);

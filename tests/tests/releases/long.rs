@@ -1,5 +1,5 @@
-//! Tests the automatic rollback of all kinds of bad rollout, also with an API server that is killed. These tests wait
-//! for deadlines.
+//! Tests the automatic rollback of all kinds of bad rollout ("release" in the API), including when the API server is
+//! killed. These tests wait for deadlines.
 
 use minipod_proto::Kind;
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
@@ -30,7 +30,7 @@ async fn ten_kinds_of_bad_rollout_are_rolled_back() {
 async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step() {
     let mut cluster = Cluster::start(&NODES).await;
     let good = App::create(&cluster, "good", BUSYBOX).await;
-    // One rollout at a time, so that no step of it passes while the server is killed for another one.
+    // One rollout at a time, so that none of its steps is missed while the server is being killed for another.
     for release in BadRollout::prepare(&cluster, &KINDS).await {
         release.begin().await;
         kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == ReleasePhase::RolledBack).await;
@@ -46,7 +46,7 @@ async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step(
     cluster.local.stop().expect("taken down");
 }
 
-/// Kills the API server at once, and again whenever the Deployment shows another phase or other numbers of pods.
+/// Kills the API server at once, and again whenever the Deployment changes its phase or pod counts.
 async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(&ReleaseVerdict) -> bool) {
     let mut last = None;
     loop {

@@ -1,5 +1,5 @@
-//! End-to-end tests of guarded rollouts: Deployment updates that observe each new pod and roll back on failure. The
-//! apps of a test share one cluster and roll out concurrently.
+//! End-to-end tests of guarded rollouts ("releases" in the API): Deployment updates that observe each new pod and roll
+//! back on failure. The apps of a test share one cluster and roll out concurrently.
 
 mod app;
 mod bad;
@@ -61,7 +61,8 @@ async fn bad_rollouts_roll_back_and_old_pods_keep_their_configuration() {
     cluster.local.stop().expect("taken down");
 }
 
-/// Runs the first block of the page. A comment has a part of its command's output, and says if the command fails.
+/// Runs the guide's first code block. Each comment there quotes part of its command's output, and says if the command
+/// fails.
 fn follow_the_page(shell: &Shell) {
     let mut promises = 0;
     for line in PAGE.split("```").nth(1).expect("a block").trim_start_matches("sh\n").lines() {
@@ -77,7 +78,7 @@ fn follow_the_page(shell: &Shell) {
     assert_eq!(promises, 4);
 }
 
-/// The ConfigMap of this app is wrong.
+/// This app's ConfigMap has been changed to a bad value.
 async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
     let failed = app.until_phase(ReleasePhase::RolledBack).await.set;
     app.patch(Kind::Secret, &json!({"stringData": {"word": "second"}})).await;
@@ -129,7 +130,7 @@ async fn old_pods_keep_the_old_image(cluster: &Cluster, app: &App) {
     assert_eq!(app.until_phase(ReleasePhase::RolledBack).await.stable, released.set);
     assert_eq!(names(&app.until_three_pods().await), names(&before));
 
-    // The successor runs only if it gets the first image.
+    // The replacement pod runs only if it gets the original image.
     cluster.delete(before[0].name()).await;
     app.until_three_pods().await;
 }

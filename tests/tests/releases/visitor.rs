@@ -1,4 +1,4 @@
-//! A client that calls a Service all the time, with a new connection for each request.
+//! A client that calls a Service continuously, with a new connection for each request.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -10,16 +10,16 @@ use std::time::Duration;
 use minipod_tests::wait;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
-/// A busy machine may delay an answer, and that is no failure.
+/// A busy machine may delay a response, which is not a failure.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Visitor {
-    /// The client ends when this is dropped.
+    /// The client stops when this is dropped.
     running: Arc<()>,
     thread: JoinHandle<BTreeMap<String, usize>>,
 }
 
-/// The body of the answer, or the error.
+/// The response body, or the error.
 pub fn fetch(address: SocketAddr) -> String {
     let ask = || -> io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
@@ -35,7 +35,7 @@ pub fn fetch(address: SocketAddr) -> String {
 }
 
 impl Visitor {
-    /// Begins to count when the Service has given this answer once.
+    /// Starts counting once the Service has returned this response.
     pub fn start(address: SocketAddr, first_answer: &str) -> Visitor {
         wait::blocking("the first answer", || {
             Some(fetch(address)).filter(|got| got != first_answer).map_or(Ok(()), Err)
@@ -53,7 +53,7 @@ impl Visitor {
         Visitor { running, thread }
     }
 
-    /// Ends the client, and checks that it has got this answer and no other.
+    /// Stops the client, and checks that it received only this response.
     pub fn assert_only_got(self, answer: &str, app: &str) {
         drop(self.running);
         let outcomes = self.thread.join().expect("the client does not panic");

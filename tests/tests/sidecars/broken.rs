@@ -1,4 +1,5 @@
-//! Tests that a broken Sidecar rollout stops at its first step, rolls back, and reports the cause.
+//! Tests that a broken rollout of an injected sidecar (a Sidecar object) stops at its first step, rolls back, and
+//! reports the cause.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +13,12 @@ use super::team::TestNamespace;
 
 struct Fault {
     name: &'static str,
-    /// The change of the Sidecar's spec.
+    /// The patch for the Sidecar's spec.
     change: &'static str,
-    /// A part of the explanation.
+    /// A substring of the reported cause.
     cause: &'static str,
-    /// The hand-overs in which the old version may end in the first pod.
+    /// The handover strategies (how a new container replaces the old one) under which the old version may stop in the
+    /// first pod.
     ends_old_with: &'static [Handover],
 }
 
@@ -54,7 +56,7 @@ static FAULTS: [Fault; 5] = [
     },
 ];
 
-/// A policy that looks only at new pods.
+/// An admission policy that checks only new pods.
 const POLICY: &str = "spec: {
   matchConstraints: {resourceRules: [{operations: [CREATE], apiGroups: [''], apiVersions: [v1], resources: [pods]}]},
   validations: [{expression: 'object.spec.initContainers.all(c, !has(c.workingDir))', message: want no workingDir}]}";

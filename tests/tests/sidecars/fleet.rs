@@ -1,5 +1,5 @@
 //! Rolls out an injected sidecar to 200 pods of Deployments, a StatefulSet and a Job, with and without crashes of the
-//! daemons.
+//! daemons. Identifiers call a rollout a "release", and the test's namespace `team`.
 
 use minictl::local::{NodeOptions, Options};
 use minipod_client::Query;
@@ -62,9 +62,10 @@ fn freeze_agents(cluster: &mut Cluster, is_frozen: bool) {
 /// Kills the agents and the API server, which runs the controller, when the first new sidecar of each step runs.
 async fn release_with_crashes(cluster: &mut Cluster, team: &TestNamespace, sidecar: &SidecarRef, version: &str) {
     let pods = team.pods().await;
-    // The hand-over is no part of the revision, so one rollout can have both kinds.
+    // The handover strategy (stop the old container first, or overlap both) is not part of the revision, so one rollout
+    // can use both.
     for (step, handover) in [(1, "Overlap"), (2, "Restart"), (3, "Overlap")] {
-        // A step cannot end while the agents are frozen. So exactly one step begins, however slow this test is.
+        // A step cannot finish while the agents are frozen. So exactly one step begins, however slow this test is.
         freeze_agents(cluster, true);
         let fields = format!("container: {{args: [{version}]}}, handover: {handover}, rollout: {{pauseSeconds: 0}}");
         sidecar.change(&fields).await;

@@ -19,7 +19,7 @@ const LIVENESS: &str = "livenessProbe: {httpGet: {port: 8000}, timeoutSeconds: 5
 const WRITES: &str =
     "readinessProbe: {exec: {command: [sh, -c, 'echo >/memory/a && rm /memory/a']}, timeoutSeconds: 5}";
 
-/// The name, the app's probe, the script of the new version, and a part of the explanation.
+/// The name, the app's probe, the script of the new version, and a substring of the reported cause.
 const WAYS: [[&str; 4]; 10] = [
     ["upstream", READINESS, "nc -ll -p 8000 -e nc 127.0.0.1 8099", "app fails its readiness probe"],
     ["hang", READINESS, "nc -ll -p 8000 -e sleep 9", "app fails its readiness probe"],

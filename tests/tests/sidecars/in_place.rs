@@ -1,5 +1,6 @@
 //! Tests that a Sidecar rollout updates the injected container's logs, files, volumes, ports and limits in a running
-//! pod.
+//! pod. The handover strategy either stops the old container first (`Restart`) or starts the new one first (`Overlap`).
+//! The API calls an injected sidecar a "helper".
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -101,7 +102,7 @@ async fn a_host_port_moves(cluster: &Cluster) {
     wait::until("the first port to close", async || get(8001).await.err().ok_or("it answers")).await;
     team.assert_runs(&before, &["v2"]).await;
 
-    // The scheduler and the node's resource ledger give the old port to another pod.
+    // The scheduler and the node's resource ledger (its stored allocations) give the old port to another pod.
     let other = TestNamespace::new(cluster, "old-port").await;
     other.add_pod("a", "", &port(8001)).await;
     other.until_ready().await;

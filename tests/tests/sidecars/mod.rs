@@ -1,7 +1,7 @@
 //! End-to-end tests of Sidecar objects, which inject a container into running pods. The kernel's list of processes
 //! shows which sidecars and apps a rollout has changed.
 //!
-//! To save time, the cases of a file share one cluster. They run side by side, each in its own namespace.
+//! To save time, the cases of a file share one cluster. They run concurrently, each in its own namespace.
 
 mod broken;
 mod fleet;

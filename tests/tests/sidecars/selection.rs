@@ -68,7 +68,7 @@ async fn a_pod_without_the_volume_is_skipped(team: TestNamespace) {
     assert_eq!(team.exec("with", "app", "cat /journal/a").await, "entry");
 }
 
-/// The node has room for two of the three requests. No other case requests memory.
+/// The node has capacity for two of the three requests. No other case requests memory.
 async fn an_overlap_waits_for_room(team: TestNamespace) {
     const REQUEST: &str = "resources: {requests: {memory: 400Mi}}";
     team.add_pod("filler", "", REQUEST).await;

@@ -1,4 +1,5 @@
-//! Tests injected sidecars together with Services, NetworkPolicies and apps that sleep when idle.
+//! Tests injected sidecars together with Services, NetworkPolicies and apps that sleep (are paused or scaled to zero)
+//! when idle.
 
 use minipod_proto::Kind;
 use minipod_proto::sleep::POD_CONDITION;

@@ -1,4 +1,5 @@
-//! Writes and reads the pods and Sidecars of one namespace.
+//! A fixture for one namespace's pods and Sidecar objects, which inject a container (a "helper" in the API) into
+//! running pods.
 
 use minipod_client::{ChangeKind, Client, DeleteOptions, ExecOutput, Query};
 use minipod_proto::sidecars::{Phase, Sidecar, Status};
@@ -103,7 +104,7 @@ impl TestNamespace {
         self.client.list::<Pod>(&Query::namespace(&self.namespace)).await.expect("a list").revision
     }
 
-    /// The pod after each change since the store's revision `start`.
+    /// The pod after each change since datastore revision `start`.
     pub async fn changes_since(&self, start: i64) -> Vec<Pod> {
         self.patch(Kind::Pod, self.pods().await[0].name(), "metadata: {labels: {last: change}}").await;
         let mut watch = self.client.watch::<Pod>(&Query::namespace(&self.namespace), start).await.expect("a watch");
@@ -137,7 +138,7 @@ impl TestNamespace {
         Processes::of(&self.pods().await)
     }
 
-    /// Waits until each pod fulfils the condition, and returns their processes.
+    /// Waits until each pod satisfies the condition, and returns their processes.
     pub async fn until_pods(&self, what: &str, condition: impl Fn(&Pod) -> bool) -> Processes {
         wait::until(&format!("the pods in {} to be {what}", self.namespace), async || {
             let pods = self.pods().await;
@@ -215,7 +216,7 @@ impl SidecarRef {
         self.client.delete_object(self.kind, &self.namespace, &self.name, &options).await.expect("deleted");
     }
 
-    /// Waits until the status describes the present spec and fulfils the condition.
+    /// Waits until the status describes the current spec and satisfies the condition.
     pub async fn until(&self, what: &str, condition: impl Fn(&Status) -> bool) -> Sidecar {
         wait::until(&format!("{what} of {}/{}", self.namespace, self.name), async || {
             let object = self.client.get_object(self.kind, &self.namespace, &self.name).await;
@@ -237,7 +238,7 @@ impl SidecarRef {
         status
     }
 
-    /// Waits until the status names a pod with this reason.
+    /// Waits until the status lists a pod with this reason.
     pub async fn until_problem(&self, reason: &str) -> Status {
         self.until(reason, |status| status.problems.iter().any(|problem| problem.reason == reason)).await.status
     }

@@ -1,4 +1,5 @@
-//! Runs the section "Try it" of docs/guides/sleep.md, and checks what its comments promise.
+//! Runs the section "Try it" of docs/guides/sleep.md, on pausing idle apps or scaling them to zero, and checks what its
+//! comments promise.
 
 use minipod_tests::cluster::Cluster;
 

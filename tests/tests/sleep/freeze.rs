@@ -1,5 +1,5 @@
-//! Tests the sleep mode `Freeze`, which pauses idle pods. A loop in the pod writes into a file of this machine, which
-//! shows whether its processes run.
+//! Tests the sleep mode (`Depth`) `Freeze`, which pauses idle pods. A loop in the pod writes into a file on the host,
+//! which shows whether its processes run.
 
 use std::path::Path;
 use std::time::Duration;
@@ -46,7 +46,7 @@ async fn until_frozen(dir: &Path) {
     .await;
 }
 
-/// A controller that is late sees only the next freeze, and records no event. So a connection keeps the pod awake.
+/// A slow controller would see only the next freeze and record no event, so an open connection keeps the pod awake.
 async fn assert_woken_by(cluster: &Cluster, web: &SleepingApp, waker: &str) {
     let _open = TcpStream::connect(web.address(cluster, 0)).await.expect("connected");
     assert_eq!(web.until(cluster, State::Woken).await, format!("woken by {waker}"));
@@ -92,7 +92,7 @@ async fn a_frozen_pod_wakes_for_every_permitted_client() {
     assert!(said.contains("1 open connection"), "{said}");
     assert_eq!(ask(open).await.expect("an answer"), pod.name());
 
-    // A client that keeps its connection to the gateway does not.
+    // A keep-alive connection to the gateway (the built-in reverse proxy) does not.
     web.until_asleep(&cluster).await;
     let mut browser = Client::new(node_ip(&cluster, 1));
     assert_eq!(browser.get("web.localhost", "/").expect("an answer"), format!("200 {}", pod.name()));
@@ -110,7 +110,7 @@ async fn a_frozen_pod_wakes_for_every_permitted_client() {
     shell.output_of(&format!("minictl delete pod {}", pod.name()));
     assert!(dir.path().join("ended").exists(), "a deleted pod gets its TERM");
 
-    // A firewall that loads its rules again deletes the table that would wake the pod.
+    // Reloading the firewall deletes the nftables table that would wake the pod.
     web.until_asleep(&cluster).await;
     let netns = cluster.local.names().netns(0);
     let nft = format!("PATH=/usr/sbin:$PATH; ip netns exec {netns} nft");

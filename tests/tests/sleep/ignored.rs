@@ -1,5 +1,5 @@
-//! Tests traffic that must not keep an idle app awake, such as health checks. The apps run on the node `a`, and the
-//! gateway and the client pods on `b`.
+//! Tests traffic that must not keep an idle app from sleeping (being paused or scaled to zero), such as health checks.
+//! The apps run on the node `a`, and the gateway (the built-in reverse proxy) and the client pods on `b`.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -47,7 +47,7 @@ async fn watched(cluster: &Cluster, shell: &Shell, app: SleepingApp) {
     })
     .await;
 
-    // No check fails on the way into sleep.
+    // No health check fails while the app is falling asleep.
     annotate("minipod.dev/sleep-after=2s");
     wait::until("sleep under checks", async || {
         let answer = visit("/healthz");

@@ -18,7 +18,7 @@ use crate::manual::shell::Shell;
 /// Longer than a workload with `sleep-after: 1s` needs to change its state.
 const A_WHILE: Duration = Duration::from_secs(3);
 
-/// The pods of `web` accept the pod `friend`, the gateway, and clients that are no pods.
+/// The pods of `web` accept the pod `friend`, the built-in reverse proxy, and clients that are not pods.
 const POLICY: &str = "
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -58,7 +58,7 @@ async fn assert_only_friends_wake(cluster: &Cluster, shell: &Shell, web: &Sleepi
     assert!(!refused.contains("refused") && !refused.contains("bad address"), "{refused}");
     web.is(cluster, asleep).await.expect("a stranger wakes nothing");
     assert!(shell.output_of("minictl exec friend -- wget -qO- web").starts_with("web-"));
-    // A controller that is late would miss a short wake, so a connection keeps the pod awake.
+    // A slow controller would miss a short wake, so a connection keeps the pod awake.
     let _open = tokio::net::TcpStream::connect(web.address(cluster, 0)).await.expect("connected");
     until_woken_by(cluster, "the pod friend").await;
 }

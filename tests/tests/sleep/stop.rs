@@ -1,4 +1,4 @@
-//! Tests the sleep mode `Stop`, which scales an idle workload to zero until a connection arrives.
+//! Tests the sleep mode (`Depth`) `Stop`, which scales an idle workload to zero until a connection arrives.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::manual::shell::Shell;
 async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
     minipod_component_base::open_file_limit::raise_open_files();
     let (mut cluster, shell) = cluster_with_clients().await;
-    // Each has its own Service, so they run side by side.
+    // Each case has its own Service, so they run concurrently.
     let runtime = tokio::runtime::Handle::current();
     tokio::task::block_in_place(|| {
         std::thread::scope(|scope| {
@@ -34,7 +34,7 @@ async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
 
     a_drain_takes_the_data_along(&cluster, &shell).await;
 
-    // The client repeats its first packet until the agent is back.
+    // The client retransmits its first packet until the agent is back.
     let web = SleepingApp::new("web", Depth::Stop, 30_080);
     web.until_asleep(&cluster).await;
     cluster.local.daemon("a").expect("an agent").kill();
@@ -115,7 +115,7 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
     }
 }
 
-/// Its Service leads to a port that only its injected sidecar declares.
+/// Its Service targets a port that only its injected sidecar declares.
 async fn a_workload_whose_pod_is_refused(cluster: &Cluster, shell: &Shell) {
     let sidecar = "{apiVersion: minipod.dev/v1, kind: Sidecar, metadata: {name: front}, spec: {attach: Running,
         selector: {matchLabels: {app: shy}}, container: {name: front, image: minipod.local/busybox,
@@ -146,7 +146,7 @@ async fn a_workload_whose_pod_is_refused(cluster: &Cluster, shell: &Shell) {
     }
 }
 
-/// The node has room for only one such pod, so the workload stops only if its own pod's room counts as free.
+/// Only one such pod fits on the node, so the workload scales to zero only if its own pod's resources count as free.
 async fn a_workload_whose_room_is_taken(cluster: &Cluster, shell: &Shell) {
     let requests = "resources: {requests: {memory: 600Mi}},";
     let of_pod = "nodeName: a,".to_owned();
@@ -212,7 +212,7 @@ async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, app_with_data:
     let refused = shell.run(&format!("{annotate}=soon")).expect_err("the server checks the value");
     assert!(refused.contains("want a duration"), "{refused}");
 
-    // Otherwise the claim would leave the cordoned node by itself.
+    // Otherwise the volume would leave the cordoned node by itself.
     shell.output_of("minictl cordon a");
     let said = shell.output_of(&format!("{as_bob} drain b 2>&1"));
     assert!(said.contains("keeper sleeps on") && said.contains("node/b drained"), "{said}");

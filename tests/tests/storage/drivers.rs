@@ -1,4 +1,4 @@
-//! Volumes of the tests' CSI driver. The chaos test f37 kills the driver, the agent and the machine.
+//! Tests CSI volumes with the test driver. Killing the driver, the agent and the machine is left to the chaos test f37.
 
 use minipod_client::DeleteOptions;
 use minipod_proto::v1::Pod;
@@ -70,7 +70,7 @@ async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
     cluster.local.stop().expect("taken down");
 }
 
-/// A change of the claim lets the node check the volume at once, and not after a minute.
+/// Updating the PVC makes the node check the volume immediately instead of after a minute.
 async fn a_renewal_reports_its_failure_and_gives_new_files_to_the_group(cluster: &Cluster, driver: &TestDriver) {
     driver.set(Fault::Fail, "before-publish", "db");
     cluster
@@ -125,7 +125,7 @@ async fn a_failing_hung_or_misbehaving_driver_blocks_only_its_pod() {
     assert_eq!(shell(&cluster, "fails", "test ! -e /first-run && ls /data").await, "kept");
     tokio::join!(cluster.delete_completely("fails"), fail_in_turn(of_unmount));
 
-    // A volume that the driver has refused needs no call to be free again.
+    // A volume that the driver has refused needs no call to be released.
     driver.set(Fault::Fail, "before-stage", "fails");
     driver.set(Fault::Fail, "before-unpublish", "fails");
     cluster.create(pod_with_claim("refused", "a", "fails")).await;

@@ -1,4 +1,4 @@
-//! Directories and disks that the user brings, and ephemeral claims.
+//! Tests local PersistentVolumes on user-provided directories and disks, and ephemeral PVCs.
 
 use minipod_proto::Kind;
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -70,7 +70,7 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
     shell(&cluster, "raw", "test -b /dev/data && echo written > /dev/data").await;
     assert!(std::fs::read(&raw.path).expect("read").starts_with(b"written"));
 
-    // A volume that no container uses holds up nothing. A debug container can still get one.
+    // A volume that no container uses blocks nothing. A debug container can still get one.
     let mut unused = pod_with_claim("unused", "a", "raw");
     unused.spec_mut().containers[0].volume_mounts.clear();
     let mut absent = pod_with_volume("unused", "a", "csi: {driver: absent}").spec().volumes[0].clone();

@@ -31,7 +31,7 @@ impl LoopDevice {
 
 impl Drop for LoopDevice {
     fn drop(&mut self) {
-        // The test has its result already.
+        // Ignore errors: the test's outcome is already decided.
         let _ = Command::new("losetup").args(["--detach", &self.path]).status();
     }
 }

@@ -1,4 +1,5 @@
-//! Checks that each row of the page about data deletion names a test, and that each of these tests exists.
+//! Checks that each row of the data deletion reference, one per code path that deletes data, links to a test, and that
+//! each of these tests exists.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Checks that each link in a Markdown file leads somewhere, that each page which a source names exists, and that the
-//! index has every page.
+//! Checks that every Markdown link resolves, that every documentation page mentioned in a source file exists, and that
+//! the index lists every page.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use super::root;
 const DOCS: &str = "docs/";
 const INDEX: &str = "docs/README.md";
 
-/// The text of each file, by its path below the root. A binary file has an empty text.
+/// Each file's contents, by its path relative to the root. Binary files are empty.
 type Files = BTreeMap<String, String>;
 
 /// The target of a link. `path` is relative to the root.
@@ -32,7 +32,7 @@ fn every_link_resolves_and_the_index_lists_every_page() {
 
 #[test]
 fn broken_links_and_forgotten_pages_are_found() {
-    // `@` stands for the folder of the docs. Otherwise the test above would look for these pages.
+    // `@` stands for the docs directory. Otherwise the test above would look for these pages.
     let files = [
         ("@README.md", "[a](guides/a.md#when-up-fails), [folder](guides), [web](https://example.org/@x.md)"),
         ("@guides/a.md", "## When `up` fails?\n```\n# comment [x](in-code.md)\n```\n[a](#comment) ![b](../b.png)"),
@@ -93,7 +93,7 @@ fn the_guides_use_only_files_that_an_installation_has() {
     assert!(checked > 25, "the scan found only {checked} manifests");
 }
 
-/// The files that git has or would add.
+/// The files that git tracks or would add.
 fn files_of_checkout() -> Files {
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root());
@@ -121,7 +121,7 @@ fn faults(files: &Files) -> Vec<String> {
 }
 
 impl Link {
-    /// Reads `target` as it stands in the file `from`. An empty `from` means the root.
+    /// Resolves `target` relative to the file `from`. An empty `from` means the root.
     fn new(from: &str, target: &str) -> Link {
         let (relative, anchor) = target.split_once('#').map_or((target, None), |(path, anchor)| (path, Some(anchor)));
         let mut parts: Vec<&str> = from.split('/').collect();
@@ -152,7 +152,7 @@ impl Link {
     }
 }
 
-/// The links and pictures of a Markdown file, without those to other sites. Other files have none.
+/// The links and images of a Markdown file, excluding external ones. Other files have none.
 fn markdown_links(path: &str, text: &str) -> Vec<Link> {
     if !path.ends_with(".md") {
         return Vec::new();
@@ -161,7 +161,7 @@ fn markdown_links(path: &str, text: &str) -> Vec<Link> {
     targets.filter(|target| !target.contains("://")).map(|target| Link::new(path, target)).collect()
 }
 
-/// The pages that any text names by their path from the root, as comments, help and manifests do.
+/// The documentation pages that `text` mentions by their path from the root, as comments, help and manifests do.
 fn named_pages(text: &str) -> Vec<Link> {
     if !text.contains(DOCS) {
         return Vec::new();

@@ -15,7 +15,7 @@ use minipod_tests::wait::WAIT_TIMEOUT;
 pub use minipod_tests::wait::blocking as until;
 use tempfile::TempDir;
 
-/// A process that ends with the test, even if the test fails.
+/// A process that is killed when the test finishes, even if it fails.
 pub struct Process {
     child: Child,
     log: PathBuf,
@@ -43,7 +43,7 @@ impl Process {
         );
     }
 
-    /// Sends SIGTERM and waits until the process has ended.
+    /// Sends SIGTERM and waits until the process has exited.
     pub fn terminate(mut self) {
         self.signal("-TERM");
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -85,13 +85,13 @@ impl Server {
         self.await_health();
     }
 
-    /// Starts the server without waiting until it is healthy. With a replicated store, it becomes healthy only when a
-    /// majority of the servers run.
+    /// Starts the server without waiting until it is healthy. With a replicated datastore, it becomes healthy only when
+    /// there is a quorum.
     pub fn spawn(&mut self, store: &[&str]) {
         self.spawn_from(&bin_dir(), store);
     }
 
-    /// As [`Server::spawn`], with the program in the directory `bin`.
+    /// As [`Server::spawn`], with the binary in the directory `bin`.
     pub fn spawn_from(&mut self, bin: &Path, store: &[&str]) {
         let mut arguments =
             vec![format!("--listen=127.0.0.1:{}", self.api), format!("--metrics-listen=127.0.0.1:{}", self.metrics)];
@@ -106,7 +106,7 @@ impl Server {
         });
     }
 
-    /// Starts the server with the embedded store, which listens on loopback.
+    /// Starts the server with the embedded datastore, which listens on loopback.
     pub fn start_embedded(&mut self, more: &[&str]) {
         let dir = format!("--data-dir={}", self.dir.display());
         let store = format!("--store-listen={}", self.endpoint());

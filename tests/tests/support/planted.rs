@@ -6,7 +6,7 @@ use std::path::Path;
 
 use minipod_proto::base64;
 
-/// The planted value. It must stay the same, because the recorded store in `testdata/0.1.0` contains it.
+/// The planted value. It must stay the same, because the recorded datastore in `testdata/0.1.0` contains it.
 pub const VALUE: &str = "Planted-value-4f9c2e71b0";
 
 /// The manifest of a Secret with the value. `minictl apply` puts a second copy into an annotation.
@@ -43,12 +43,12 @@ pub fn encoded() -> String {
     base64::encode(VALUE.as_bytes())
 }
 
-/// Whether a text has the value, plain or in base64.
+/// Whether a string contains the value, either verbatim or in base64.
 pub fn is_in(text: &str) -> bool {
     text.contains(VALUE) || text.contains(&encoded())
 }
 
-/// The files at or below a path that have the value.
+/// The files at or below a path that contain the value.
 pub fn search(path: &Path) -> Vec<String> {
     let mut grep = std::process::Command::new("grep");
     let found =
@@ -61,7 +61,8 @@ pub fn search(path: &Path) -> Vec<String> {
     String::from_utf8_lossy(&found.stdout).lines().map(str::to_owned).collect()
 }
 
-/// The number of files with the value, apart from the default snapshots, whose content depends on their timing.
+/// The number of files with the value, apart from the automatic datastore snapshots, whose content depends on their
+/// timing.
 pub fn count_outside_snapshots(path: &Path) -> usize {
     search(path).iter().filter(|file| !file.contains("/snapshots/")).count()
 }

@@ -1,4 +1,4 @@
-//! Replaces the daemons of a cluster that an old `minictl up` has started.
+//! Upgrades the daemons of a local cluster that an earlier release's `minictl up` started.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,7 +30,7 @@ pub fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String,
     run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))
 }
 
-/// The directory of an earlier release's programs, from this environment variable.
+/// The directory of an earlier release's binaries, from this environment variable.
 pub fn old_programs(variable: &str) -> PathBuf {
     std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run: cargo xtask upgrade-test")).into()
 }
@@ -44,7 +44,7 @@ struct OldDaemon {
 /// The daemons of one cluster. Dropping this value removes the cluster.
 pub struct Daemons {
     number: String,
-    /// By the names of their logs.
+    /// Keyed by log name.
     old: BTreeMap<String, OldDaemon>,
     upgraded: BTreeMap<String, Process>,
 }
@@ -71,7 +71,7 @@ impl Daemons {
         Path::new("/var/lib/minipod-local").join(&self.number)
     }
 
-    /// The network namespace of the node with this position in [`NODES`].
+    /// The network namespace of the node with this index in [`NODES`].
     pub fn netns(&self, index: usize) -> Netns {
         Netns::named(&format!("mp{}n{index}", self.number))
     }
@@ -86,7 +86,7 @@ impl Daemons {
         self.old[name].command_line.clone()
     }
 
-    /// Ends a daemon, and starts the current program of the same name with this command line.
+    /// Stops a daemon, and starts the current binary of the same name with this command line.
     pub fn replace(&mut self, name: &str, mut line: Vec<String>) {
         match self.upgraded.remove(name) {
             Some(process) => process.terminate(),
@@ -114,7 +114,7 @@ impl Drop for Daemons {
     }
 }
 
-/// Ends a daemon that is no child of the test.
+/// Terminates a daemon that is not a child of the test.
 fn terminate(pid: &str) {
     run(Command::new("kill").args(["-TERM", pid])).expect("kill");
     until("the end of the old daemon", || match fs::read_to_string(format!("/proc/{pid}/status")) {

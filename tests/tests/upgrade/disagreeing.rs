@@ -12,7 +12,7 @@ use crate::support::{Server, start_etcd, temporary, until};
 
 const CHOSEN_RANGE: &str = "--cluster-cidr=10.99.0.0/16";
 
-/// Registers a node as an agent would, and returns its pod addresses.
+/// Registers a node as an agent would, and returns its pod CIDR.
 fn register(server: &Server, name: &str) -> String {
     let mut node = Node::default();
     node.meta_mut().name = name.to_owned();

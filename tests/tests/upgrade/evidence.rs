@@ -16,7 +16,7 @@ fn lines_of(file: &Path) -> Vec<String> {
     text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')).map(str::to_owned).collect()
 }
 
-/// Waits until a pod has written `more` further lines, and returns all its lines.
+/// Waits until a pod has written `more` additional lines, and returns all its lines.
 pub fn await_more_lines(file: &Path, more: usize) -> Vec<String> {
     let wanted = lines_of(file).len() + more;
     until("more requests", || {

@@ -1,6 +1,6 @@
-//! Upgrades from version 0.1.0: with data that it has written, and with its real programs.
+//! Tests upgrades from version 0.1.0, both with data that it wrote and with its real binaries.
 //!
-//! Version 0.1.0 stores Secrets as plain text. After an upgrade they stay so until the first *rotation* (`minictl
+//! Version 0.1.0 stores Secrets as plain text. After an upgrade they stay that way until the first *rotation* (`minictl
 //! secrets rotate-key`) encrypts them.
 
 use std::collections::BTreeMap;
@@ -92,7 +92,7 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     assert_eq!(secret, *old);
 }
 
-/// A cluster that `minictl up` of version 0.1.0 has started.
+/// A local cluster started by version 0.1.0's `minictl up`.
 struct OldCluster {
     old_bin: PathBuf,
     home: TempDir,
@@ -127,8 +127,8 @@ impl OldCluster {
         minictl(&bin_dir(), &self.home, arguments)
     }
 
-    /// Replaces a daemon with the current program and the same command line. If `token` is given, the daemon is an
-    /// agent that exchanges this join token for a certificate, and from then on connects only with TLS.
+    /// Replaces a daemon with the current binary and the same command line. If `token` is given, the daemon is an agent
+    /// that exchanges this join token for a certificate, and from then on connects only with TLS.
     fn upgrade(&mut self, name: &str, token: Option<&str>) {
         let mut line = self.daemons.command_line(name);
         if let Some(token) = token {
@@ -138,7 +138,7 @@ impl OldCluster {
 
         if line.iter().any(|word| word.starts_with("--store=etcd")) {
             // Without this flag, the servers would share the machine's default data directory, which a test must not
-            // touch. So they share a directory of the test instead.
+            // touch. So they share a test directory instead.
             line.push(format!("--data-dir={}", self.daemons.data().join("shared").display()));
         }
 
@@ -149,7 +149,7 @@ impl OldCluster {
         self.check(name);
     }
 
-    /// The start time of a pod's process, and the content, inode and time of the files in its volumes. The result
+    /// The start time of a pod's process, and the content, inode and timestamp of the files in its volumes. The result
     /// changes if the container has restarted, or if a volume was empty even for a moment.
     fn state_of(&self, pod: &str) -> String {
         let script = "cut -d' ' -f22 /proc/1/stat; for f in /secret/password /map/colour; do stat -Lc '%i %y' $f; cat $f; done; true";

@@ -9,7 +9,7 @@ use crate::old_user::OldUser;
 use crate::support::{planted, until};
 
 const REQUEST: &str = include_str!("../../../apiserver/testdata/request.base64");
-/// The objects of `dormant.yaml`, each with a text that it contains only when it has an effect.
+/// The objects of `dormant.yaml`, each with a string that it contains only once it is active.
 const OBJECTS: [(&str, &str, &str); 4] = [
     ("secret", "old-token", r#""token":"#),
     ("csr", "old-request", r#""certificate":"#),
@@ -17,10 +17,11 @@ const OBJECTS: [(&str, &str, &str); 4] = [
     ("hpa", "old-autoscaler", "no APIService serves"),
 ];
 
-/// Stores the objects with the old programs.
+/// Stores the objects with the old binaries.
 pub fn store(user: &OldUser, daemons: &Daemons) {
     planted::apply(&include_str!("dormant.yaml").replace("REQUEST", REQUEST.trim()), |apply| user.run(apply));
-    // The old minictl cannot approve a request, and the old API server takes the approval as a write of the status.
+    // The old minictl cannot approve a CertificateSigningRequest, and the old API server treats an approval as a status
+    // write.
     let line = daemons.command_line(SERVERS[0]);
     let port = line.iter().find_map(|word| word.strip_prefix("--local-port=")).expect("a local port");
     let approval = PatchRequest {
@@ -37,7 +38,7 @@ pub fn store(user: &OldUser, daemons: &Daemons) {
     assert_eq!(approved["status"]["conditions"][0]["type"], "Approved");
 }
 
-/// Checks the objects after the upgrade, and then gives them their effect.
+/// Checks the objects after the upgrade, and then activates them.
 pub fn wake(user: &OldUser) {
     let run = |arguments: &[&str]| until("minictl", || minictl(&bin_dir(), &user.home, arguments));
     let report = run(&["check", "-o", "json"]);

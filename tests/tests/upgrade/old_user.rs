@@ -15,7 +15,7 @@ pub struct OldUser {
 }
 
 impl OldUser {
-    /// `variable` names the directory of the release's programs.
+    /// `variable` is the environment variable that points to the release's binaries.
     pub fn of(variable: &str) -> OldUser {
         OldUser { bin: old_programs(variable), home: temporary() }
     }
@@ -26,7 +26,7 @@ impl OldUser {
         self.once(&self.bin, line)
     }
 
-    /// As [`OldUser::old`], with the minictl of this tree.
+    /// Like [`OldUser::old`], with the minictl built from this tree.
     #[track_caller]
     pub fn current(&self, line: &str) -> String {
         self.once(&bin_dir(), line)
@@ -40,7 +40,7 @@ impl OldUser {
         }
     }
 
-    /// Repeats a command of the old minictl until its output is the wanted one, and returns that.
+    /// Reruns an old minictl command until its output satisfies `is_wanted`, and returns the output.
     pub fn await_output(&self, line: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         until(&format!("another output of minictl {line}"), || {
             let output = self.try_once(&Vec::from_iter(line.split(' ')))?.trim().to_owned();
@@ -101,7 +101,7 @@ impl OldUser {
         });
     }
 
-    /// One line for each object of these kinds, with the fields beside the kind.
+    /// One line per object of these kinds, showing the fields that are paired with each kind.
     pub fn state(&self, namespace: &str, kinds: &[(&str, &str)]) -> Vec<String> {
         let mut lines = Vec::new();
         for (kind, fields) in kinds {

@@ -1,4 +1,5 @@
-//! Checks the three defaults that version 0.1.1 lacks: two tolerations, the token's volume, and variables of Services.
+//! Checks the three pod defaults that version 0.1.1 lacks: two tolerations, the ServiceAccount token volume, and the
+//! Service environment variables.
 
 use minipod_tests::cluster::bin_dir;
 
@@ -34,7 +35,7 @@ fn additions(user: &OldUser, namespace: &str, name: &str) -> String {
 
 /// Call this when the API servers are upgraded and the agents are not.
 pub fn with_old_agents(user: &OldUser) {
-    // The last old API server still counts as running for some seconds.
+    // The last old API server still counts as running for a few seconds.
     let created = until("a pod with the defaults", || {
         run_pod(user, "probes", "new");
         let created = additions(user, "probes", "new");

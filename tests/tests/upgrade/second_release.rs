@@ -1,5 +1,5 @@
-//! Upgrades from version 0.1.1 while Deployments, StatefulSets with data and Services answer requests. No container may
-//! restart, no workload may roll, no request may fail, and a NetworkPolicy must hold all the time.
+//! Tests the upgrade from version 0.1.1 while Deployments, StatefulSets with data and Services serve requests. No
+//! container may restart, no workload may roll, no request may fail, and a NetworkPolicy must be enforced throughout.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::old_user::OldUser;
 use crate::support::{planted, temporary};
 use crate::{inactive_objects, pod_defaults};
 
-/// The manifests beside the example shop.
+/// The manifests to apply in addition to the `shop` example.
 const OBJECTS: &str = include_str!("second_release.yaml");
 const CUSTOM_RESOURCES: &str = include_str!("../../../deploy/extensions/backups.yaml");
 const WORKLOADS: [&str; 5] =
@@ -25,7 +25,7 @@ const POD_WITH_AFFINITY: &str = "{apiVersion: v1, kind: Pod, metadata: {name: ap
     image: minipod.local/busybox}], affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: \
     [{topologyKey: kubernetes.io/hostname, namespaces: [other], labelSelector: {}}]}}}}";
 
-/// Kinds, and the fields of their objects that an upgrade must leave as they are.
+/// Kinds, and the fields of their objects that an upgrade must leave unchanged.
 const UNCHANGED: [(&str, &str); 11] = [
     ("pods", "{.status.containerStatuses[*].restartCount} {.status.containerStatuses[*].state} {.status.podIP}"),
     ("deployments", "{.metadata.generation} {.spec} {.status.readyReplicas}"),
@@ -56,7 +56,8 @@ fn create_workloads(user: &OldUser, evidence: &Path) {
     }
 }
 
-/// Waits for more requests of the clients and of the stranger, and checks all that they have made so far.
+/// Waits for more requests from the allowed clients and from the blocked one ("stranger"), and checks all results so
+/// far.
 fn assert_served(evidence: &Path, after: &str) {
     let is_right = |writer: &str, line: &str| match writer {
         "stranger" => line == "denied",
@@ -97,7 +98,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         assert_served(evidence.path(), "the start");
 
         let refused = std::thread::scope(|scope| {
-            // The reader ends when `running` is dropped, which a panic does too.
+            // The reader stops when `running` is dropped, which also happens on a panic.
             let (running, ended) = mpsc::channel::<()>();
             let user = &user;
             let reader = scope.spawn(move || {
@@ -125,7 +126,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
             .expect("the stored quota and policy have no effect");
         user.run(&["delete", "namespace", "finalized"]);
 
-        // A pod that the new programs create finds the data of the old one.
+        // A pod that the new daemons create finds the data of the old one.
         for pod in PODS_WITH_DATA {
             user.run(&["delete", "pod", pod]);
             assert_eq!(user.run(&["exec", pod, "--", "cat", "/data/mark"]).trim(), pod, "{store}");

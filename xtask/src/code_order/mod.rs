@@ -1,5 +1,5 @@
 //! `cargo xtask code-order`: finds the functions that run in an idle cluster, and writes the linker script that puts
-//! them side by side. docs/design/code-order.md has the reasons.
+//! them side by side. docs/design/code-order.md explains why.
 
 mod script;
 
@@ -15,7 +15,7 @@ use crate::platform::Platform;
 use crate::{images, run, setup};
 
 const SCRIPT: &str = "multicall/code-order.ld";
-/// With this variable, `multicall/build.rs` lets the linker write its map.
+/// This environment variable makes `multicall/build.rs` request a linker map.
 const MAP_VARIABLE: &str = "MINIPOD_LINKER_MAP";
 const MAP: &str = "minipod.map";
 /// The daemons that run in callgrind. A node agent does not become ready in it.
@@ -24,7 +24,7 @@ const CLUSTER: &str = "code-order";
 /// Long enough for the tasks that run once a minute.
 const IDLE_PERIOD: Duration = Duration::from_secs(65);
 
-/// Builds a release, or takes the programs and the map in the directory of `--programs`.
+/// Builds a release, or uses the binaries and linker map in the `--programs` directory.
 ///
 /// # Errors
 /// When the build fails, or the cluster does not work.
@@ -43,7 +43,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     run::step("run a small cluster in callgrind");
     let used = use_cluster(&work);
 
-    // callgrind writes a profile when its program ends.
+    // callgrind writes a profile when the process exits.
     used.and(run::command(minictl(&work).args(["down", CLUSTER])))?;
     let profiles: Result<Vec<String>, String> = PROFILED.iter().map(|part| run::read(&work.join(part))).collect();
     let profiles = profiles?;
@@ -60,7 +60,8 @@ fn build() -> Result<PathBuf, String> {
     Ok(built)
 }
 
-/// Makes a directory of programs for `minictl up`, in which scripts stand for the profiled daemons.
+/// Creates a binary directory for `minictl up` (the local cluster launcher), with wrapper scripts for the profiled
+/// daemons.
 fn prepare(built: &Path, work: &Path) -> Result<(), String> {
     images::make_dir(work)?;
     let link = |program: &str, name: &str| images::link(&built.join(program).to_string_lossy(), &work.join(name));
@@ -78,7 +79,7 @@ fn prepare(built: &Path, work: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Starts one node with the example shop and an alert target, and lets them idle.
+/// Starts one node with the `shop` example and an alert receiver, and lets them idle.
 fn use_cluster(work: &Path) -> Result<(), String> {
     let mut up = minictl(work);
     up.args(["up", "--isolated", "--node=a", "--name", CLUSTER, "--bin-dir"]).arg(work);
@@ -86,7 +87,7 @@ fn use_cluster(work: &Path) -> Result<(), String> {
     let server = output.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER="));
     let server = server.ok_or_else(|| format!("`minictl up` has named no server: {output}"))?;
 
-    // The target gets no message, because the cluster has no problem.
+    // No alert is ever sent, because the cluster is healthy.
     let add_target = format!("alarms add quiet {server} --format=alertmanager --no-test");
     for words in [&add_target, "apply -f deploy/examples/shop.yaml", "rollout status deployment/shop", "problems"] {
         run::command(minictl(work).env("MINIPOD_SERVER", server).args(words.split(' ')))?;

@@ -1,4 +1,4 @@
-//! Makes the linker script from the linker's map and the names of the functions that have run.
+//! Generates the linker script that groups hot functions, from the linker map and the names of the functions that ran.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +78,7 @@ fn crate_of(file: &str) -> Option<&str> {
     Some(name.split('.').nth(1)?.split_once('-')?.0)
 }
 
-/// Adds the shortest beginnings, of at least `length` characters, that cover the sections that have run.
+/// Adds the shortest prefixes, of at least `length` characters, that cover the sections that have run.
 fn add_patterns<'a>(sections: Vec<&Section<'a>>, length: usize, patterns: &mut Vec<&'a str>) {
     let mut groups = BTreeMap::<&str, Vec<&Section>>::new();
     for section in sections {

@@ -66,13 +66,13 @@ fn binary(name: &str) -> PathBuf {
     run::bin_dir().join(name)
 }
 
-/// Copies a program without its debug information, which an image does not need.
+/// Copies a binary without its debug information, which an image does not need.
 fn strip(from: &Path, to: &Path) -> Result<(), String> {
     make_dir(to.parent().unwrap_or(Path::new("/")))?;
     run::output(Command::new("strip").arg("-o").arg(to).arg(from)).map(|_| ())
 }
 
-/// Copies a program to the path `destination` below `root`, and its shared libraries to their usual paths there.
+/// Copies a binary to the path `destination` below `root`, and its shared libraries to their usual paths there.
 fn with_libraries(program: &Path, destination: &Path, root: &Path) -> Result<(), String> {
     copy(program, &root.join(destination))?;
     for library in shared_libraries(program)? {

@@ -27,8 +27,8 @@ pub fn admin() -> PathBuf {
     dir().join("admin.conf")
 }
 
-/// Makes the certificates of etcd and of the store in each of the API servers `servers`. Keeps the certificates of an
-/// earlier run, which are valid for ten years.
+/// Generates the certificates for etcd and for the datastore in each of the API servers `servers`. Keeps the
+/// certificates of an earlier run, which are valid for ten years.
 pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
     if dir().join("etcd.pem").is_file() {
         return Ok(());
@@ -46,8 +46,8 @@ pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
     run::output(command.arg("certs").arg(dir()).args(["--members", &members.join(",")])).map(drop)
 }
 
-/// Copies the administrator's kubeconfig out of an API server's container. If it has another CA than the previous copy,
-/// the cluster is new and does not know the old join tokens, so this function discards them.
+/// Copies the administrator's kubeconfig out of an API server's container. If it has a different CA from the previous
+/// copy, the cluster is new and does not know the old join tokens, so this function discards them.
 pub fn copy_admin(container: &str) -> Result<(), String> {
     let ca = || {
         let text = fs::read_to_string(admin()).ok()?;
@@ -58,7 +58,7 @@ pub fn copy_admin(container: &str) -> Result<(), String> {
     if ca() == before { Ok(()) } else { forget_tokens() }
 }
 
-/// Makes the tokens that are missing. Keeps the existing tokens, because Compose would recreate every container whose
+/// Creates the tokens that are missing. Keeps the existing tokens, because Compose would recreate every container whose
 /// environment variables change.
 pub fn make_tokens(minictl: impl Fn(&[&str]) -> Result<String, String>) -> Result<(), String> {
     for (daemon, count) in JOINING {
@@ -76,7 +76,7 @@ pub fn forget_tokens() -> Result<(), String> {
     JOINING.iter().try_for_each(|(daemon, _)| write(&token_file(daemon), ""))
 }
 
-/// Adds a context to the user's minictl configuration, so that minictl logs in to `servers` as the administrator.
+/// Adds a context to the user's minictl configuration, so that minictl authenticates to `servers` as the administrator.
 pub fn add_context(servers: &str) -> Result<(), String> {
     run::output(config("set-context").args(["--server", servers, "--kubeconfig"]).arg(admin())).map(drop)
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask compose up|down|test|chaos`: runs the cluster of `deploy/compose.yaml` in containers. A second
-//! Compose file chooses the store.
+//! `cargo xtask compose up|down|test|chaos`: runs the cluster of `deploy/compose.yaml` in containers. A second Compose
+//! file selects the datastore.
 
 mod build;
 pub mod chaos;
@@ -22,15 +22,15 @@ const SERVERS: [&str; 3] = ["api-1", "api-2", "api-3"];
 /// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. These cgroups are in the host's cgroup tree, so they can
 /// outlive the node's container.
 const CGROUPS: &str = "minipod-compose-";
-/// Part of the command line of a supervisor, the process that manages one pod's containers. It does not match a spare
-/// supervisor, which has no pod yet and runs with `--spare`.
+/// Part of the command line of a supervisor, the process that manages one pod's containers. It does not match a
+/// pre-started supervisor, which has no pod yet and runs with `--spare`.
 const SUPERVISOR: &str = "minipod-podshim --dir";
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The store that keeps the cluster's objects.
+/// The cluster's datastore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
-    /// The store inside the API servers.
+    /// The datastore embedded in the API servers.
     Embedded,
     /// A separate etcd.
     Etcd,
@@ -174,7 +174,7 @@ impl Cluster {
     }
 }
 
-/// Removes the cluster, whichever store it has. Also removes the remains of a cluster that failed to start.
+/// Removes the cluster, whichever datastore it uses. Also removes the remains of a cluster that failed to start.
 fn down() -> Result<(), String> {
     credentials::forget_tokens()?;
     let both = [Store::Embedded.file(), Store::Etcd.file()];
@@ -189,7 +189,7 @@ fn test(store: Store) -> Result<(), String> {
     let cluster = Cluster::on_free_ports(store)?;
     let outcome = cluster.up().and_then(|()| cluster.check());
 
-    // Losing a node takes half a minute, so the test does it only with the embedded store.
+    // Losing a node takes half a minute, so the test does it only with the embedded datastore.
     let outcome = outcome.and_then(|()| if store == Store::Embedded { cluster.lose_node() } else { Ok(()) });
     if outcome.is_err() {
         // The containers' last log lines help to find the cause.
@@ -310,7 +310,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a program can run in the pod through the named API server.
+    /// Waits until an exec in the pod works through the named API server.
     fn reach(name: &str, port: &str) -> Result<(), String> {
         let server = format!("https://127.0.0.1:{port}");
         wait(&format!("a program in the pod to run by way of {name}"), || {
@@ -365,7 +365,7 @@ fn container(service: &str) -> String {
     format!("minipod-{service}")
 }
 
-/// Whether Compose is a plugin of docker, as in Docker's own packages. In Debian 12 it is a separate program,
+/// Whether Compose is a plugin of docker, as in Docker's own packages. In Debian 12 it is a separate binary,
 /// `docker-compose`.
 fn has_plugin() -> bool {
     run::output(Command::new("docker").args(["compose", "version"])).is_ok()

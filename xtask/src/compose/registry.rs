@@ -15,8 +15,8 @@ storage: {filesystem: {rootdirectory: /data/images}}
 http: {addr: ':443', tls: {certificate: /data/registry.pem, key: /data/registry-key.pem}}
 ";
 
-/// Gives the registry its certificate, and the nodes the CA that has signed it. This is not the store's CA, because the
-/// store would accept anybody with a certificate of that CA as a member.
+/// Gives the registry its certificate, and the nodes the CA that has signed it. This is not the datastore's CA, because
+/// the datastore would accept anybody with a certificate of that CA as a member.
 pub fn fill_volumes() -> Result<(), String> {
     let dir = run::target().join("compose/registry");
     let made = dir.join("made");

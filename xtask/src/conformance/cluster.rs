@@ -1,4 +1,5 @@
-//! A cluster with two nodes for one part of the Kubernetes conformance suite, made with `minictl up`.
+//! A local two-node cluster, started with `minictl up`, for one part (parallel or serial) of the Kubernetes conformance
+//! suite.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +9,7 @@ use crate::{images, run};
 /// The options of `minictl up` for the nodes.
 pub const NODES: [&str; 2] = ["--node=node-a=cpu=8,memory=8Gi", "--node=node-b=cpu=8,memory=8Gi"];
 
-/// A running cluster. Dropping this value saves the logs of its daemons and ends it.
+/// A running cluster. Dropping this value saves the logs of its daemons and stops it.
 pub struct Cluster {
     name: String,
     minictl: PathBuf,
@@ -21,7 +22,7 @@ impl Cluster {
     pub fn start(part: &str, bin_dir: &Path, agent_options: &[String], reports: &Path) -> Result<Cluster, String> {
         let name = format!("conformance-{part}");
         let minictl = bin_dir.join("minictl");
-        // Pods must not ask this machine's nameserver: nothing answers there, and each query would take seconds.
+        // Pods must not query this machine's nameserver: nothing responds there, and each query would take seconds.
         let resolv_conf = reports.join("resolv.conf");
         images::write(&resolv_conf, "")?;
 
@@ -41,7 +42,7 @@ impl Cluster {
         &self.kubeconfig
     }
 
-    /// Copies the daemons' logs, which lie beside the kubeconfig.
+    /// Copies the daemons' logs, which are next to the kubeconfig.
     fn save_logs(&self) -> Result<(), String> {
         let Some(data) = self.kubeconfig.parent() else { return Ok(()) };
         for file in run::entries(data)? {

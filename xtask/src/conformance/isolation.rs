@@ -1,5 +1,5 @@
 //! Isolates the conformance suite from this machine. It gets its own network without a route, its own `/tmp`, and its
-//! own processes: storage specs enter the mounts of process 1.
+//! own PID namespace, because storage specs enter the mount namespace of PID 1.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -12,10 +12,10 @@ use crate::{images, run};
 /// The new `/tmp` is put together here, while the old one is still visible.
 const STAGE: &str = "/run";
 
-/// The command that runs `program` in new namespaces. Its end ends all processes in them.
+/// The command that runs `program` in new namespaces. When it exits, all processes in them are killed.
 pub fn command(program: &Path) -> Command {
     let mut unshare = Command::new("unshare");
-    // The daemons outlive the command that starts them, so process 1 must collect their exit codes.
+    // The daemons outlive the command that starts them, so PID 1 must reap them.
     unshare.args(["--net", "--mount", "--pid", "--mount-proc", "--kill-child", "tini", "-g", "--"]).arg(program);
     unshare
 }
@@ -39,14 +39,14 @@ pub fn prepare(needed: &[&Path]) -> Result<(), String> {
     run::output(mount().args(["--move", STAGE, "/tmp"])).map(drop)
 }
 
-/// The command `mount`, which keeps no notes in `/run`.
+/// A `mount` command that writes no state to `/run`.
 fn mount() -> Command {
     let mut mount = Command::new("mount");
     mount.arg("--no-mtab");
     mount
 }
 
-/// The names in `/tmp` below which these directories lie.
+/// The entries of `/tmp` that contain these directories.
 fn entries_of_tmp(dirs: impl Iterator<Item = PathBuf>) -> Result<BTreeSet<OsString>, String> {
     let first_names = dirs.filter_map(|dir| Some(dir.strip_prefix("/tmp").ok()?.iter().next().map(OsString::from)));
     let names: Option<BTreeSet<OsString>> = first_names.collect();

@@ -1,5 +1,5 @@
-//! `cargo xtask conformance`: runs Kubernetes' own test suite against clusters of minipod. The user brings the suite
-//! and its images. `docs/development/conformance.md` describes them.
+//! `cargo xtask conformance`: runs Kubernetes' own test suite against minipod clusters. The user supplies the suite and
+//! its images. `docs/development/conformance.md` describes them.
 
 mod cluster;
 mod isolation;
@@ -16,13 +16,13 @@ use options::Options;
 use registry::Registry;
 use suite::{Counts, Part};
 
-/// xtask sets this variable for the copy of itself that runs inside the new namespaces.
+/// xtask sets this environment variable for the copy of itself that runs inside the new namespaces.
 const INSIDE: &str = "MINIPOD_CONFORMANCE_INSIDE";
 
 /// Runs the suite, and prints how many specs have passed.
 ///
 /// # Errors
-/// When the arguments are wrong, a cluster does not start, or a spec fails.
+/// When the arguments are invalid, a cluster does not start, or a spec fails.
 pub fn run(arguments: &[&str]) -> Result<(), String> {
     let options = Options::parse(arguments)?;
     options.check_programs()?;
@@ -44,7 +44,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if status.success() { Ok(()) } else { Err("the suite has not passed".to_owned()) }
 }
 
-/// The place of the release build that the suite tests if the user names no other programs.
+/// The location of the release build that the suite tests unless the user specifies other binaries.
 fn installation() -> PathBuf {
     run::target().join("conformance-release")
 }

@@ -15,13 +15,13 @@ pub struct Options {
     focus: Vec<String>,
     /// Leaves out the specs whose names match one of these.
     skip: Vec<String>,
-    /// Chooses specs by their labels, in ginkgo's language. A spec must match all of these.
+    /// Chooses specs by their labels, in ginkgo's filter syntax. A spec must match all of these.
     label_filters: Vec<String>,
     /// Options for the agent of each node.
     pub agent_options: Vec<String>,
     /// How many specs run at once.
     pub procs: u8,
-    /// The directory with minipod's programs. `None`: xtask builds them for release.
+    /// The directory with minipod's binaries. `None`: xtask builds them for release.
     pub bin_dir: Option<PathBuf>,
 }
 

@@ -1,5 +1,5 @@
-//! A registry with the suite's images, which the nodes use as a mirror. Loading the images into the nodes is not
-//! enough, because some specs pull with the policy `Always`.
+//! A registry with the Kubernetes conformance suite's images, which the nodes use as a mirror. Loading the images into
+//! the nodes is not enough, because some specs pull with the policy `Always`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use crate::{images, run};
 
-/// An address on the loopback interface that is in no cluster's network. The nodes reach it through their gateway.
+/// An address on the loopback interface that is in no cluster's network. The nodes reach it through their default
+/// gateway.
 pub const HOST: &str = "172.29.255.1";
 const PORT: u16 = 5000;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The annotations that can hold an image's full name: containerd's, and that of the OCI image specification.
 const NAME_ANNOTATIONS: [&str; 2] = ["\"io.containerd.image.name\"", "\"org.opencontainers.image.ref.name\""];
 
-/// A running registry. Dropping this value ends it and removes its files.
+/// A running registry. Dropping this value stops it and removes its files.
 pub struct Registry {
     process: Child,
     data: PathBuf,

@@ -1,4 +1,4 @@
-//! Runs one part of the suite with ginkgo, and reads the counts in ginkgo's output.
+//! Runs one part of the Kubernetes conformance suite with ginkgo, and reads the counts in ginkgo's output.
 
 use std::fs::File;
 use std::path::Path;
@@ -69,7 +69,7 @@ pub fn run(part: Part, options: &Options, kubeconfig: &Path, reports: &Path) -> 
         Part::Serial => ("Serial", 1),
     };
     let mut ginkgo = Command::new(options.programs.join("ginkgo"));
-    // Without the user's variables, the suite finds no proxy, no other cluster and no cloud credentials.
+    // Without the user's environment variables, the suite finds no proxy, no other cluster and no cloud credentials.
     ginkgo.env_clear().env("HOME", reports).env("PATH", format!("{}:/usr/bin:/bin", options.programs.display()));
     ginkgo.args(["--no-color", "--silence-skips", "--timeout=4h"]);
     ginkgo.arg(format!("--procs={procs}")).args(options.choice(labels));

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: makes the files of a release from one build, for one architecture.
+//! `cargo xtask dist`: produces the release artifacts from one build, for one architecture.
 //!
 //! [`tree`] lays out the installed files, which the archive and the Debian package share. [`sbom`] lists the software
 //! in these files. `deploy/package` has the installation scripts.
@@ -12,9 +12,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The programs of a release.
+/// The binaries in a release.
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
-/// The limit of an installed release's size, just above the present one. A new capability may raise it by its measured
+/// The size limit for an installed release, just above its current size. A new feature may raise it by its measured
 /// size.
 const MAX_INSTALLED_BYTES: u64 = 86_000_000;
 
@@ -22,12 +22,12 @@ const MAX_INSTALLED_BYTES: u64 = 86_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
     Release,
-    /// For comparing before and after a change. It compiles faster, and its programs are slower.
+    /// For comparing before and after a change. It compiles faster, but its binaries are slower.
     Quick,
 }
 
 impl Profile {
-    /// The argument of cargo that chooses the profile.
+    /// The cargo argument that selects the profile.
     pub fn argument(self) -> &'static str {
         match self {
             Self::Release => "--profile=release",
@@ -44,7 +44,7 @@ impl Profile {
 /// The command line of `dist`.
 #[derive(Debug, Default)]
 struct Request {
-    /// A directory with programs to pack instead of a release build. They are packed quickly and without debug symbols.
+    /// A directory with binaries to pack instead of a release build. They are packed quickly and without debug symbols.
     programs: Option<PathBuf>,
     to: Option<PathBuf>,
     version: Option<String>,
@@ -76,10 +76,10 @@ fn is_version(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || ".+~".contains(c))
 }
 
-/// Builds the programs and packs the files of the release.
+/// Builds the binaries and packages the release.
 ///
 /// # Errors
-/// When a program is missing, the build fails, or the result is too large.
+/// When a tool is missing, the build fails, or the result is too large.
 pub fn run(arguments: &[&str]) -> Result<(), String> {
     let request = parse(arguments)?;
     let platform = request.platform;
@@ -104,7 +104,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     packed
 }
 
-/// Builds the programs of a release, and the additional binaries `more`.
+/// Builds the release binaries, and the additional binaries `more`.
 ///
 /// # Errors
 /// When the build fails.
@@ -122,8 +122,8 @@ pub fn build_command(platform: Platform, profile: Profile, more: &[&str]) -> Com
     cargo
 }
 
-/// Installs the programs of an optimised build below `prefix`, with their symbolic links and the examples. Returns the
-/// directory of the programs.
+/// Installs the binaries of an optimised build below `prefix`, with their symbolic links and the examples. Returns the
+/// directory of the binaries.
 ///
 /// # Errors
 /// When a file cannot be written.
@@ -147,7 +147,7 @@ fn version_of_commit() -> Result<String, String> {
 
 struct Release {
     platform: Platform,
-    /// The directory with the built programs.
+    /// The directory with the built binaries.
     programs: PathBuf,
     version: String,
     to: PathBuf,
@@ -191,8 +191,8 @@ impl Release {
         Ok(())
     }
 
-    /// The names of this version's files, of all architectures. So one folder serves a cluster with both kinds of
-    /// machines.
+    /// The names of this version's files for all architectures, so that one directory can serve a mixed-architecture
+    /// cluster.
     fn files(&self) -> Result<Vec<String>, String> {
         let start = format!("minipod_{}_", self.version);
         let entries = run::entries(&self.to)?;

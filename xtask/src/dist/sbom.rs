@@ -34,8 +34,8 @@ pub fn cyclone_dx(platform: Platform, version: &str) -> Result<String, String> {
     ))
 }
 
-/// Makes the component for a line of `cargo tree`, such as `bytes v1.0.0|MIT|`.
-/// Returns `None` for minipod's own crates, because they have no checksum in `lock`.
+/// Builds the component for a line of `cargo tree`, such as `bytes v1.0.0|MIT|`. Returns `None` for minipod's own
+/// crates, because they have no checksum in `lock`.
 fn of_crate(line: &str, lock: &str) -> Option<String> {
     let (package, rest) = line.split_once('|')?;
     let (name, version) = package.split_once(" v")?;
@@ -51,7 +51,7 @@ fn of_crate(line: &str, lock: &str) -> Option<String> {
     Some(component(name, version, "cargo", &more))
 }
 
-/// Makes the JSON object of one component. `origin` is the beginning of the package's URL (purl), such as `cargo` or
+/// Builds the JSON object of one component. `origin` is the prefix of the package's URL (purl), such as `cargo` or
 /// `deb/debian`. `more` has additional JSON fields.
 fn component(name: &str, version: &str, origin: &str, more: &str) -> String {
     let url = format!("pkg:{origin}/{name}@{}", version.replace('+', "%2B"));

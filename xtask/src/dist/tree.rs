@@ -6,9 +6,9 @@ use crate::{images, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The other names of the program `minipod`, each installed as a symbolic link to it.
+/// The other names of the `minipod` binary, each installed as a symbolic link to it.
 const LINKS: [&str; 5] = ["minictl", "minipod-apiserver", "minipod-scheduler", "minipod-nodeagent", "minipod-store"];
-/// Each shell, and the place below `share` where it looks for completions.
+/// Each shell, and the path below `share` where it looks for completions.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "bash-completion/completions/minictl"),
     ("zsh", "zsh/vendor-completions/_minictl"),
@@ -18,7 +18,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// example out.
 const LEFT_OUT: &str = "tomcat-war.yaml";
 
-/// Copies the programs without their debug symbols, and makes the symbolic links. If `symbols` is given, the debug
+/// Copies the binaries without their debug symbols, and creates the symbolic links. If `symbols` is given, the debug
 /// symbols are saved in that directory.
 pub fn programs(platform: Platform, built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(), String> {
     let bin = prefix.join("bin");
@@ -29,7 +29,7 @@ pub fn programs(platform: Platform, built: &Path, prefix: &Path, symbols: Option
             let file = dir.join(format!("{name}.debug"));
             images::make_dir(dir)?;
             run::output(platform.binutil("objcopy").arg("--only-keep-debug").arg(built.join(name)).arg(&file))?;
-            // gdb then finds the file beside the program.
+            // gdb then finds the file next to the binary.
             strip.arg("--add-gnu-debuglink").arg(file);
         }
 
@@ -51,7 +51,7 @@ pub fn examples(platform: Platform, prefix: &Path) -> Result<(), String> {
     copy_into(manifests.into_iter().filter(|file| !file.ends_with(LEFT_OUT)), &prefix.join("share/minipod/examples"))
 }
 
-/// Lets the programs write their manual pages and completion scripts.
+/// Runs the binaries to generate their man pages and completion scripts.
 pub fn manuals(platform: Platform, prefix: &Path) -> Result<(), String> {
     let program = prefix.join("bin/minipod");
     let pages = prefix.join("share/man/man1");
@@ -67,13 +67,13 @@ pub fn manuals(platform: Platform, prefix: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Copies the manual, the licences, the list of changes and the list of the software.
+/// Copies the manual, the licences, the changelog and the SBOM.
 pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), String> {
     let dir = prefix.join("share/doc/minipod");
     images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
     images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
 
-    // Error messages name pages of the manual.
+    // Error messages refer to pages of the manual.
     let mut folders = vec![PathBuf::from("docs")];
     while let Some(folder) = folders.pop() {
         let (inner, pages): (Vec<_>, Vec<_>) =
@@ -92,7 +92,7 @@ pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), St
     images::write(&dir.join("sbom.cdx.json"), sbom)
 }
 
-/// Writes the systemd units for programs in `bin`.
+/// Writes the systemd units for binaries in `bin`.
 pub fn units(prefix: &Path, bin: &str) -> Result<(), String> {
     let dir = prefix.join("lib/systemd/system");
     images::make_dir(&dir)?;
@@ -118,8 +118,8 @@ pub fn for_archive(prefix: &Path) -> Result<(), String> {
     let list = prefix.join("share/minipod/files");
     images::write(&list, "")?;
 
-    // The list names each directory after its content, which is the order for removal. It leaves out directories such
-    // as `bin` and `share/man`, because they belong to the system.
+    // The list has each directory after its content, which is the order for removal. It leaves out directories such as
+    // `bin` and `share/man`, because they belong to the system.
     let mut find = Command::new("find");
     find.args([".", "-depth", "-mindepth", "2", "!", "-path", "./share/man", "-printf", "%P\n"]);
     images::write(&list, &run::output(find.current_dir(prefix))?)

@@ -3,7 +3,7 @@
 //! - `minipod.local/busybox`: Debian's static busybox with its applets.
 //! - `minipod.local/toolbox`: busybox with a second layer, which holds OpenBSD's nc (for unix sockets) and its
 //!   libraries.
-//! - `minipod.local/pause`, for the pods of Kubernetes in the benchmark `whole-cluster`.
+//! - `minipod.local/pause`, for Kubernetes' pods in the benchmark `whole-cluster`.
 //! - `minipod.local/nginx`, for the example release-proxy: see [`nginx`].
 //! - `minipod.local/tomcat` and `minipod.local/sample`, for the example tomcat-war: see [`tomcat`].
 //!
@@ -24,11 +24,11 @@ pub fn dir() -> PathBuf {
     Platform::Native.images_dir()
 }
 
-/// Builds all images that are missing or out of date. Also unpacks kubectl, and makes the Debian root directory for the
-/// installation tests.
+/// Builds all images that are missing or out of date. Also unpacks kubectl, and creates the Debian root directory for
+/// the installation tests.
 ///
 /// # Errors
-/// When a program or package is missing, or a file cannot be written.
+/// When a tool or package is missing, or a file cannot be written.
 pub fn build_all() -> Result<(), String> {
     build_base()?;
     crate::kubernetes_tools::unpack_kubectl()?;
@@ -40,17 +40,17 @@ pub fn build_all() -> Result<(), String> {
 /// Builds the images of the demo: nginx, busybox and toolbox.
 ///
 /// # Errors
-/// When a program or package is missing, or a file cannot be written.
+/// When a tool or package is missing, or a file cannot be written.
 pub fn build_base() -> Result<(), String> {
     nginx::build()?;
     build_small(Platform::Native)
 }
 
-/// Builds the images of a release: busybox and toolbox. Keeps those of this machine if they are newer than xtask and
-/// the programs in them.
+/// Builds the images of a release: busybox and toolbox. Keeps the existing native ones if they are newer than xtask and
+/// the binaries in them.
 ///
 /// # Errors
-/// When a program or package is missing, or a file cannot be written.
+/// When a tool or package is missing, or a file cannot be written.
 pub fn build_small(platform: Platform) -> Result<(), String> {
     let busybox = platform.program("busybox")?;
     let nc = platform.program("nc.openbsd")?;
@@ -73,7 +73,7 @@ fn build_in(platform: Platform, work: &Path, nc: &Path, archives: &[PathBuf; 2])
     let tools = work.join("toolbox");
     copy_with_libraries(platform, nc, &tools, "bin/nc")?;
 
-    // An installation has these images, and its size has a limit.
+    // These images are part of an installation, whose size is limited.
     let base = Layer::pack(&base, &work.join("busybox.tar"))?.compressed()?;
     let tools = Layer::pack(&tools, &work.join("toolbox.tar"))?.compressed()?;
     archive(platform, "minipod.local/busybox:latest", &[&base], SHELL, &work.join("busybox-layout"), &archives[0])?;
@@ -90,7 +90,7 @@ fn build_in(platform: Platform, work: &Path, nc: &Path, archives: &[PathBuf; 2])
 /// Builds `minipod.local/pause`: busybox with a command that only waits.
 ///
 /// # Errors
-/// When a program or package is missing, or a file cannot be written.
+/// When a tool or package is missing, or a file cannot be written.
 pub fn build_pause() -> Result<(), String> {
     let work = dir().join(format!("work-{}", std::process::id()));
     let built = build_pause_in(&work);
@@ -106,7 +106,7 @@ fn build_pause_in(work: &Path) -> Result<(), String> {
     archive(Platform::Native, name, &[&layer], process, &work.join("layout"), &dir().join("pause.oci.tar"))
 }
 
-/// The config's `Cmd` for images that specify no other program.
+/// The config's `Cmd` for images that specify no other command.
 const SHELL: &str = r#""Cmd":["sh"]"#;
 
 fn busybox_rootfs(platform: Platform, root: &Path) -> Result<(), String> {
@@ -130,7 +130,7 @@ fn busybox_rootfs(platform: Platform, root: &Path) -> Result<(), String> {
     write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")
 }
 
-/// Copies a program to the path `to` below `root`, and its shared libraries to their usual paths there.
+/// Copies a binary to the path `to` below `root`, and its shared libraries to their usual paths there.
 fn copy_with_libraries(platform: Platform, program: &Path, root: &Path, to: &str) -> Result<(), String> {
     copy(program, &root.join(to))?;
     let libraries = platform.shared_libraries(program)?;
@@ -141,7 +141,7 @@ fn copy_with_libraries(platform: Platform, program: &Path, root: &Path, to: &str
     Ok(())
 }
 
-/// The shared libraries that `ldd` lists for a program, with the dynamic loader.
+/// The shared libraries that `ldd` lists for a binary, including the dynamic loader.
 ///
 /// # Errors
 /// When `ldd` fails.
@@ -192,7 +192,7 @@ impl Layer {
     }
 }
 
-/// Writes an image's archive to `to`. `process` holds the config's JSON fields about the program to run, such as `Cmd`.
+/// Writes an image's archive to `to`. `process` holds the config's JSON fields about the command to run, such as `Cmd`.
 /// `layout` is a temporary directory for the archive's files.
 fn archive(
     platform: Platform,
@@ -286,7 +286,7 @@ pub fn write(file: &Path, text: &str) -> Result<(), String> {
     fs::write(file, text).map_err(|e| format!("write {}: {e}", file.display()))
 }
 
-/// Makes a symbolic link.
+/// Creates a symbolic link.
 ///
 /// # Errors
 /// When the link cannot be created.

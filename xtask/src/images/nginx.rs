@@ -7,11 +7,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The fields of the image's config about its process.
+/// The process-related fields of the image config.
 const PROCESS: &str = r#""Cmd":["nginx","-g","daemon off;"]"#;
 /// The directories that Debian's build of nginx expects.
 const DIRECTORIES: [&str; 3] = ["etc/nginx", "var/lib/nginx", "var/log/nginx"];
-/// A change of this file builds the image again.
+/// Any change to this file rebuilds the image.
 const RECIPE: &str = include_str!("nginx.rs");
 
 /// Builds the image, unless it exists and has the same recipe.
@@ -37,7 +37,7 @@ fn build_in(work: &Path, to: &Path) -> Result<(), String> {
     let base = work.join("busybox");
     let root = work.join("nginx");
 
-    // An installation of the package would start a web server on this machine.
+    // Installing the package would start a web server on this machine.
     setup::unpack(&["nginx"], &work.join("packages"), &unpacked)?;
     let nginx = unpacked.join("usr/sbin/nginx");
 

@@ -19,9 +19,9 @@ use std::process::Command;
 /// keeps the old images, because it looks for changes only in the constants of this file.
 const LAYOUT: &str = "1";
 
-/// The fields of the image's config about its process. The command does the same as Debian's start script, but without
-/// a shell: the image has no shell, and this way Java itself gets the signals. The serial collector and the quick
-/// compiler give the fastest start in a container with two processors and little memory.
+/// The process-related fields of the image config. The command does the same as Debian's start script, but without a
+/// shell: the image has no shell, and this way Java itself gets the signals. The serial GC and the C1 JIT compiler give
+/// the fastest start in a container with two processors and little memory.
 const PROCESS: &str = r#""Entrypoint":["/usr/bin/java","-XX:+UseSerialGC","-XX:TieredStopAtLevel=1","-XX:-UsePerfData","-Xmx96m","-Djava.io.tmpdir=/tmp","-Dcatalina.home=/usr/share/tomcat10","-Dcatalina.base=/var/lib/tomcat10","-cp","/usr/share/tomcat10/bin/bootstrap.jar:/usr/share/tomcat10/bin/tomcat-juli.jar","org.apache.catalina.startup.Bootstrap","start"],"WorkingDir":"/var/lib/tomcat10","User":"tomcat""#;
 
 /// A server with one connector. It reads applications directly from their archives, so their volume can be read-only.

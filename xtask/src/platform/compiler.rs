@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
 const DEBIAN_LIBRARY: &str = "libstd-rust-web-dev";
 
-/// The compiler's program.
+/// The compiler executable.
 pub fn rustc() -> &'static str {
     static CHOSEN: LazyLock<&str> = LazyLock::new(|| {
         let library = run::output(Command::new("rustc").args(["--print=target-libdir", "--target", ARM64_TARGET]));

@@ -1,6 +1,6 @@
-//! The kind of machine that a release is for: this machine's own, or arm64 from another machine.
+//! The target platform of a release: native, or cross-compiled for arm64.
 //!
-//! A build for arm64 takes Debian's files for arm64 from `target/arm64/files`, and runs arm64 programs in qemu. It
+//! A build for arm64 takes Debian's files for arm64 from `target/arm64/files`, and runs arm64 binaries in qemu. It
 //! registers no foreign architecture with dpkg or with the kernel.
 
 mod compiler;
@@ -11,14 +11,14 @@ use crate::{images, run, setup};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Rust's name of arm64.
+/// The Rust target triple for arm64.
 const ARM64_TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The dynamic loader of arm64.
 const ARM64_LOADER: &str = "/lib/ld-linux-aarch64.so.1";
-/// The Debian packages whose files are in a release: glibc in the programs, and the content of the images.
+/// The Debian packages whose files are in a release: glibc in the binaries, and the content of the images.
 pub const PACKAGES: [&str; 5] = ["libc6", "busybox-static", "netcat-openbsd", "libbsd0", "libmd0"];
 
-/// The kind of machine on which the built programs run.
+/// The platform that the built binaries run on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Platform {
     /// Machines like this one.
@@ -48,7 +48,7 @@ impl Platform {
         }
     }
 
-    /// Installs the tools, and fetches the present versions of the platform's packages.
+    /// Installs the tools, and fetches the current versions of the platform's packages.
     ///
     /// # Errors
     /// When no package archive can be reached.
@@ -61,14 +61,14 @@ impl Platform {
         setup::install(setup::CROSS_ARM64)?;
         run::step("fetch Debian's packages for arm64");
 
-        // The cross compiler's own copy of glibc gets no security updates, so the programs link that of libc6-dev.
+        // The cross compiler's own copy of glibc gets no security updates, so the binaries link the one from libc6-dev.
         let mut names = [&PACKAGES[..], &["libc6-dev"]].concat();
         let library = compiler::install()?;
         names.extend(library.as_deref());
         packages::Foreign::open(self.arch())?.unpack(&names, &self.dir().join("packages"), &self.file("/"))
     }
 
-    /// The directory for everything that xtask makes for this platform.
+    /// The directory for everything that xtask builds for this platform.
     pub fn dir(self) -> PathBuf {
         match self {
             Self::Native => run::target(),
@@ -89,7 +89,7 @@ impl Platform {
         }
     }
 
-    /// The place of a file that the platform's packages install at `path`.
+    /// The location of a file that the platform's packages install at `path`.
     pub fn file(self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         match self {
@@ -98,10 +98,10 @@ impl Platform {
         }
     }
 
-    /// The place of a program of [`PACKAGES`].
+    /// The location of a binary from [`PACKAGES`].
     ///
     /// # Errors
-    /// When the program is missing.
+    /// When the binary is missing.
     pub fn program(self, name: &str) -> Result<PathBuf, String> {
         let found = match self {
             Self::Native => run::find(name),
@@ -112,7 +112,7 @@ impl Platform {
         found.ok_or_else(|| format!("{name} is not installed: run `cargo xtask setup`"))
     }
 
-    /// Rust's name of the platform, unless it is cargo's default.
+    /// The Rust target triple, unless it is cargo's default.
     pub fn target(self) -> Option<&'static str> {
         (self == Self::CrossArm64).then_some(ARM64_TARGET)
     }
@@ -133,7 +133,7 @@ impl Platform {
         Command::new(if self == Self::Native { "rustc" } else { compiler::rustc() })
     }
 
-    /// A tool of binutils that understands the platform's programs.
+    /// A binutils tool that understands the platform's binaries.
     pub fn binutil(self, name: &str) -> Command {
         match self {
             Self::Native => Command::new(name),
@@ -141,7 +141,7 @@ impl Platform {
         }
     }
 
-    /// A command that runs one of the platform's programs on this machine.
+    /// A command that runs one of the platform's binaries on this machine.
     pub fn command(self, program: &Path) -> Command {
         if self == Self::Native {
             return Command::new(program);
@@ -151,7 +151,7 @@ impl Platform {
         qemu
     }
 
-    /// The paths at which a program looks for its shared libraries and for the dynamic loader.
+    /// The paths at which a binary looks for its shared libraries and for the dynamic loader.
     ///
     /// # Errors
     /// When the loader cannot list them.
@@ -160,7 +160,7 @@ impl Platform {
             return images::shared_libraries(program);
         }
         let listed = run::output(self.command(&self.file(ARM64_LOADER)).arg("--list").arg(program))?;
-        // The list also has the loader's place on this machine.
+        // The list also has the loader's path on this machine.
         let paths = listed.split_whitespace().map(PathBuf::from);
         Ok(paths.filter(|path| path.is_absolute() && self.file(path).is_file()).collect())
     }

@@ -12,7 +12,7 @@ pub struct Foreign {
 }
 
 impl Foreign {
-    /// Fetches the present lists of the packages for `arch`.
+    /// Fetches the current package lists for `arch`.
     ///
     /// # Errors
     /// When no package archive can be reached.
@@ -45,8 +45,8 @@ impl Foreign {
         apt
     }
 
-    /// Downloads packages to `into`, and unpacks them below `root`. Both directories lose their former content,
-    /// unless they have these packages in their present versions.
+    /// Downloads packages to `into`, and unpacks them below `root`. Both directories are cleared first, unless they
+    /// already hold the current versions of these packages.
     ///
     /// # Errors
     /// When a package does not exist, or no package archive can be reached.

@@ -90,9 +90,9 @@ const SETTINGS: &[&str] =
 pub struct AffectedChecks<'a> {
     /// The crates with a changed file, which get the lints.
     pub crates: Vec<&'a Crate>,
-    /// The crates whose tests run: the changed ones, and the programs of which they are parts.
+    /// The crates whose tests run: the changed ones, and the binaries whose sub-crates they are.
     tested: BTreeSet<&'a str>,
-    /// Modules and programs of the tests of whole clusters.
+    /// The modules and test binaries of the end-to-end tests to run.
     pub cluster_tests: BTreeSet<String>,
 }
 
@@ -120,7 +120,7 @@ fn is_of_clusters(target: &Target) -> bool {
     target.kind == crate::workspace::TargetKind::Test && target.dir.split('/').next() == Some("tests")
 }
 
-/// The innermost crate whose folder has the file.
+/// The innermost crate whose directory contains the file.
 fn owner<'a>(file: &str, crates: &'a [Crate]) -> Option<&'a Crate> {
     let around = crates.iter().filter(|member| file.starts_with(&format!("{}/", member.dir)));
     around.max_by_key(|member| member.dir.len())
@@ -131,7 +131,7 @@ fn cluster_tests(file: &str) -> Vec<&str> {
     if let Some((_, parts)) = row {
         return parts.split(' ').collect();
     }
-    // A changed test concerns itself.
+    // A changed test selects itself.
     let below = file.strip_prefix("tests/tests/").or_else(|| file.strip_prefix("tests/"));
     below.and_then(|path| path.split(['/', '.']).next()).into_iter().collect()
 }
@@ -152,7 +152,7 @@ pub fn files(since: Option<&str>) -> Result<Vec<String>, String> {
 }
 
 /// The last commit that this checkout shares with `origin/main`, or on another branch with `main`. A checkout of `main`
-/// without a remote takes the commit at which it began.
+/// without a remote uses the commit at which it began.
 fn landed_main() -> Result<String, String> {
     let is_on_main = run::git(&["branch", "--show-current"])? == "main";
     let first = run::git(&["reflog", "--format=%H"]).ok().and_then(|log| log.lines().last().map(str::to_owned));
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; sleep structure");
         assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; operator structure");
 
-        // With a page's whole path here, this file would count as a reader of the page.
+        // If a page's full path appeared here, this file would count as depending on that page.
         let page = |name: &str| chosen(&format!("docs/{name}.md"));
         assert_eq!(page("guides/upgrade"), "tests; tests; install structure");
         assert_eq!(page("guides/access"), "tests; tests; logins structure");
@@ -213,7 +213,7 @@ mod tests {
             });
         }
 
-        // Only a change of their own files chooses chaos tests, and the test of NFS needs `vm-test`.
+        // Chaos tests are selected only when their own files change, and the NFS test needs `vm-test`.
         let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([STRUCTURE, "chaos", "nfs"]);
         assert_eq!(named.map(str::to_owned).collect::<BTreeSet<_>>(), existing);
 

@@ -1,4 +1,5 @@
-//! The measured times of the jobs, from `xtask/costs.txt`. The queue takes its order and its weights from them.
+//! The measured run times of test jobs, from `xtask/costs.txt`. The job queue uses them to order the jobs and to
+//! estimate their CPU use.
 
 use super::steps::Step;
 use crate::{images, run};
@@ -10,7 +11,7 @@ const HEADER: &str = "\
 # Wall time and CPU time of each job that takes a second or more, in seconds. `cargo xtask test --save-costs` writes
 # this file. It decides the order of the jobs, their weights, and the thirds. A job without a line gets an estimate.
 ";
-/// Jobs that end sooner get no line.
+/// Jobs that finish faster than this are not recorded.
 const MIN_SAVED_SECONDS: f64 = 1.0;
 
 /// The times of one job.
@@ -27,7 +28,7 @@ impl Cost {
         self.cpu_seconds / self.wall_seconds.max(0.001)
     }
 
-    /// The estimate for a job that has no line.
+    /// The estimate for a job without a recorded cost.
     fn usual_in(step: Step) -> Cost {
         let (wall_seconds, cores) = match step {
             Step::Format | Step::Unit | Step::Crates | Step::Node => (0.5, 0.5),
@@ -47,7 +48,7 @@ pub struct Costs(BTreeMap<String, Cost>);
 
 impl Costs {
     /// # Errors
-    /// When the file cannot be read, or has a wrong line.
+    /// When the file cannot be read, or has an invalid line.
     pub fn load() -> Result<Costs, String> {
         let text = if file().exists() { run::read(&file())? } else { String::new() };
         Costs::parse(&text).map_err(|problem| format!("{}: {problem}", file().display()))

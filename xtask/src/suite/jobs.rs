@@ -1,4 +1,5 @@
-//! The jobs of `cargo xtask test`. A job is one test in a process of its own, or one command, such as clippy.
+//! The jobs of `cargo xtask test`. A job is one test in a process of its own, or one command, such as clippy. A step is
+//! a named group of jobs.
 
 use super::costs::{Cost, Costs};
 use super::process::Priority;
@@ -10,8 +11,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::process::Command;
 use std::time::Duration;
 
-/// The tests of whole clusters that run a second time, with `MINIPOD_TEST_STORE=etcd`. They depend on the store's
-/// transactions, size limits, watches or restarts. Each entry is the beginning of the names of some tests.
+/// The end-to-end tests that run a second time, with `MINIPOD_TEST_STORE=etcd`. They depend on the datastore's
+/// transactions, size limits, watches or restarts. Each entry is a test name prefix.
 const ALSO_ON_ETCD: &[&str] = &[
     "bad_input::",
     "gangs_and_preemption::gangs_are_never_partial",
@@ -24,9 +25,8 @@ const ALSO_ON_ETCD: &[&str] = &[
     "secrets::a_server_without_the_key",
 ];
 
-/// The chaos tests of every run, by the beginning of their names. They kill each daemon, cut a node off, receive
-/// alerts, and show that the checks can fail. The other chaos tests are the step `more-chaos`, unless [`LONG`] has
-/// them.
+/// The chaos tests that every run includes, by name prefix. They kill each daemon, cut a node off, receive alerts, and
+/// show that the checks can fail. The other chaos tests form the step `more-chaos`, unless [`LONG`] lists them.
 const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "alarms::a_crash_loop",
     "alarms::table::",
@@ -39,7 +39,7 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "planted::an_agent_that_forgets",
 ];
 
-/// The step `heavy`, each test with its program and the beginning of its name. These tests are slow by their size: six
+/// The tests of the step `heavy`, as test binary and name prefix. These tests are slow because of their size: six
 /// machines, 100,000 requests or clusters, 200 pods.
 const HEAVY: &[(&str, &str)] = &[
     ("scheduler", "fuzz::the_fast_core_decides"),
@@ -67,8 +67,8 @@ const LONG: &[(&str, &str)] = &[
     ("tests install", "troubles::three_api_servers"),
 ];
 
-/// The tests with the attribute `ignore`, by the beginning of their names, and the command of [`commands`] that runs
-/// each. Only `install-test` is not among these commands, because it needs a release build.
+/// The `#[ignore]` tests, by name prefix, and the command of [`commands`] that runs each. Only `install-test` is not
+/// among these commands, because it needs a release build.
 const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
     ("nodeagent", "power_cut::", "vm-test --power"),
     ("nodeagent/network lib", "encryption::", "vm-test --wireguard"),
@@ -80,8 +80,8 @@ const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
     ("tests upgrade", "", "upgrade-test"),
 ];
 
-/// The only tests that run a second time after a failure, each as its crate's folder and its module or program. They
-/// check no invariant, and they depend on the timing of a terminal, of a third-party program or of a measurement.
+/// The only tests that are retried after a failure, each as its crate's directory and its module or test binary. They
+/// check no invariant, and they depend on the timing of a terminal, of a third-party tool or of a measurement.
 const MAY_REPEAT: &[(&str, &str)] = &[
     ("minictl", "terminal"),
     ("store", "etcdctl"),
@@ -91,7 +91,7 @@ const MAY_REPEAT: &[(&str, &str)] = &[
     ("tests/operator", "operator"),
 ];
 
-/// The commands of xtask that are jobs.
+/// The xtask commands that run as jobs.
 const OF_XTASK: &[(Step, &str)] = &[
     (Step::Demo, "demo --fast"),
     (Step::Compose, "compose test"),
@@ -113,7 +113,7 @@ const OF_XTASK: &[(Step, &str)] = &[
     (Step::Long, "judge"),
 ];
 
-/// A test that runs longer hangs. The slowest takes about a third of this time.
+/// A test that runs longer is considered hung. The slowest takes about a third of this time.
 const TEST_TIME_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// The same for commands, of which some compile with idle CPU time only.
 const COMMAND_TIME_LIMIT: Duration = Duration::from_secs(120 * 60);
@@ -134,7 +134,7 @@ pub enum Work {
     Command,
 }
 
-/// A thing that only one job at a time can use.
+/// A resource that only one job at a time can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lock {
     CargosDirectory,
@@ -159,9 +159,10 @@ impl Job {
 
     pub fn priority(&self) -> Priority {
         match self.lock() {
-            // The lints have no timer.
+            // The lints are not timing-sensitive.
             Some(Lock::CargosDirectory) => Priority::Idle,
-            // qemu has one busy thread. Beside the many of a cluster it would get half a core, and miss its deadlines.
+            // qemu has one busy thread. Competing with a cluster's many threads, it would get half a core, and miss its
+            // deadlines.
             Some(Lock::EmulatorsCore) => Priority::High,
             _ => Priority::Normal,
         }
@@ -180,7 +181,7 @@ impl Job {
         }
     }
 
-    /// The least weight of the job, whatever its measured CPU time is.
+    /// The minimum number of cores to reserve for the job, regardless of its measured CPU time.
     pub fn min_cores(&self) -> f64 {
         match self.lock() {
             // Docker's processes are not the job's descendants.
@@ -225,7 +226,7 @@ pub fn lints(packages: &[&str], costs: &Costs) -> [Job; 3] {
         .map(|(name, step, command)| Job::new(name.to_owned(), step, Work::Command, command, costs))
 }
 
-/// The jobs that are commands of xtask.
+/// The jobs that are xtask commands.
 pub fn commands(costs: &Costs) -> Vec<Job> {
     let job = |&(step, line): &(Step, &str)| {
         let mut xtask = run::outside_of_xtask(run::bin_dir().join("xtask"));
@@ -235,7 +236,7 @@ pub fn commands(costs: &Costs) -> Vec<Job> {
     OF_XTASK.iter().map(job).collect()
 }
 
-/// The jobs of one test: one on the default store, and for some tests another on etcd.
+/// The jobs of one test: one on the default datastore, and for some tests another on etcd.
 pub fn of_test(program: &TestBinary, test: &str, costs: &Costs) -> Vec<Job> {
     let step = step_of(program, test);
     let work = Work::Test { may_repeat: MAY_REPEAT.contains(&(&program.dir, group_of(&program.name, test))) };
@@ -253,7 +254,7 @@ pub fn of_test(program: &TestBinary, test: &str, costs: &Costs) -> Vec<Job> {
     jobs
 }
 
-/// The command of xtask that runs a test with the attribute `ignore`.
+/// The xtask command that runs an `#[ignore]` test.
 ///
 /// # Errors
 /// When no command runs it.
@@ -263,7 +264,7 @@ pub fn command_for_ignored(program: &TestBinary, test: &str) -> Result<&'static 
     row.map(|row| row.2).ok_or_else(|| format!("the test {} {test} is ignored: {advice}", title(program)))
 }
 
-/// The crate's folder, and the program's name unless it is the usual one.
+/// The crate's directory, and the test binary's name unless it is the usual one.
 fn title(program: &TestBinary) -> String {
     if program.name == INTEGRATION { program.dir.clone() } else { format!("{} {}", program.dir, program.name) }
 }

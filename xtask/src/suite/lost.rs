@@ -1,4 +1,5 @@
-//! Finds tests that no job would run: those in a file that no test program has, and the examples in doc comments.
+//! Finds tests that `cargo xtask test` would never run: those in a file that no test binary includes, and the examples
+//! in doc comments.
 
 use super::sources;
 use crate::run;
@@ -6,7 +7,7 @@ use crate::workspace::Crate;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// The words after three backticks with which rustdoc takes a block for a test. `no_run` is a test that only compiles.
+/// The code fence labels that make rustdoc treat a block as a test. `no_run` is a test that only compiles.
 const DOC_TESTS: [&str; 5] = ["", "rust", "no_run", "should_panic", "compile_fail"];
 
 /// # Errors

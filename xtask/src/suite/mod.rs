@@ -3,13 +3,13 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `request.rs`, `steps.rs` | the command line, and the groups of jobs that it can name |
+//! | `request.rs`, `steps.rs` | the command line, and the groups of jobs that it can select |
 //! | `plan.rs` | builds and lists the tests, with `sources.rs` for a name and `changed.rs` for a change |
 //! | `readers.rs` | finds the sources that read or include a changed file |
 //! | `lost.rs` | finds tests that no job would run |
 //! | `jobs.rs`, `shards.rs` | the jobs, and the shard of the slowest ones that a default run includes |
-//! | `queue.rs`, `process.rs` | run and measure the jobs, with the weights of `costs.rs` |
-//! | `sweeper.rs` | ends what the jobs have left behind |
+//! | `queue.rs`, `process.rs` | run and measure the jobs, with the CPU estimates from `costs.rs` |
+//! | `sweeper.rs` | cleans up what the jobs have left behind |
 //! | `report.rs` | the times and the failures |
 
 mod changed;
@@ -41,7 +41,7 @@ use std::time::Instant;
 use steps::{Frequency, STEPS, Step};
 use sweeper::Sweeper;
 
-/// Maximum number of failed tests that run a second time. More failures mean that the code is broken.
+/// Maximum number of failed tests that are retried. More failures mean that the code is broken.
 const MAX_REPEATED: usize = 5;
 /// In a run with more jobs, only slow and failed jobs get a line of their own.
 const FEW_JOBS: usize = 50;
@@ -50,20 +50,20 @@ const SLOW_SECONDS: f64 = 10.0;
 /// Runs the command.
 ///
 /// # Errors
-/// When the arguments are wrong, the build fails, or a job fails.
+/// When the arguments are invalid, the build fails, or a job fails.
 pub fn test(arguments: &[&str]) -> Result<(), String> {
     let request = request::parse(arguments)?;
     images::make_dir(&dir())?;
     let _lock = lock(&dir().join("lock"))?;
 
-    // This process was cargo before, so it has the CPU time of xtask's own build.
+    // cargo exec'd this process, so its CPU time includes building xtask.
     let start = Instant::now();
     let cpu_before = process::own_cpu_seconds();
     let so_far =
         || Cost { wall_seconds: start.elapsed().as_secs_f64(), cpu_seconds: process::own_cpu_seconds() - cpu_before };
     let table = dir().join("times.tsv");
     if !request.only_lists {
-        // After a failed build or an interruption, nobody must take the last run's table for this one's.
+        // After a failed build or an interruption, the previous run's table must not be mistaken for this one's.
         let _ = std::fs::remove_file(&table);
     }
 
@@ -96,7 +96,8 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     if failed.is_empty() { Ok(()) } else { Err(format!("these jobs have failed:\n  {}", failed.join("\n  "))) }
 }
 
-/// Waits until no other run uses this checkout, whose programs and logs each run replaces. The lock ends with the file.
+/// Waits until no other run uses this checkout, whose binaries and logs each run replaces. Closing the file releases
+/// the lock.
 fn lock(path: &Path) -> Result<File, String> {
     let locked = File::options().create(true).append(true).open(path).and_then(|file| {
         if file.try_lock().is_err() {
@@ -136,7 +137,7 @@ fn choose<'a>(scope: &Scope<'_>, planned: &'a [Job]) -> (Vec<&'a Job>, String) {
     }
 }
 
-/// Runs the jobs. Returns their outcomes, and the names of the tests that passed only when they were repeated.
+/// Runs the jobs. Returns their outcomes, and the names of the tests that passed only on retry.
 fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<'a>>, Vec<&'a str>), String> {
     let logs = dir().join("logs");
     images::make_dir(&logs)?;
@@ -161,7 +162,7 @@ fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<
     Ok((outcomes, flaky))
 }
 
-/// Runs failed tests once more, alone, if all of them may be repeated. Returns the names of those that pass now.
+/// Runs failed tests once more, alone, if all of them may be retried. Returns the names of those that pass now.
 ///
 /// Any other failure fails the run, because it can be a real race.
 fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>, String> {
@@ -186,7 +187,7 @@ fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>,
     Ok(flaky)
 }
 
-/// Does `work` while this many threads compute without a pause.
+/// Runs `work` while this many threads spin.
 fn beside_load<T>(threads: usize, work: impl FnOnce() -> T) -> T {
     static IS_DONE: AtomicBool = AtomicBool::new(false);
     for _ in 0..threads {
@@ -197,7 +198,7 @@ fn beside_load<T>(threads: usize, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Takes the times of the jobs that have passed. If `planned` has all jobs, this forgets those that no longer exist.
+/// Records the times of the jobs that have passed. If `planned` has all jobs, this forgets those that no longer exist.
 fn update(costs: &mut Costs, report: &Report<'_>, planned: &[Job]) {
     // The time of the lints depends on the chosen crates, and on what cargo has checked before.
     for end in report.outcomes.iter().filter(|end| end.problem.is_none() && !end.job.step.only_reads()) {
@@ -214,7 +215,7 @@ fn dir() -> PathBuf {
     run::target().join("test")
 }
 
-/// The file from which jobs that are commands of xtask learn what is built.
+/// The file that tells nested xtask commands what has been built.
 fn built_file() -> PathBuf {
     dir().join("built.json")
 }
@@ -235,7 +236,7 @@ mod tests {
     const FAILS: &str = "echo 'test result: FAILED. 0 passed; 1 failed;'; exit 101";
     const PASSES: &str = "echo 'test result: ok. 1 passed; 0 failed;'";
 
-    /// Runs tests, each given by its first run, its second run, and whether it may be repeated. Returns the numbers of
+    /// Runs tests, each given by its first run, its second run, and whether it may be retried. Returns the numbers of
     /// failed and of flaky tests.
     fn failed_and_flaky(name: &str, tests: &[(&str, &str, bool)]) -> (usize, usize) {
         let logs = test_logs(name);

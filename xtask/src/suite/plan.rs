@@ -1,4 +1,4 @@
-//! Turns a request into jobs: installs and builds what they need, and lists the tests.
+//! Turns the arguments of `cargo xtask test` into jobs: installs and builds what they need, and lists the tests.
 
 use super::changed::{self, AffectedChecks};
 use super::costs::Costs;
@@ -34,10 +34,10 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
     Ok(all)
 }
 
-/// The tests of a program that are not ignored.
+/// The tests of a test binary that are not ignored.
 ///
 /// # Errors
-/// When the program has a test that no command would run or find.
+/// When the test binary has a test that no command would run or find.
 fn active_tests(target: &Target, program: &TestBinary) -> Result<Vec<String>, String> {
     let (in_sources, (active, ignored)) = (sources::tests_of(target), program.active_and_ignored(&[])?);
     if let Some(test) = active.iter().chain(&ignored).find(|test| !in_sources.contains(test)) {
@@ -48,10 +48,10 @@ fn active_tests(target: &Target, program: &TestBinary) -> Result<Vec<String>, St
     Ok(active)
 }
 
-/// The tests whose names contain one of `names`, on the default store.
+/// The tests whose names contain one of `names`, on the default datastore.
 ///
 /// # Errors
-/// When one of the names fits no test, no test is left to run, or a build fails.
+/// When one of the names matches no test, no test is left to run, or a build fails.
 pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
     let is_exact = flags.contains(&"--exact");
     let fits = |test: &str, name: &str| if is_exact { test == name } else { test.contains(name) };
@@ -81,7 +81,7 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
     Ok(jobs)
 }
 
-/// Format, lints and tests of what differs from a commit.
+/// The formatting, lint and test jobs for the changes since a commit.
 ///
 /// # Errors
 /// When git does not know the commit, or a build fails.
@@ -119,7 +119,7 @@ fn tests_in_sources(crates: &[Crate]) -> Vec<(&Target, String)> {
     targets.flat_map(|target| sources::tests_of(target).into_iter().map(move |test| (target, test))).collect()
 }
 
-/// Builds only the test programs whose sources have a test that `matches`, and what these tests need.
+/// Builds only the test binaries whose sources have a test that `matches`, and what these tests need.
 fn build_matching(
     tests: &[(&Target, String)],
     matches: impl Fn(&Target, &str) -> bool,
@@ -161,7 +161,7 @@ fn download(steps: &[Step]) -> Result<(), String> {
     if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
 }
 
-/// Runs the downloads, which mostly wait, beside the build.
+/// Runs the downloads, which mostly wait, concurrently with the build.
 fn beside<T>(
     download: impl FnOnce() -> Result<(), String> + Send,
     build: impl FnOnce() -> Result<T, String>,

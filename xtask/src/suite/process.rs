@@ -1,7 +1,7 @@
-//! Runs one job as a process, and measures it.
+//! Runs one test job as a process, and measures it.
 //!
-//! The job runs below tini. The kernel gives tini the job's orphans, such as the supervisors of pods, so tini's CPU
-//! time includes theirs. It does not include the containers of Docker, whose daemon is no descendant.
+//! The job runs below tini. The kernel reparents the job's orphans, such as pod shims, to tini, so tini's CPU time
+//! includes theirs. It does not include Docker containers, whose daemon is not a descendant.
 
 use super::costs::Cost;
 use super::sweeper::{self, signal};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// The unit of times in `/proc` (USER_HZ). It is the same on all architectures that minipod runs on.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// A job that is still there this long after its time limit is given up, and left to the sweeper.
+/// A job that is still running this long after its time limit is abandoned to the final cleanup in `sweeper.rs`.
 const GRACE: Duration = Duration::from_secs(2);
 /// A longer gap between two polls means that the user has suspended the run.
 const MAX_GAP: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ pub enum Priority {
     High,
 }
 
-/// How a process has ended.
+/// How a process exited.
 pub struct ProcessExit {
     /// Why the job has failed, if it has.
     pub problem: Option<String>,
@@ -51,7 +51,7 @@ impl Process {
     /// When the log cannot be written, or tini does not start.
     pub fn start(command: &Command, priority: Priority, log: &Path) -> Result<Process, String> {
         let mut tini = Command::new("tini");
-        // `-s` adopts orphans. `-g` passes signals on to the job's process group. `-p` sends one when xtask ends.
+        // `-s` adopts orphans. `-g` passes signals on to the job's process group. `-p` sends one when xtask exits.
         tini.args(["-s", "-g", "-p", "SIGTERM", "--"]);
         tini.args(match priority {
             Priority::Idle => &["chrt", "--idle", "0"][..],
@@ -80,10 +80,10 @@ impl Process {
         self.age
     }
 
-    /// The result, if the process has ended. Stops a process that is older than `time_limit`.
+    /// The result, if the process has exited. Stops a process that is older than `time_limit`.
     pub fn poll(&mut self, time_limit: Duration) -> Option<ProcessExit> {
         self.age += std::mem::replace(&mut self.last_poll, Instant::now()).elapsed().min(MAX_GAP);
-        // Only a process that has ended and is not yet reaped shows its final times.
+        // Only a process that has exited and is not yet reaped shows its final times.
         let (state, cpu_seconds) = status(&self.tini.id().to_string()).unwrap_or(('Z', 0.0));
         if state != 'Z' {
             if !self.is_stopped && self.age > time_limit {

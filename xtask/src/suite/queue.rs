@@ -1,8 +1,8 @@
-//! One queue for all jobs, which keeps the machine neither idle nor overloaded.
+//! One queue for all test jobs, which keeps the machine neither idle nor overloaded.
 //!
-//! Most tests wait for processes and timers, and some compute. A job's *weight* is the number of cores that it keeps
-//! busy. The longest jobs start first, as long as the weights of the running jobs leave room. The lints have no weight:
-//! they get only the CPU time that no test wants.
+//! Most tests wait for processes and timers, and some are CPU-bound. A job's *weight* is the number of cores that it
+//! keeps busy. The longest jobs start first, as long as the weights of the running jobs leave spare capacity. The lints
+//! have no weight: they get only the CPU time that no test wants.
 //!
 //! cargo-nextest has weights too. But it measures no CPU time, its jobs must be tests, and a new machine would have to
 //! compile it first.
@@ -13,11 +13,11 @@ use super::report::Outcome;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Another job starts while the running ones weigh less than this part of the cores. The rest is for their peaks.
+/// Another job starts while the running ones weigh less than this fraction of the cores. The rest is for their peaks.
 const FULL: f64 = 0.75;
 /// The weight of a job that only waits. It bounds the number of clusters.
 const MIN_WEIGHT: f64 = 0.12;
-/// A test computes most while it starts its servers. So a job has at least this weight for this long.
+/// A test uses the most CPU while it starts its servers. So a job has at least this weight for this long.
 const STARTUP_WEIGHT: f64 = 0.5;
 const STARTUP_PERIOD: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -35,8 +35,8 @@ struct Running<'a> {
     log: PathBuf,
 }
 
-/// Runs all jobs, with their output in the directory `logs`. `on_end` gets each outcome at once. A failure stops no
-/// other job.
+/// Runs all jobs, with their output in the directory `logs`. `on_end` gets each outcome at once. A failure does not
+/// stop other jobs.
 ///
 /// # Errors
 /// When no process can be started.
@@ -71,7 +71,7 @@ pub fn run<'a>(
     Ok(outcomes)
 }
 
-/// Puts the jobs that need no room first, and then the longest ones.
+/// Puts the jobs that need no capacity first, and then the longest ones.
 fn sort(jobs: &mut [&Job]) {
     jobs.sort_by(|a, b| b.is_idle().cmp(&a.is_idle()).then(b.cost.wall_seconds.total_cmp(&a.cost.wall_seconds)));
 }
@@ -85,7 +85,7 @@ fn next(waiting: &[&Job], running: &[(&Job, Duration)], capacity: Capacity) -> O
     let load: f64 = running.iter().map(|(job, age)| weight(job, *age)).sum();
     let has_room = load < FULL * capacity.cores as f64;
     let is_free = |job: &Job| job.lock().is_none() || running.iter().all(|(other, _)| other.lock() != job.lock());
-    // This runs at each poll, so a full queue must not look at its thousands of jobs.
+    // This runs at each poll, so a full queue must not scan its thousands of jobs.
     waiting.iter().take_while(|job| has_room || job.is_idle()).position(|job| is_free(job))
 }
 
@@ -96,7 +96,7 @@ fn weight(job: &Job, age: Duration) -> f64 {
 
 fn outcome_of<'a>(job: &'a Job, end: ProcessExit, log: &Path) -> Outcome<'a> {
     let mut outcome = Outcome { job, cost: end.cost, problem: end.problem, log: log.to_owned() };
-    // A test program also succeeds if it has run nothing, or if the test has called `exit`.
+    // A test binary also succeeds if it has run nothing, or if the test has called `exit`.
     let is_test = matches!(job.work, Work::Test { .. });
     if outcome.problem.is_none() && is_test && !outcome.reports(1, 0) {
         outcome.problem = Some("the program ended without a valid result".to_owned());
@@ -119,7 +119,7 @@ mod tests {
         Job { cost: Cost { wall_seconds: 1.0, cpu_seconds: cores }, ..Job::script(step, "true") }
     }
 
-    /// The number of jobs like `job` that run side by side, if all have this age.
+    /// The number of jobs like `job` that run concurrently, if all have this age.
     fn side_by_side(job: &Job, age: Duration, capacity: Capacity) -> usize {
         (0..100).find(|&count| next(&[job], &vec![(job, age); count], capacity).is_none()).expect("a bound")
     }

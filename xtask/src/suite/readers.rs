@@ -1,4 +1,4 @@
-//! Finds the sources that depend on a file in a way that cargo's graph of crates does not show.
+//! Finds the sources that depend on a file in a way that cargo's dependency graph does not show.
 
 use crate::run;
 use std::collections::BTreeSet;
@@ -16,14 +16,15 @@ pub fn with_readers(files: Vec<String>) -> Vec<String> {
     all.into_iter().collect()
 }
 
-/// The sources that name one of the files or its folder, such as a test that runs the commands of a page.
+/// The sources that mention one of the files or its directory, such as a test that runs the commands of a documentation
+/// page.
 fn readers_of_data(files: &[String]) -> Vec<String> {
     let mut patterns = BTreeSet::new();
     for file in files.iter().filter(|file| !file.ends_with(".rs")) {
-        // A source names a file by a relative path, which ends with the file's folder and name.
+        // A source refers to a file by a relative path, which ends with the file's directory and name.
         let start = file.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash + 1);
         patterns.insert(format!("-e/{}\"", &file[start..]));
-        // The name of a top folder is too common a word.
+        // The name of a top-level directory is too common a word.
         patterns.extend(file.match_indices('/').skip(1).map(|(slash, _)| format!("-e/{}\"", &file[..slash])));
     }
 
@@ -35,7 +36,7 @@ fn readers_of_data(files: &[String]) -> Vec<String> {
     search_sources(&Vec::from_iter(arguments)).split_terminator('\0').map(str::to_owned).collect()
 }
 
-/// An attribute `path` that leads out of its source's folder. Both paths are relative to the root.
+/// A `#[path]` attribute that points outside its source's directory. Both paths are relative to the root.
 struct Inclusion {
     source: String,
     module: String,

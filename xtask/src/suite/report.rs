@@ -1,4 +1,4 @@
-//! The results of a run: a line for each job while it goes on, a file with all times, and the end of the output.
+//! Reports a test run's results: a progress line per job, a file with all timings, and the final summary.
 
 use super::costs::Cost;
 use super::jobs::Job;
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// How many of the costliest jobs the summary lists.
 const COSTLIEST: usize = 10;
-/// The most lines that the summary repeats from one place in a failed job's output. The log has all.
+/// The maximum length of each excerpt from a failed job's output in the summary. The log has the full output.
 const FAILURE_LINES: usize = 40;
 
 /// The result of one job.
@@ -26,8 +26,8 @@ impl Outcome<'_> {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Whether the test program has printed these counts. It writes them in one piece, but the output of its daemons
-    /// can land between the words before them.
+    /// Whether the test binary has printed these counts. It writes them in a single write, but the output of its
+    /// daemons can land between the words before them.
     pub fn reports(&self, passed: usize, failed: usize) -> bool {
         self.output().contains(&format!(". {passed} passed; {failed} failed;"))
     }
@@ -42,7 +42,7 @@ impl Outcome<'_> {
         if self.problem.is_some() { "FAILED" } else { "ok" }
     }
 
-    /// The problem with the most relevant lines of the output.
+    /// The failure reason, with the most relevant lines of the output.
     fn failure(&self) -> Option<String> {
         let problem = self.problem.as_ref()?;
         let output = self.output();
@@ -67,7 +67,7 @@ pub struct Report<'a> {
     pub build: Cost,
     pub total: Cost,
     pub outcomes: Vec<Outcome<'a>>,
-    /// The names of the tests that passed only when they were repeated.
+    /// The names of the tests that passed only on retry.
     pub flaky: Vec<&'a str>,
 }
 
@@ -87,7 +87,7 @@ impl Report<'_> {
         table
     }
 
-    /// The failures, the sums of the steps, the costliest jobs, and the counts.
+    /// The failures, the totals per step (job group), the costliest jobs, and the counts.
     pub fn summary(&self) -> String {
         let mut lines: Vec<String> = self.outcomes.iter().filter_map(Outcome::failure).collect();
         let mut steps: BTreeMap<_, (Cost, usize)> = BTreeMap::new();

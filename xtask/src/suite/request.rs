@@ -10,23 +10,24 @@ pub struct Request<'a> {
     pub only_lists: bool,
     /// Keep all cores busy during the tests, to find races.
     pub has_load: bool,
-    /// Write the measured times to the file from which the queue takes its weights.
+    /// Save the measured times, which the job queue uses for scheduling.
     pub saves_costs: bool,
     /// Print the output of tests that pass, too.
     pub shows_output: bool,
-    /// The most jobs that run at the same time.
+    /// The maximum number of concurrent jobs.
     pub max_jobs: Option<usize>,
 }
 
 /// Which tests run.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
-    /// The run of CI, with this third of the slowest tests (1 to 3), or with the third that the commit chooses.
+    /// The default run, as in CI. It includes one third of the slowest tests: this shard (1 to 3), or one chosen by the
+    /// commit.
     Plain {
         third: Option<usize>,
     },
     Steps(Vec<Step>),
-    /// The tests whose names contain one of `names`. `flags` are those flags of a test program that choose tests.
+    /// The tests whose names contain one of `names`. `flags` are the test harness flags that select tests.
     Named {
         names: Vec<&'a str>,
         flags: Vec<&'a str>,

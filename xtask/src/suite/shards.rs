@@ -6,13 +6,13 @@ use crate::run;
 
 pub const THIRDS: usize = 3;
 
-/// The third (1 to 3) that the present commit chooses. A tree without git gets the first.
+/// The third (1 to 3) that the current commit selects. A tree without git gets the first.
 pub fn of_commit() -> usize {
     let hash = run::git(&["rev-parse", "HEAD"]).ok();
     hash.and_then(|hash| usize::from_str_radix(hash.get(..6)?, 16).ok()).map_or(1, |number| number % THIRDS + 1)
 }
 
-/// The jobs of a plain run with this third.
+/// The jobs of a default run with this third.
 pub fn plain(jobs: &[Job], third: usize) -> Vec<&Job> {
     let with = |frequency| jobs.iter().filter(move |job| job.step.frequency() == frequency);
     let mut in_turns: Vec<&Job> = with(Frequency::InTurns).collect();

@@ -1,7 +1,7 @@
-//! Finds the names of tests in the sources, so that `cargo xtask test NAME` builds only the programs that have one.
+//! Finds the names of tests in the sources, so that `cargo xtask test NAME` builds only the test binaries with a match.
 //!
-//! The search may find a name that is no test, which costs only time. It must find every test: each run of the steps
-//! compares it with the lists of the compiled programs.
+//! The search may find a name that is not a test, which costs only time. It must find every test: each run that builds
+//! all test binaries compares the result with their test lists.
 
 use crate::run;
 use crate::workspace::Target;
@@ -25,13 +25,13 @@ pub fn contents_of(target: &Target) -> TargetContents {
     found
 }
 
-/// Whether a line begins with the attribute of a test.
+/// Whether a line begins with a test attribute.
 pub fn marks_test(line: &str) -> bool {
     ["#[test]", "#[tokio::test"].iter().any(|attribute| line.trim_start().starts_with(attribute))
 }
 
-/// Adds a file, its child modules and their tests to `found`. `prefix` is the file's module path. The child modules
-/// of a file that `owns_folder` are beside it, and those of other files are in a folder with the file's name.
+/// Adds a file, its child modules and their tests to `found`. `prefix` is the file's module path. The child modules of
+/// a file that `owns_folder` are next to it, and those of other files are in a directory named after the file.
 fn search(file: &Path, owns_folder: bool, prefix: &str, found: &mut TargetContents) {
     // A missing file is left to the compiler, so that it does not stop the tests of other crates.
     let Outline { tests, modules } = Outline::of(&run::read(file).unwrap_or_default());
@@ -63,7 +63,7 @@ impl Outline {
     /// Reads a file as rustfmt lays it out.
     fn of(source: &str) -> Outline {
         let mut outline = Outline::default();
-        // The inline modules around the present line, with their indentation.
+        // The inline modules around the current line, with their indentation.
         let mut open: Vec<(&str, usize)> = Vec::new();
         let mut path = None;
         let mut is_test = false;

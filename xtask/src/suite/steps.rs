@@ -1,4 +1,4 @@
-//! The steps of `cargo xtask test`: groups of jobs that a user can name, and how often each runs.
+//! The steps of `cargo xtask test`: groups of jobs that a user can select, and how often each runs.
 
 /// A part of `cargo xtask test` that can run alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,17 +41,17 @@ pub const STEPS: [(&str, Step); 16] = [
     ("long", Step::Long),
 ];
 
-/// How often the plain command runs a job.
+/// How often `cargo xtask test` without arguments runs a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frequency {
     Always,
-    /// At a third of the commits.
+    /// On one third of the commits.
     InTurns,
     /// Only with `--all`, or by the name of the step.
     OnRequest,
 }
 
-/// The step that a word of the command line names.
+/// Looks up a step by its command-line name.
 pub fn named(word: &str) -> Option<Step> {
     // The lints include the fuzz targets.
     let word = if word == "fuzz-targets" { "lints" } else { word };
@@ -71,7 +71,7 @@ impl Step {
         }
     }
 
-    /// Whether the step only reads the sources, and needs no compiled program.
+    /// Whether the step only reads the sources, and needs no compiled binary.
     pub fn only_reads(self) -> bool {
         matches!(self, Self::Format | Self::Lints | Self::Rustdoc)
     }

@@ -1,8 +1,8 @@
-//! Cleans up the processes and clusters that test jobs have left behind, also after Ctrl-C, a hang or a crash of xtask.
+//! Cleans up the processes and clusters that test jobs have left behind, even after Ctrl-C, a hang or a crash of xtask.
 //!
-//! A test that a signal ends removes nothing, and its daemons have process groups of their own. So each run starts a
-//! second xtask, which waits for EOF on a pipe from the first. It knows the run's processes by an environment variable
-//! that they have inherited.
+//! A test that is killed by a signal cleans nothing up, and its daemons have process groups of their own. So each run
+//! starts a second xtask, the sweeper, which waits for EOF on a pipe from the first. It recognizes the run's processes
+//! by an environment variable that they have inherited.
 
 use crate::run;
 use std::os::unix::process::CommandExt as _;
@@ -10,13 +10,14 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The command of xtask that is the sweeper. It is not for users.
+/// The internal xtask subcommand that runs the sweeper.
 pub const COMMAND: &str = "sweep-after-tests";
-/// Each job has this variable, with the process id of the run's xtask.
+/// The environment variable that each job inherits, holding the PID of the run's xtask.
 pub const VARIABLE: &str = "XTASK_TEST_RUN";
-/// The time between TERM and KILL. Docker needs ten seconds for a container that ignores TERM.
+/// The time between SIGTERM and SIGKILL. Docker needs ten seconds for a container that ignores SIGTERM.
 const GRACE: Duration = Duration::from_secs(15);
-/// minictl's directory of the clusters on this machine. A cluster with the file `kept` is meant to have no owner.
+/// minictl's directory of the clusters on this machine. A cluster with the file `kept` is meant to have no owning
+/// process.
 const CLUSTERS: &str = "/run/mp";
 
 /// The sweeper of this run. Dropping it waits until it has done its work.
@@ -40,7 +41,7 @@ impl Drop for Sweeper {
     }
 }
 
-/// Waits for the end of standard input, and then ends the processes of the run `id` and the clusters without an owner.
+/// Waits for EOF on standard input, then terminates the processes of run `id` and removes orphaned clusters.
 pub fn sweep(id: &str) {
     let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
     let names = end_processes(id, GRACE);
@@ -51,21 +52,21 @@ pub fn sweep(id: &str) {
     for cluster in run::entries(Path::new(CLUSTERS)).unwrap_or_default() {
         let mut down = Command::new(run::bin_dir().join("minictl"));
         down.arg("down").args(cluster.file_name());
-        // minictl refuses a cluster whose owner runs, such as one of another checkout's tests.
+        // minictl refuses to remove a cluster whose owner is still running, such as one from another checkout's tests.
         if !cluster.join("kept").exists() && run::output(&mut down).is_ok() {
             run::step(&format!("removed the cluster {}, which had no owner", cluster.display()));
         }
     }
 }
 
-/// Ends the processes of a run, and returns their names.
+/// Terminates the processes of a run, and returns their names.
 fn end_processes(id: &str, grace: Duration) -> Vec<String> {
     let found = processes_of(id);
     let name = |pid| Some(run::read(format!("/proc/{pid}/comm").as_ref()).ok()?.trim_end().escape_debug().to_string());
     let names = found.iter().filter_map(name).collect();
     signal("TERM", &found);
 
-    // A stopped process takes no signal but KILL until it goes on.
+    // A stopped process handles no signal but SIGKILL until it is continued.
     signal("CONT", &found);
     let start = Instant::now();
     while !processes_of(id).is_empty() && start.elapsed() < grace {

@@ -1,4 +1,4 @@
-//! Makes the files that the virtual machine boots from. The initramfs finds and mounts the disk. The disk holds the
+//! Builds the files that the virtual machine boots from. The initramfs finds and mounts the disk. The disk holds the
 //! tests at the same paths as on this machine.
 
 use super::copy_into;
@@ -13,10 +13,10 @@ use std::process::Command;
 const DISK: &str = "3G";
 /// Kernel modules that the machine needs to read its disk. The cloud kernel has the last two built in.
 const BOOT_MODULES: [&str; 4] = ["virtio_pci", "virtio_blk", "crc32c_generic", "ext4"];
-/// Directories of kernel modules. The kernel loads a module from them when a program first uses its file system, link
+/// Directories of kernel modules. The kernel loads a module from them when a process first uses its file system, link
 /// type or firewall rule.
 const MODULES: [&str; 6] = ["arch", "crypto", "fs", "lib", "net", "drivers/net"];
-/// Programs that the tests and the agent run.
+/// Tools that the tests and the agent run.
 const PROGRAMS: [&str; 9] =
     ["ip", "nft", "iptables", "unshare", "nsenter", "umount", "apparmor_parser", "wg", "wireguard-go"];
 /// The directory of iptables' extensions.
@@ -109,7 +109,7 @@ fn load_order(modules_dep: &str, names: &[&str]) -> Vec<String> {
     order
 }
 
-/// Makes the initramfs: busybox, the disk's kernel modules, and the script that mounts the disk and continues there.
+/// Builds the initramfs: busybox, the disk's kernel modules, and the script that mounts the disk and continues there.
 ///
 /// # Errors
 /// When a file cannot be read or written.
@@ -174,12 +174,12 @@ fn length(content: &[u8]) -> u32 {
     u32::try_from(content.len()).unwrap_or(u32::MAX)
 }
 
-/// The directory from which [`root`] makes the disk.
+/// The directory from which [`root`] builds the disk.
 pub fn tree(work: &Path) -> PathBuf {
     work.join("root")
 }
 
-/// Makes the disk image with the root file system. It holds `files` without their debug information, the other files
+/// Builds the disk image with the root file system. It holds `files` without their debug information, the other files
 /// that the tests need, and the `script` that runs the tests. With `journal`, the file system can recover after a power
 /// cut.
 ///
@@ -209,7 +209,7 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
     Ok(image)
 }
 
-/// Makes an image of `size` with an ext4 that holds the files of `tree`. A disk without power cuts needs no `journal`.
+/// Creates an ext4 image of `size` that holds the files of `tree`. A disk without power cuts needs no `journal`.
 ///
 /// # Errors
 /// When the files do not fit, or the image cannot be written.
@@ -219,10 +219,10 @@ pub fn format(tree: &Path, image: &Path, size: &str, journal: bool) -> Result<()
     run::output(command.args(["-q", "-F", "-t", "ext4", "-O", features, "-d"]).arg(tree).arg(image).arg(size)).map(drop)
 }
 
-/// Makes a qcow2 image on top of another image. The new image stores all writes, so `image` stays unchanged.
+/// Creates a qcow2 image on top of another image. The new image stores all writes, so `image` stays unchanged.
 ///
 /// # Errors
-/// When the overlay cannot be made.
+/// When the overlay cannot be created.
 pub fn overlay(image: &Path, work: &Path) -> Result<PathBuf, String> {
     let overlay = work.join("overlay");
     let mut command = Command::new("qemu-img");
@@ -315,7 +315,7 @@ pub fn make_dir(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|e| format!("create {}: {e}", path.display()))
 }
 
-/// Writes a file that everybody may run.
+/// Writes a world-executable file.
 ///
 /// # Errors
 /// When the file cannot be written.

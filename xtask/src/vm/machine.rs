@@ -11,20 +11,20 @@ use std::time::{Duration, Instant};
 pub const VERDICT: &str = "minipod-vm: exit ";
 /// A test prints this when it wants the machine killed (`nodeagent/tests/power_cut.rs`).
 const CUT: &str = "minipod-vm: cut the power";
-/// The init script prints this every 10 s, so that a frozen machine differs from a slow test.
+/// The init script prints this every 10 s, so that a frozen machine can be told from a slow test.
 const HEARTBEAT: &str = "minipod-vm: alive";
 /// A machine that prints nothing for this long is frozen. The time also covers the boot on a busy host.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
-/// Console input that shows the state of a stuck machine. Ctrl-A b sends a break, after which Linux takes a SysRq key:
-/// `8` turns on all messages, `l` prints the processors' stacks, and `w` those of blocked tasks. Ctrl-A c opens qemu's
-/// monitor, which answers even if the kernel does not.
+/// Console input that shows the state of a stuck machine. Ctrl-A b sends a break, after which Linux accepts a SysRq
+/// key: `8` turns on all messages, `l` prints the processors' stacks, and `w` those of blocked tasks. Ctrl-A c opens
+/// qemu's monitor, which responds even if the kernel does not.
 const STATE_REQUESTS: [&str; 4] = ["\x01b8", "\x01bl", "\x01bw", "\x01cinfo registers -a\n"];
-/// The time for the answer to each of [`STATE_REQUESTS`].
+/// How long to wait for the response to each of [`STATE_REQUESTS`].
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between the line [`CUT`] and the kill, for the first, second and third cut. The times are chosen to hit the
 /// tested node agent while it downloads, unpacks or flushes a container image.
 const CUT_AFTER_MS: [u64; 3] = [400, 1_500, 4_000];
-/// The machine's memory. It can be small: tests fill only 64 MB at a time, and the test programs are on the disk.
+/// The machine's memory. It can be small: tests fill only 64 MB at a time, and the test binaries are on the disk.
 const MEMORY_MB: u32 = 2048;
 /// The machine's processors, one for each of the two test threads.
 const PROCESSORS: u32 = 2;
@@ -49,7 +49,7 @@ pub struct Machine<'a> {
 #[derive(Clone, Copy)]
 pub enum Guest<'a> {
     Amd64,
-    /// The processor of the Raspberry Pi 4. The machine only reads its second disk.
+    /// Emulates the CPU of the Raspberry Pi 4. The machine only reads its second disk.
     Arm64 {
         second_disk: Option<&'a Path>,
         kernel_arguments: &'a str,
@@ -61,8 +61,8 @@ pub enum Guest<'a> {
 pub enum Time {
     /// The machine's time passes as fast as the host's.
     Real,
-    /// Each instruction takes 2 ns, however slow the emulation is. With the time of a slow or busy host, nodes lose
-    /// their leases, sessions and tunnels.
+    /// Each instruction takes 2 ns, however slow the emulation is. With real time on a slow or busy host, the nodes'
+    /// leases, API server sessions and tunnels time out.
     Counted,
 }
 
@@ -77,7 +77,7 @@ pub enum Disk<'a> {
 
 /// How a boot of the machine ended.
 enum End {
-    /// The tests ended, with this exit code.
+    /// The tests finished with this exit code.
     Verdict(String),
     /// A test asked for a power cut.
     Cut,
@@ -97,7 +97,7 @@ impl Drop for Running {
 /// machine again from the same disk.
 ///
 /// # Errors
-/// When tests fail, or the machine ends without a result, freezes or exceeds its time limit.
+/// When tests fail, or the machine stops without a result, freezes or exceeds its time limit.
 pub fn run(machine: &Machine) -> Result<(), String> {
     for after_ms in CUT_AFTER_MS.into_iter().chain([0]) {
         match boot(machine, Duration::from_millis(after_ms))? {
@@ -109,7 +109,8 @@ pub fn run(machine: &Machine) -> Result<(), String> {
     Err(format!("a test wants the power cut more than {} times", CUT_AFTER_MS.len()))
 }
 
-/// Boots the machine once. After a request for a power cut, the machine runs on for `cut_after` and is then killed.
+/// Boots the machine once. After a request for a power cut, the machine keeps running for `cut_after` and is then
+/// killed.
 fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
     run::step(&format!("boot a machine (at most {} s, {MEMORY_MB} MB)", machine.time_limit.as_secs()));
     let mut qemu = command(machine);
@@ -180,7 +181,7 @@ fn follow(lines: &mpsc::Receiver<String>, time_limit: Duration, silence_limit: D
     }
 }
 
-/// Prints the kernel's stacks and the processors' registers, unless qemu has ended.
+/// Prints the kernel's stacks and the processors' registers, unless qemu has exited.
 fn print_state(input: &mut ChildStdin, lines: &mpsc::Receiver<String>) {
     for request in STATE_REQUESTS {
         if input.write_all(request.as_bytes()).is_err() {
@@ -236,8 +237,8 @@ fn emulator(guest: Guest<'_>) -> (Command, String) {
         Guest::Amd64 => {
             // One thread must emulate all processors. Linux patches its own code when a static key changes, as with the
             // first CPU limit of a cgroup, and puts a breakpoint there meanwhile. With `thread=multi`, qemu 7.2 can
-            // keep its translation of that breakpoint after Linux has removed it. The processors then trap there for
-            // ever, in silence.
+            // keep its translation of that breakpoint after Linux has removed it. The processors then trap there
+            // silently, forever.
             let mut qemu = Command::new("qemu-system-x86_64");
             qemu.args(["-accel", "tcg,thread=single", "-cpu", "max"]);
             (qemu, "console=ttyS0".to_owned())

@@ -1,7 +1,7 @@
-//! `cargo xtask vm-test`: runs the node's tests as root in a virtual machine that has only cgroup version 2.
+//! `cargo xtask vm-test`: runs the node's tests as root in a virtual machine that has only cgroup v2.
 //!
 //! The machine runs Debian's cloud kernel in qemu. qemu emulates the processor, so `/dev/kvm` is not needed. The disk
-//! image holds the test programs that cargo built, at the same paths as on this machine. The tests report on the serial
+//! image holds the test binaries that cargo built, at the same paths as on this machine. The tests report on the serial
 //! console. The machine's only network is its loopback.
 
 pub mod arm;
@@ -26,23 +26,23 @@ const FULL_TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// Time limit of the selection that `cargo xtask test` runs. A slow CI machine still finishes within it.
 const QUICK_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// The programs of a node.
+/// The binaries that a node needs.
 const BINARIES: [&str; 3] = ["minipod-podshim", "minipod-pause", "minipod-nodeagent"];
 
-/// The additional programs that a whole cluster needs.
+/// The additional binaries that a whole cluster needs.
 const CLUSTER_BINARIES: [&str; 3] = ["minipod-apiserver", "minipod-scheduler", "minictl"];
 
 const PODSHIM: &str = "nodeagent/podshim";
 const NODEAGENT: &str = "nodeagent";
 
-/// A test program of a package, and which of its tests run.
+/// A package's test binary, and which of its tests run.
 #[derive(Clone, Copy)]
 struct Suite {
     /// The package's directory.
     dir: &'static str,
-    /// The name of a test program, or of a module of the integration tests.
+    /// The name of a test binary, or of a module of the integration tests.
     program: &'static str,
-    /// Arguments of the test program: filters, and tests to skip.
+    /// Arguments for the test binary: filters, and tests to skip.
     arguments: &'static [&'static str],
 }
 
@@ -94,7 +94,7 @@ const FEATURES: &[Suite] = &[
 /// cleaning up.
 const SELECTION: &[Suite] = &[
     suite(PODSHIM, LIBRARY, &["cgroup::"]),
-    // The skipped test exchanges links for half a minute, and does not depend on the cgroup version.
+    // The skipped test swaps symlinks in and out for half a minute, and does not depend on the cgroup version.
     suite(PODSHIM, "containers", &["--skip", "exchanged_for_a_link"]),
     suite(PODSHIM, "lifecycle", &[]),
     suite(PODSHIM, "spare", &[]),
@@ -104,7 +104,7 @@ const SELECTION: &[Suite] = &[
 /// The chaos test that sets the clock.
 const CLOCK: Suite = suite("tests", chaos::PROGRAM, &["--ignored", "--show-output", "f20_clock_jumps"]);
 
-/// The test of NFS, which not every kernel has.
+/// The NFS test. Not every kernel supports NFS.
 const NFS: Suite = suite("tests", "nfs", &["--ignored", "--nocapture"]);
 
 /// The test of a node that loses its power several times.
@@ -115,12 +115,12 @@ const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapt
 const WIREGUARD: Suite =
     suite("nodeagent/network", LIBRARY, &["--include-ignored", "encryption::", "--skip", "encryption::paths::"]);
 
-/// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection`
-/// and the chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS.
-/// `--features` runs the tests of features that use cgroups, and `--wireguard` those of encryption.
+/// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection` and the
+/// chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS. `--features` runs the tests of
+/// features that use cgroups, and `--wireguard` those of encryption.
 ///
 /// # Errors
-/// When something is missing, a test fails in the machine, or the machine does not end in time.
+/// When something is missing, a test fails in the machine, or the machine does not finish in time.
 pub fn test(filters: &[&str]) -> Result<(), String> {
     match filters {
         ["--quick"] => return test(&["--selection"]).and(test(&["--clock"])),
@@ -175,7 +175,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     let built = programs::build_everything()?;
     images::build_base()?;
 
-    // Programs without a matching test are left out. If no test matches at all, the run must fail: a success would be
+    // Binaries without a matching test are left out. If no test matches at all, the run must fail: a success would be
     // misleading.
     let mut chosen = Vec::new();
     for suite in suites {
@@ -238,7 +238,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     })
 }
 
-/// The test program of a suite, and the beginning of the names of the suite's tests.
+/// A suite's test binary, and the name prefix of its tests.
 fn find(suite: &Suite, built: &Built) -> Result<(TestBinary, String), String> {
     match built.program(suite.dir, suite.program) {
         Ok(program) => Ok((program, String::new())),

@@ -1,4 +1,4 @@
-//! Puts the programs of an NFS server and client on the virtual machine's disk. Their packages are unpacked and not
+//! Puts the NFS server and client binaries on the virtual machine's disk. Their packages are unpacked and not
 //! installed, because an installation would start a server on this machine.
 
 use super::{copy_into, disk};

@@ -2,12 +2,12 @@
 
 use crate::run::Run;
 
-/// A script that serves until TERM.
+/// A script that serves until SIGTERM.
 const SERVES: &str = "trap exit TERM; httpd -f -p 8080 & wait";
 /// A script that fails at once.
 pub const FAILS: &str = "exit 3";
 
-/// A workload with the container `app`. The texts are YAML in flow style, and each field in them ends with a comma.
+/// A workload with the container `app`. The strings are YAML in flow style, and each field in them ends with a comma.
 #[derive(Clone, Copy)]
 pub struct App<'a> {
     pub kind: &'a str,
@@ -45,7 +45,7 @@ impl App<'_> {
         )
     }
 
-    /// The Service, through which a client can wake the app.
+    /// The Service, through which a client can wake the app after it was paused or scaled to zero.
     pub fn service(&self) -> String {
         let name = self.name;
         format!(
@@ -54,7 +54,7 @@ impl App<'_> {
         )
     }
 
-    /// The argument of minictl.
+    /// The argument that identifies the workload to minictl.
     pub fn argument(&self) -> String {
         format!("{}/{}", self.kind.to_lowercase(), self.name)
     }
@@ -73,7 +73,7 @@ impl App<'_> {
     }
 }
 
-/// Gives each node a pod that stays there.
+/// A DaemonSet, which gives each node a pod that never moves.
 pub const AGENT: App = App { kind: "DaemonSet", ..App::new("agent") };
 pub const FAILING_JOB: App = App {
     kind: "Job",

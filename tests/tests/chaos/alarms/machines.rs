@@ -13,15 +13,15 @@ use crate::faults::{certificates, disks};
 use crate::network::Direction;
 use crate::run::Run;
 
-/// Makes the clock of the daemons that read `file` wrong by so many seconds.
+/// Skews the clock of the daemons that read `file` by this many seconds.
 fn shift_clock(file: &Path, seconds: i64) {
     let next = file.with_extension("next");
     std::fs::write(&next, seconds.to_string()).expect("written");
     std::fs::rename(next, file).expect("renamed");
 }
 
-/// Each node has another fault, and only the last one still takes pods. The pods that wait or move are no problems of
-/// their own.
+/// Injects a different fault on each node, so that only the last one still accepts pods. Pods that are pending or
+/// rescheduled as a result must not raise alerts of their own.
 pub async fn break_each_node(run: &mut Run) {
     let [killed, stopped, cut, deaf, expired, full, early] = <[String; 7]>::try_from(run.nodes.clone()).expect("nodes");
     let disk = disks::give_small_disk(run, &full);
@@ -44,7 +44,7 @@ pub async fn break_each_node(run: &mut Run) {
     ] {
         run.inject(&disruption);
     }
-    // In this time, the pods of these nodes would become problems of their own.
+    // This is long enough for the pods on these nodes to raise their own alerts, if they were going to.
     round.until_firing(run, Duration::from_secs(45)).await;
 
     run.heal();
@@ -59,7 +59,7 @@ pub async fn break_each_node(run: &mut Run) {
     round.until_ended(run).await;
 }
 
-/// The paths to a node are broken in both rounds, but in the second round that is a part of the node's problem.
+/// The network paths to a node are broken in both rounds, but in the second the node's own alert covers that.
 pub async fn break_paths(run: &mut Run) {
     run.minictl(&["network", "encrypt"]).await;
     AGENT.start(run).await;

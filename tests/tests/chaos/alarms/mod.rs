@@ -1,5 +1,6 @@
-//! Tests that every lasting fault raises an alert. A *round* adds an alert target, breaks the cluster, and heals it.
-//! The target must see each alert fire once and resolve once, and nothing else. These clusters have no load.
+//! Tests that every persistent fault raises an alert. A *round* adds an alert target (a webhook receiver), breaks the
+//! cluster, and heals it. The target must see each alert fire once and resolve once, and nothing else. These clusters
+//! have no background load.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -24,7 +25,7 @@ use crate::case;
 use crate::disruptions::Disruption;
 use crate::run::{Run, Setup};
 
-/// A pod has 50 s to start, and a scheduler 15 s to look at it. So a busy machine makes no problem.
+/// A pod gets 50 s to start and a scheduler 15 s to consider it, so a busy machine causes no false alerts.
 const ONE_SERVER: Setup = Setup {
     nodes: 2,
     servers: 1,
@@ -34,7 +35,7 @@ const ONE_SERVER: Setup = Setup {
     ..Setup::USUAL
 };
 
-/// An alert that wrongly resolves is notified within this time.
+/// If an alert resolves by mistake, the notification arrives within this time.
 const UNTIL_END: Duration = Duration::from_secs(15);
 
 #[test]
@@ -57,7 +58,8 @@ mod long {
     use crate::case::passes;
     use crate::run::Setup;
 
-    /// With this grace, a server looks at the store's members every 4 s. So an election is over before it is a problem.
+    /// With this grace period, a server polls the datastore members every 4 s, so an election finishes before it can
+    /// raise an alert.
     const THREE_SERVERS: Setup =
         Setup { nodes: 1, servers: 3, server_flags: &["--problem-haste=10", "--node-grace=6s"], ..ONE_SERVER };
 

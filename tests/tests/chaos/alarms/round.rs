@@ -1,4 +1,5 @@
-//! One round of an alerting chaos test: adds an alert target and checks the notifications that it receives.
+//! One round of an alerting chaos test: adds an alert target (an `AlarmTarget` object) and checks the notifications
+//! that it receives. Alerts report "problems", the persistent failures that the cluster has diagnosed.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ impl Round {
         Round { name, receiver, wanted: table::alarms_of(name) }
     }
 
-    /// The API server that sends the target's messages.
+    /// The API server that sends the target's notifications.
     pub async fn sender(&self, run: &mut Run) -> String {
         let id = wait::until("a sender", || async {
             Some(self.status(run).await?.sender).filter(|id| !id.is_empty()).ok_or("it has none".to_owned())
@@ -50,7 +51,7 @@ impl Round {
         run.servers.clone().into_iter().find(has_id).unwrap_or_else(|| panic!("no API server has the id {id}"))
     }
 
-    /// Says which API server the rows of the round mean.
+    /// Sets the API server that the round's expected alerts refer to.
     pub fn name_server(&mut self, run: &mut Run, server: &str) {
         let mut flags = run.daemon(server).launch().arguments.iter();
         let address = flags.find_map(|flag| flag.strip_prefix("--secure-listen=")).expect("an address");
@@ -60,7 +61,7 @@ impl Round {
         }
     }
 
-    /// Checks that no message has come yet, and that none comes in this time.
+    /// Checks that no notification has arrived yet, and that none arrives during `span`.
     pub async fn stays_silent(&self, span: Duration) {
         tokio::time::sleep(span).await;
         self.check_notifications(AlertState::Nothing);
@@ -143,7 +144,7 @@ async fn has_no_problem(run: &Run) -> Result<(), String> {
     for server in &run.load.servers {
         let list = server.problems("").await.map_err(|error| error.to_string())?;
         if !list.problems.is_empty() || !list.doubts.is_empty() {
-            // Each query costs a debug build some milliseconds.
+            // Each query takes several milliseconds in a debug build.
             tokio::time::sleep(Duration::from_millis(500)).await;
             return Err(format!("{list:?}"));
         }

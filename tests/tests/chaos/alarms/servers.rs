@@ -1,4 +1,5 @@
-//! Tests that API server, datastore and scheduler faults raise the expected alerts.
+//! Tests that API server, datastore and scheduler faults raise the expected alerts. The *sender* is the API server that
+//! delivers notifications to the alert receiver.
 
 use super::UNTIL_END;
 use super::round::Round;
@@ -6,7 +7,7 @@ use crate::disruptions::Disruption;
 use crate::faults::disks;
 use crate::run::Run;
 
-/// Plays a round whose rows are about `server`.
+/// Runs one round of disruptions whose expected alerts refer to `server`.
 async fn play(run: &mut Run, mut round: Round, server: &str, disruptions: &[Disruption]) {
     round.name_server(run, server);
     disruptions.iter().for_each(|disruption| run.inject(disruption));
@@ -15,7 +16,7 @@ async fn play(run: &mut Run, mut round: Round, server: &str, disruptions: &[Disr
     round.until_ended(run).await;
 }
 
-/// Another server must take the target over. The stopped server still believes that it is the sender when it continues.
+/// Another server must take over sending. When the suspended server resumes, it still believes that it is the sender.
 pub async fn lose_sender(run: &mut Run) {
     let round = Round::begin(run, "dead-sender").await;
     let sender = round.sender(run).await;
@@ -36,7 +37,7 @@ pub async fn end_servers(run: &mut Run) {
     play(run, round, &server, &[Disruption::FailSyncs(server.clone())]).await;
 }
 
-/// The server without quorum is the sender in the first round, and another one in the second.
+/// The server that loses quorum is the sender in the first round, and a different server in the second.
 pub async fn lose_majority(run: &mut Run) {
     let round = Round::begin(run, "minority").await;
     let sender = round.sender(run).await;
@@ -49,7 +50,7 @@ pub async fn lose_majority(run: &mut Run) {
     play(run, round, &survivor, &kills).await;
 }
 
-/// No pod waits, so only their connections show that the schedulers are gone.
+/// No pod is pending, so only the missing connections reveal that the schedulers are gone.
 pub async fn kill_schedulers_and_fill_store(run: &mut Run) {
     let round = Round::begin(run, "scheduler-and-quota").await;
     run.schedulers.clone().into_iter().for_each(|scheduler| run.inject(&Disruption::Kill(scheduler)));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-/// An alert that a round expects.
+/// An alert that a round (one cycle of breaking and healing the cluster) expects.
 #[derive(Debug)]
 pub struct ExpectedAlert {
     pub kind: String,
     pub object: String,
-    /// Pieces of the cause, with `…` between them.
+    /// Fragments of the expected cause, separated by `…`.
     pub cause: String,
 }
 

@@ -36,7 +36,7 @@ const STANDBY_CLAIM: &str = "{apiVersion: storage.k8s.io/v1, kind: StorageClass,
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: files},
   spec: {storageClassName: standby, accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}}";
 
-/// All faults of apps at once. Their owner repairs each in the usual way.
+/// Injects all app faults at once, then repairs each as the app's owner normally would.
 pub async fn break_apps(run: &mut Run) {
     let registry = BadRegistry::start(run, &[LIES]).await;
     let driver = TestDriver::install(&run.cluster).await;
@@ -69,7 +69,8 @@ pub async fn break_apps(run: &mut Run) {
     round.until_ended(run).await;
 }
 
-/// Starts an app whose claim has a standby copy, and gives the claim a backup each minute. Returns the claim.
+/// Starts an app whose PVC has a standby copy (a replica on a second node) and is backed up every minute. Returns the
+/// PVC.
 async fn protect_data(run: &Run) -> PersistentVolumeClaim {
     let backups = run.slot().data().join("backups");
     std::fs::create_dir(&backups).expect("created");
@@ -87,7 +88,7 @@ async fn protect_data(run: &Run) -> PersistentVolumeClaim {
     claim
 }
 
-/// The app runs on while its backups and its standby copy fail. The scheduler hangs at the same time.
+/// The app keeps running while its backups and its standby copy fail. The scheduler hangs at the same time.
 pub async fn break_protection(run: &mut Run) {
     let claim = protect_data(run).await;
     let round = Round::begin(run, "data").await;
@@ -107,7 +108,8 @@ pub async fn break_protection(run: &mut Run) {
     round.until_ended(run).await;
 }
 
-/// Apps roll, sleep and wake. A node is drained, and stays off for longer than any of its states may last.
+/// Apps roll out updates, sleep when idle, and wake. A node is drained and stays off for longer than any node alert's
+/// threshold.
 pub async fn update_drain_and_sleep(run: &mut Run) {
     let round = Round::begin(run, "healthy").await;
     let web = App { of_spec: "replicas: 3,", of_container: PROBE, ..App::new("web") };

@@ -1,5 +1,5 @@
-//! Faults in the middle of backups. Each step has a destination of its own, because the backups of one destination run
-//! one after the other.
+//! Injects faults at each step of a volume backup. Each step gets its own backup destination, because backups to one
+//! destination run sequentially.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -26,7 +26,8 @@ pub async fn disrupt_each_step(run: &mut Run) {
     rounds(run, &victims).await;
 }
 
-/// Each backup has a plain claim and one with a standby copy. The receiver has the directories of the destinations.
+/// Each backup covers an ordinary PVC and one with a standby copy (a replica on a second node). The receiving node
+/// hosts the destination directories.
 pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
     let route = Route { receiver_dir: backups_dir(run), ..Route::from_node(run, 0) };
     std::fs::create_dir(&route.receiver_dir).expect("created");
@@ -110,7 +111,7 @@ impl Plan {
         end_of(run, Kind::BackupPlan, &self.name, status).await
     }
 
-    /// Waits for the plan's end, and deletes it, because `minictl check` reports a plan that has failed.
+    /// Waits for the plan to finish, then deletes it, because `minictl check` would report a failed plan.
     async fn remove(&self, run: &Run) -> PlanStatus {
         let end = self.end(run).await;
         let options = DeleteOptions::default();
@@ -133,8 +134,8 @@ impl Plan {
     }
 }
 
-/// Invariant L: restic restores each claim of a listed backup from the directory alone, with every write up to the
-/// listed time.
+/// Invariant L of `docs/development/chaos.md`: restic restores each volume of a listed backup from the directory alone,
+/// with every write up to the listed time.
 fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, backup: &BackupSummary) {
     for claim in claims_of(writers, step).filter(|claim| !backup.missing.contains(&claim.name)) {
         let what = format!("L: the claim {} in the backup {}", claim.name, backup.name);
@@ -156,7 +157,7 @@ fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, b
     run.journal.note(format_args!("restic has restored {}", backup.name));
 }
 
-/// Overwrites the claims with a backup. Their pods verify what they find.
+/// Restores a backup over the volumes. Their pods verify the contents.
 async fn restore(run: &Run, writers: &Writers, step: &str, backup: &BackupSummary) {
     for claim in claims_of(writers, step) {
         let name = &claim.name;

@@ -1,4 +1,5 @@
-//! Finds the copies of a volume by reading the nodes' disks directly, for the volume chaos tests.
+//! Finds the copies of a volume by reading the nodes' disks directly, for the volume chaos tests. A *standby disk* is
+//! the btrfs image that holds a replicated volume.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -8,13 +9,13 @@ use fastrand::Rng;
 
 use super::write_history::Write;
 
-/// The files are larger than a frame of a copy, so a copy that breaks off can leave one of them incomplete.
+/// The files are larger than one frame of the copy stream, so an interrupted copy can leave one incomplete.
 const BALLAST_FILES: usize = 3;
 const BALLAST_FILE_BYTES: usize = 300_000;
-/// The levels of directories between the top of a standby disk and its snapshots.
+/// The directory depth of the snapshots below a standby disk's root.
 const SNAPSHOT_DEPTH: usize = 2;
 
-/// The files that each claim gets at its first start, and that never change.
+/// Filler files that each volume gets on first start and that never change.
 pub struct Ballast(Vec<Vec<u8>>);
 
 impl Ballast {
@@ -43,8 +44,8 @@ impl Ballast {
             && self.0.iter().enumerate().all(has_file)
     }
 
-    /// Whether `path`, which is one of the [`places`] of a claim, has a complete copy with `write`. Nobody can look
-    /// into the file of a standby disk that is not mounted, so that counts as a copy.
+    /// Whether `path`, one of a PVC's [`places`], holds a complete copy that includes `write`. An unmounted standby
+    /// disk cannot be inspected, so it counts as a copy.
     pub fn is_kept_in(&self, path: &Path, write: &Write) -> bool {
         if path.extension().is_some_and(|extension| extension == "img") {
             let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
@@ -58,7 +59,7 @@ impl Ballast {
     }
 }
 
-/// The directories and disks of the claim with this uid, in the data directories of all nodes.
+/// The directories and disks of the PVC with this uid, in the data directories of all nodes.
 pub fn places(node_dirs: &[PathBuf], uid: &str) -> Vec<PathBuf> {
     let tops = node_dirs.iter().flat_map(|dir| ["claims", "claims/.disks"].map(|top| dir.join(top)));
     tops.flat_map(|top| entries(&top)).filter(|path| path.to_string_lossy().contains(uid)).collect()

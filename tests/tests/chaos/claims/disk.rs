@@ -11,15 +11,15 @@ use nix::fcntl::{FallocateFlags, fallocate};
 
 use crate::network::output;
 
-/// Room for the standby disks of all claims and their spare copies. The file with the disk is sparse.
+/// Enough space for the disk images of all replicated volumes and their leftover copies. The backing file is sparse.
 const DISK_BYTES: u64 = 12 << 30;
 const FILLERS: [&str; 2] = ["filler", "filler-rest"];
 
-/// An ext4 file system on a loop device. It ends with the cluster's mounts.
+/// An ext4 file system on a loop device. It is removed with the cluster's mounts.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Moves a directory that nobody uses to a disk of its own.
+    /// Moves a directory that is not in use onto its own disk.
     pub fn mount(dir: &Path) {
         let [old, file] = ["old", "disk"].map(|extension| dir.with_extension(extension));
         fs::rename(dir, &old).expect("renamed");
@@ -41,7 +41,7 @@ impl SmallDisk {
 
     pub fn fill(&self) {
         let [most, mut rest] = FILLERS.map(|name| File::create(self.0.join(name)).expect("created"));
-        // ext4 keeps the blocks that it has reserved before the error. It writes nothing into them.
+        // ext4 keeps the blocks that it allocated before the error, without writing to them.
         assert_eq!(fallocate(&most, FallocateFlags::empty(), 0, DISK_BYTES as i64), Err(Errno::ENOSPC));
         let error = std::iter::repeat_with(|| rest.write_all(&[0; 4096])).find_map(Result::err).expect("an end");
         assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");

@@ -7,8 +7,8 @@
 //! | `moves.rs`, `backups.rs`, `promotions.rs` | the rounds; `backups.rs` checks that backups restore (L) |
 //! | `victims.rs` | the disruptions, with `disk.rs` |
 //! | `operations.rs`, `steps.rs` | start operations, and pause them at a step |
-//! | `writers.rs` | the claims and their pods, which run `writer.sh` |
-//! | `write_history.rs` | checks for a single writer (N) and for unannounced data loss (F) |
+//! | `writers.rs` | the PVCs and their pods, which run `writer.sh` |
+//! | `write_history.rs` | checks for a single writer (N) and for unreported data loss (F) |
 //! | `copies.rs` | checks that a complete copy remains on some disk (K) |
 
 pub mod backups;

@@ -23,7 +23,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
     rounds_with(run, Claim::for_each(&steps::OF_MOVE, &[Class::Plain, Class::Standby]), victims).await;
 }
 
-/// Each round moves all claims to the next node. The later rounds meet the spare copies of the earlier ones.
+/// Each round moves all volumes to the next node. Later rounds encounter the copies that earlier ones left behind.
 async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
     let first_node = run.nodes[0].clone();
     let writers = Writers::start(run, claims, &first_node).await;
@@ -45,7 +45,7 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
             if end.phase == Phase::Failed {
                 assert!(victim.is_disk(), "C: the move {name} has failed: {}", end.message);
                 run.journal.note(format_args!("the move {name} has failed: {}", end.message));
-                // The pod must run again without a second try.
+                // The pod must run again without the move being retried.
                 writers.until_writes(run, claim, &route.sender, now_ms()).await;
                 failed.push(claim.clone());
             }
@@ -57,7 +57,7 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
     writers.remove(run).await;
 }
 
-/// Moves claims to a node. Each move must succeed.
+/// Moves volumes to a node. Each move must succeed.
 pub(super) async fn bring(run: &mut Run, claims: &[Claim], node: &str) {
     let mut moves = Vec::new();
     for claim in claims {

@@ -10,7 +10,7 @@ use minipod_tests::wait;
 
 use crate::run::Run;
 
-/// Shorter than the limit of other waits, so that a failure can show the [`state`].
+/// Shorter than the usual wait timeout, so that a failure can show the [`state`].
 pub const OPERATION_TIMEOUT: Duration = wait::WAIT_TIMEOUT.saturating_sub(Duration::from_secs(5));
 
 /// The metadata of an object in the namespace `default`.
@@ -18,7 +18,7 @@ pub fn named(name: &str) -> ObjectMeta {
     ObjectMeta { namespace: "default".to_owned(), name: name.to_owned(), ..ObjectMeta::default() }
 }
 
-/// Creates an object, and repeats the request as long as the cluster cannot answer it.
+/// Creates an object, retrying while the cluster is unavailable.
 pub async fn create(run: &Run, object: Object) {
     wait::until("the creation of an operation", || async {
         let created = run.client().create_object(object.clone(), false).await;
@@ -34,13 +34,13 @@ pub async fn begin_move(run: &mut Run, spec: &MoveSpec) -> String {
     name
 }
 
-/// Waits for the end of a VolumeMove, and returns its status.
+/// Waits for a VolumeMove to finish, and returns its status.
 pub async fn end_of_move(run: &Run, name: &str) -> Progress {
     let status = |object: &Object| VolumeMove::read(object).map(|it| (it.status.phase, it.status));
     end_of(run, Kind::VolumeMove, name, status).await
 }
 
-/// Waits for the end of an operation. `read` gives its phase and its status.
+/// Waits for an operation to finish. `read` returns its phase and status.
 pub async fn end_of<Status>(
     run: &Run,
     kind: Kind,
@@ -56,7 +56,7 @@ pub async fn end_of<Status>(
     ended.unwrap_or_else(|_| panic!("C: the {} {name} does not end\n{}", kind.name(), state(run)))
 }
 
-/// The operations, claims, pods and events, for the report of a failure.
+/// Dumps the operations, PVCs, pods and events for a failure report.
 pub fn state(run: &Run) -> String {
     let kinds = ["volumemoves", "volumerestores", "backupplans", "pvc", "pods", "events"];
     kinds.map(|kind| text(&run.cluster.minictl(&["get", kind, "-o", "wide"]).stdout)).join("\n")

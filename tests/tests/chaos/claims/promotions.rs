@@ -14,13 +14,13 @@ use super::write_history::Loss;
 use super::writers::{Claim, Class, Writers, now_ms};
 use crate::run::Run;
 
-/// In the round without a victim, the lost node returns while the promotions wait.
+/// In the round without an additional disruption, the lost node returns while the promotions are paused.
 pub async fn disrupt_each_step(run: &mut Run) {
     let victims = victims::choose(run, [&Victim::OTHERS[..], &[Victim::Nobody]].concat(), 1);
     rounds(run, &victims).await;
 }
 
-/// Only the part of a round in which a user asks for a promotion too early.
+/// Runs only the case in which a user requests a promotion before the old pod is known to have stopped.
 pub async fn without_proof(run: &mut Run) {
     let route = Route::from_node(run, 0);
     let writers = Writers::start(run, Claim::for_each(&["refused"], &[Class::Standby]), &route.sender).await;
@@ -30,7 +30,7 @@ pub async fn without_proof(run: &mut Run) {
     writers.remove(run).await;
 }
 
-/// Each round cuts off the node with the claims. One claim has no automatic failover, and must stay there.
+/// Each round cuts off the node that holds the volumes. One PVC has no automatic failover, and must stay there.
 pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
     let automatic = Claim::for_each(&steps::OF_MOVE[1..], &[Class::Automatic]);
     let manual = Claim::for_each(&["refused"], &[Class::Standby]);
@@ -47,7 +47,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             let_return(run, &route.sender).await;
         }
 
-        // A promotion need not fail on a full disk, because the standby copy has its room already.
+        // A promotion need not fail on a full disk, because the standby copy's space is already allocated.
         route.inject(run, victim, stops, async |_| ()).await;
         if victim != Victim::Nobody {
             let since_ms = now_ms();
@@ -57,7 +57,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             let_return(run, &route.sender).await;
         }
 
-        // The API server repeats a failed failover, so the writes alone would hide a minute of downtime.
+        // The API server retries a failed failover, so the writes alone would hide a minute of downtime.
         for claim in &automatic {
             let failures = wait::until("the events", || messages_of(run, claim, "MoveFailed")).await;
             assert!(failures.is_empty(), "C: the failover of {} has failed: {failures:?}", claim.name);
@@ -76,8 +76,8 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
     writers.remove(run).await;
 }
 
-/// Cuts the sender off when all claims have a standby copy. Its pods go on writing. The time of each copy in its claim
-/// says which writes a promotion may lose.
+/// Cuts off the sender once all PVCs have a standby copy. Its pods keep writing. The copy's timestamp, recorded in each
+/// PVC, determines which writes a promotion may lose.
 async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
     let began_ms = now_ms();
     let time_of_copy = async |claim: &Claim| {
@@ -107,18 +107,20 @@ async fn let_return(run: &Run, node: &str) {
     run.cluster.until_reachable(node).await;
 }
 
-/// The claim's pod has no lease and still runs, so the API server must refuse the promotion.
+/// The PVC's pod has no lease that would stop it when its node is cut off. It is still running, so the API server must
+/// refuse the promotion.
 async fn refuse(run: &mut Run, writers: &Writers, claim: &Claim, route: &Route) {
     let name = begin_move(run, &MoveSpec { claim: claim.name.clone(), promote: true, ..MoveSpec::default() }).await;
     let end = end_of_move(run, &name).await;
-    // After a promotion the pods' record shows the harm, which says more than the phase.
+    // If the promotion went ahead, the pods' write log shows the damage, which is more informative than the phase.
     for _ in 0..3 {
         writers.until_writes(run, claim, &route.sender, now_ms()).await;
     }
     assert!(end.phase == Phase::Failed && end.message.contains("delete the node"), "{end:?}");
 }
 
-/// F: an event says since when the claim lacks writes, and that time is not after the first write that it lacks.
+/// Invariant F (no unreported data loss): an event reports the time from which writes were lost, and that time is no
+/// later than the first lost write.
 async fn until_reported(run: &Run, claim: &Claim, loss: &Loss) {
     let is_right = |time: Time| (0..=60_000).contains(&(loss.first.time_ms - time.unix_ms()));
     let has_time = |message: &String| {
@@ -134,7 +136,7 @@ async fn until_reported(run: &Run, claim: &Claim, loss: &Loss) {
     .await;
 }
 
-/// The messages of a claim's events with this reason.
+/// The messages of a PVC's events with this reason.
 async fn messages_of(run: &Run, claim: &Claim, reason: &str) -> Result<Vec<String>, String> {
     let mut events = run.client().list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     events.retain(|event| event.involved_object.as_ref().is_some_and(|object| object.name == claim.name));

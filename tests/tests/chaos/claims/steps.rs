@@ -1,5 +1,6 @@
-//! Breakpoints in volume moves, promotions and backups. With the failpoint `data-steps`, the API server waits at a step
-//! while the file `STEP.NAME` exists, and writes its process id into `STEP.NAME.reached` before that.
+//! Breakpoints in volume moves, promotions (failovers to a volume's replica) and backups. With the failpoint
+//! `data-steps`, the API server waits at a step while the file `STEP.NAME` exists, and writes its process id into
+//! `STEP.NAME.reached` before that.
 
 use minipod_tests::wait;
 
@@ -15,7 +16,7 @@ pub const OF_BACKUP: [&str; 3] = ["saving", "saved", "finished"];
 pub struct Breakpoints(Vec<String>);
 
 impl Breakpoints {
-    /// `name` is the claim of a move or a promotion, or the plan of a backup.
+    /// `name` is the PVC for a move or promotion, and the BackupPlan for a backup.
     pub fn add(&mut self, run: &Run, step: &str, name: &str) {
         let point = format!("{step}.{name}");
         // The file is missing in the first round.
@@ -34,13 +35,13 @@ impl Breakpoints {
         run.journal.note(format_args!("{} operations wait", self.0.len()));
     }
 
-    /// The API server at which the operations wait.
+    /// The API server on which the operations are paused.
     pub fn leader(&self, run: &mut Run) -> String {
         let pid = self.0.last().and_then(|point| pid_at(run, point));
         run.servers.clone().into_iter().find(|server| Some(run.daemon(server).pid()) == pid).expect("a leader")
     }
 
-    /// Takes all points but the first, so that they can be released later.
+    /// Splits off all breakpoints but the first, so that they can be released later.
     pub fn split_off_others(&mut self) -> Breakpoints {
         Breakpoints(self.0.split_off(1))
     }

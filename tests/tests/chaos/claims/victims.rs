@@ -13,9 +13,9 @@ use crate::case::number_in;
 use crate::disruptions::Disruption;
 use crate::run::Run;
 
-/// How long the operations run into a fault before the healing.
+/// How long the operations are exposed to a fault before it is healed.
 const FAULT_TIME: Duration = Duration::from_secs(3);
-/// Another API server takes the lead 10 s after the last sign of the leader.
+/// Another API server takes over 10 s after the leader's last sign of life.
 const TAKEOVER_TIME: Duration = Duration::from_secs(10);
 
 /// The part of the cluster that a disruption hits. The *leader* is the API server that performs the operations.
@@ -54,12 +54,12 @@ impl Victim {
     }
 }
 
-/// The number of rounds of a test. `cargo xtask chaos` asks for all of them, and CI has time for `in_ci`.
+/// The number of rounds to run: all of them under `cargo xtask chaos`, and `in_ci` in CI.
 pub fn rounds_wanted(in_ci: u64) -> usize {
     number_in("MINIPOD_CHAOS_ROUNDS", in_ci) as usize
 }
 
-/// The victims of a test's rounds, in the order of the seed.
+/// The victims of a test's rounds, in an order determined by the seed.
 pub fn choose(run: &mut Run, mut victims: Vec<Victim>, in_ci: u64) -> Vec<Victim> {
     run.rng.shuffle(&mut victims);
     victims.truncate(rounds_wanted(in_ci));
@@ -75,7 +75,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// The way from the node with this index to the next one.
+    /// The route from the node with this index to the next one.
     pub fn from_node(run: &Run, index: usize) -> Route {
         let [from, to] = [index, index + 1].map(|index| index % run.nodes.len());
         let [sender, receiver] = [from, to].map(|index| run.nodes[index].clone());
@@ -94,7 +94,8 @@ impl Route {
         disk.iter().for_each(SmallDisk::fill);
         self.disruptions(run, victim, &stops).iter().for_each(|disruption| run.inject(disruption));
 
-        // The other operations would make room for the first: a move discards its copy, and a backup frees a reserve.
+        // The other operations would free space for the first: a move discards its copy, and a backup releases reserved
+        // space.
         let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Breakpoints::default() };
         stops.release(run);
         match victim {

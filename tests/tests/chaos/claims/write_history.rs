@@ -1,16 +1,16 @@
-//! Checks the write log that a volume's pods keep outside the volume: only one pod writes at a time (invariant N), and
-//! each starts on a copy with all expected writes (invariant F). A *run* is one start of `writer.sh`, named
-//! `NODE@UPTIME`.
+//! Checks the write log that a volume's pods keep outside the volume: only one pod writes at a time (invariant N of
+//! `docs/development/chaos.md`), and each starts on a copy with all expected writes (invariant F). A *run* is one start
+//! of `writer.sh`, named `NODE@UPTIME`.
 
 /// The pods' clock counts in steps of 10 ms, and so does the test's estimate of the boot time.
 const CLOCK_GRAIN_MS: i64 = 30;
 
-/// A line that a pod has added to its claim.
+/// A line that a pod has appended to its volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
     pub number: u64,
     pub run: String,
-    /// A time just after the write, since 1970.
+    /// A Unix timestamp taken just after the write.
     pub time_ms: i64,
 }
 
@@ -20,7 +20,7 @@ impl Write {
     }
 }
 
-/// The writes that a pod has not found at its start, as announced.
+/// Writes that were missing when a pod started, and whose loss the cluster had reported.
 #[derive(Debug, Clone)]
 pub struct Loss {
     pub first: Write,
@@ -29,14 +29,14 @@ pub struct Loss {
 
 #[derive(Debug, Default)]
 pub struct WriteHistory {
-    /// When the machine has booted, since 1970.
+    /// The machine's boot time, as a Unix timestamp.
     boot_ms: i64,
     /// The number of lines checked so far.
     lines: usize,
     runs: Vec<String>,
-    /// The writes that the claim must have.
+    /// The writes that the volume must contain.
     writes: Vec<Write>,
-    /// The next start may lack the writes since this time.
+    /// The reported recovery point: writes after this time may be missing at the next start.
     pub announced_ms: Option<i64>,
     pub losses: Vec<Loss>,
 }
@@ -55,7 +55,7 @@ impl WriteHistory {
         self.writes.iter().rfind(|write| write.time_ms < time_ms)
     }
 
-    /// Checks the new lines of the record. An error begins with the invariant's letter.
+    /// Checks the new lines of the write log. An error begins with the invariant's letter.
     pub fn read(&mut self, record: &str) -> Result<(), String> {
         for line in record.split_inclusive('\n').filter(|line| line.ends_with('\n')).skip(self.lines) {
             self.lines += 1;

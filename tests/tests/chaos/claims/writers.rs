@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_millis(300);
 /// A search can miss a directory that an agent renames meanwhile, so a copy is gone only if this many searches fail.
 const SEARCHES: usize = 5;
 
-/// The StorageClass of a claim.
+/// A PVC's StorageClass. `Standby` keeps a standby copy, an asynchronous replica on a second node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     Plain,
@@ -34,7 +34,7 @@ pub enum Class {
 }
 
 impl Class {
-    /// The name of the class. The names of its claims end with it.
+    /// The class name, which is also the suffix of its PVCs' names.
     fn name(self) -> &'static str {
         match self {
             Class::Plain => "plain",
@@ -58,7 +58,7 @@ impl Class {
     }
 }
 
-/// A claim, and the step at which its operations wait.
+/// A PVC, and the step at which its moves, backups or promotions are paused.
 #[derive(Debug, Clone)]
 pub struct Claim {
     pub name: String,
@@ -67,7 +67,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// One claim of each class for each step.
+    /// One PVC of each class for each step.
     pub fn for_each(steps: &[&'static str], classes: &[Class]) -> Vec<Claim> {
         let claim = |step, class: Class| Claim { name: format!("{step}-{}", class.name()), step, class };
         steps.iter().flat_map(|step| classes.iter().map(move |class| claim(*step, *class))).collect()
@@ -110,19 +110,19 @@ impl Claim {
     }
 }
 
-/// The evidence about all claims.
+/// What the test has observed about all PVCs.
 struct Evidence {
     journal: Arc<Journal>,
     dir: PathBuf,
     node_dirs: Vec<PathBuf>,
     ballast: Ballast,
-    /// The uid of each claim, by its name.
+    /// The uid of each PVC, by its name.
     uids: BTreeMap<String, String>,
     histories: Mutex<BTreeMap<String, WriteHistory>>,
 }
 
 impl Evidence {
-    /// Checks N, F and K.
+    /// Checks invariants N (single writer), F (no unreported data loss) and K (a complete copy remains).
     fn check_invariants(&self) {
         let mut broken = Vec::new();
         for (claim, history) in lock(&self.histories).iter_mut() {
@@ -135,7 +135,8 @@ impl Evidence {
         }
     }
 
-    /// K: some disk has a complete copy with the last write. So it has for the writes that the claim has lost.
+    /// Invariant K: some disk holds a complete copy with the last write. The same holds for any writes that the volume
+    /// has lost.
     fn is_kept(&self, claim: &str, history: &WriteHistory) -> Result<(), String> {
         let places = || copies::places(&self.node_dirs, &self.uids[claim]);
         let is_found = |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.is_kept_in(path, write)));
@@ -145,14 +146,14 @@ impl Evidence {
     }
 }
 
-/// The claims of a test, with their pods.
+/// The PVCs of a test, with their pods.
 pub struct Writers {
     pub claims: Vec<Claim>,
     evidence: Arc<Evidence>,
 }
 
 impl Writers {
-    /// Creates the claims on `node`, and waits until their pods write.
+    /// Creates the PVCs on `node`, and waits until their pods write.
     pub async fn start(run: &mut Run, claims: Vec<Claim>, node: &str) -> Writers {
         let dir = run.slot().data().join("witness");
         fs::create_dir(&dir).expect("created");
@@ -186,7 +187,7 @@ impl Writers {
         writers
     }
 
-    /// Reads or changes the record of a claim.
+    /// Reads or modifies a PVC's write history.
     pub fn history<T>(&self, claim: &Claim, inspect: impl FnOnce(&mut WriteHistory) -> T) -> T {
         inspect(lock(&self.evidence.histories).get_mut(&claim.name).expect("a claim of this test"))
     }
@@ -195,7 +196,7 @@ impl Writers {
         &self.evidence.ballast
     }
 
-    /// Waits until the pod of each claim writes on `node`.
+    /// Waits until each PVC's pod writes on `node`.
     pub async fn until_all_write(&self, run: &Run, node: &str) {
         let since_ms = now_ms();
         for claim in &self.claims {
@@ -204,7 +205,7 @@ impl Writers {
         run.journal.note(format_args!("all pods write on {node}"));
     }
 
-    /// Waits until the pod of a claim has written on `node` after a time.
+    /// Waits until a PVC's pod has written on `node` after `since_ms`.
     pub async fn until_writes(&self, run: &Run, claim: &Claim, node: &str, since_ms: i64) {
         let last = || self.history(claim, |history| history.last_write().cloned());
         let has_written = || last().is_some_and(|write| write.node() == node && write.time_ms > since_ms);
@@ -216,7 +217,7 @@ impl Writers {
         }
     }
 
-    /// Deletes the pods and the claims. O: no copy stays on any node.
+    /// Deletes the pods and PVCs, and checks that no copy remains on any node (invariant O).
     pub async fn remove(self, run: &Run) {
         self.evidence.check_invariants();
         lock(&self.evidence.histories).clear();
@@ -247,7 +248,8 @@ pub fn now_ms() -> i64 {
     Time::from(SystemTime::now()).unix_ms()
 }
 
-/// When this machine has booted, since 1970. The pods tell the time by `/proc/uptime`, which needs no process.
+/// This machine's boot time, as a Unix timestamp. The pods read the time from `/proc/uptime`, which avoids spawning a
+/// process.
 fn boot_ms() -> i64 {
     let uptime = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("the clock");
     now_ms() - Duration::from(uptime).as_millis() as i64

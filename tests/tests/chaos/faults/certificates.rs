@@ -20,7 +20,7 @@ fn file_of_flag(run: &mut Run, daemon: &str, flag: &str) -> PathBuf {
         .into()
 }
 
-/// Restarts an agent with a certificate that was issued at the given time. Returns the path and the text of its
+/// Restarts an agent with a certificate that was issued at the given time. Returns the path and contents of its
 /// kubeconfig.
 fn restart_with_certificate(run: &mut Run, node: &str, issued: SystemTime) -> (PathBuf, String) {
     let server = run.servers[0].clone();

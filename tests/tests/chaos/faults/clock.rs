@@ -1,4 +1,5 @@
-//! The wall clock jumps. All machines of the cluster share it, because they share the kernel of a virtual machine.
+//! The chaos fault in which the wall clock jumps. All machines in the cluster share that clock, because they share the
+//! kernel of a virtual machine.
 
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,7 +10,7 @@ use crate::network::output;
 use crate::run::Run;
 
 const HOUR_S: i64 = 3_600;
-/// The variable that the virtual machine of `cargo xtask vm-test` sets.
+/// The environment variable that is set inside the VM of `cargo xtask vm-test`.
 const IN_VIRTUAL_MACHINE: &str = "MINIPOD_IN_VM";
 
 fn move_clock(run: &Run, seconds: i64) {
@@ -19,8 +20,8 @@ fn move_clock(run: &Run, seconds: i64) {
     output(Command::new("date").args(["-s", &format!("@{}", now.saturating_add_signed(seconds))]));
 }
 
-/// Heartbeats and leases do not use the wall clock, and certificates allow for an hour. With a clock that is wrong by
-/// years, the error names the clock.
+/// Heartbeats and leases do not use the wall clock, and certificates tolerate an hour of skew. If the clock is off by
+/// years, the error message points to it.
 pub async fn jumps(run: &mut Run) {
     let node = run.any_node();
     let hour_s = if run.rng.bool() { HOUR_S } else { -HOUR_S };
@@ -31,7 +32,8 @@ pub async fn jumps(run: &mut Run) {
     super::network::endure(run, &node).await;
     run.settle().await;
 
-    // The API server may close the agents' connections now, so the leases may end.
+    // The API server may close the agents' connections now, so the leases that keep failover-enabled pods running may
+    // expire.
     run.allow_lost_leases();
     let years_s = 2 * 365 * 24 * HOUR_S;
     move_clock(run, -years_s);

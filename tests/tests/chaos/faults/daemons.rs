@@ -1,4 +1,4 @@
-//! Faults of minipod's daemons: they are killed or stopped, or they compete.
+//! Chaos faults in which minipod's daemons are killed or suspended, or race with each other.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::load::rollouts;
 use crate::pods::{ONE_START, Template};
 use crate::run::Run;
 
-/// Clients, watchers and agents go on at the other servers.
+/// Clients, watchers and agents fail over to the other servers.
 pub async fn kill_api_server(run: &mut Run) {
     let server = run.any_server();
     run.inject(&Disruption::Kill(server));
@@ -22,8 +22,8 @@ pub async fn kill_api_server(run: &mut Run) {
     }
 }
 
-/// A stopped process still accepts connections. Clients and agents leave it all the same, and it does no harm when it
-/// continues.
+/// A suspended process still accepts connections. Clients and agents fail over anyway, and it does no harm when it
+/// resumes.
 pub async fn stop_api_server(run: &mut Run) {
     let server = run.any_server();
     run.inject(&Disruption::Stop(server));
@@ -32,8 +32,8 @@ pub async fn stop_api_server(run: &mut Run) {
     }
 }
 
-/// New pods wait, and nothing else happens. Sidecar rollouts need no scheduler, so this fault is no reason for a
-/// rollback.
+/// New pods stay pending, and nothing else happens. Rollouts of injected sidecars need no scheduler, so this fault must
+/// not cause a rollback.
 pub async fn kill_scheduler(run: &mut Run) {
     run.schedulers.clone().into_iter().for_each(|scheduler| run.inject(&Disruption::Kill(scheduler)));
     run.create(&Template::new("waiting")).await;
@@ -54,7 +54,7 @@ pub async fn kill_scheduler(run: &mut Run) {
     run.cluster.until_phase("waiting", "Running").await;
 }
 
-/// The containers run on. The next agent takes them over, and ends those that were deleted meanwhile.
+/// The containers keep running. The next agent adopts them, and terminates those deleted in the meantime.
 pub async fn kill_agent(run: &mut Run) {
     let node = run.any_node();
     let mut pods = Vec::new();
@@ -110,13 +110,14 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
     );
 }
 
-/// The supervisor terminates the failover pod without its agent, before the replacement exists. All other pods run on.
+/// Even without the agent, the pod supervisor (shim) terminates the failover-enabled pod before its replacement exists.
+/// All other pods keep running.
 pub async fn stop_agent(run: &mut Run) {
     let node = run.any_node();
     super::network::lose_node(run, &node, &Disruption::Stop(node.clone())).await;
 }
 
-/// A scheduler wakes up with an old view of the cluster. The API server refuses bindings that were made from that view.
+/// A scheduler resumes with a stale view of the cluster. The API server rejects bindings based on that view.
 pub async fn stop_scheduler(run: &mut Run) {
     let stopped = run.schedulers[0].clone();
     let other = run.schedulers[1].clone();
@@ -158,8 +159,8 @@ pub async fn restart_everything(run: &mut Run) {
     }
 }
 
-/// All schedulers compete for too little capacity, and then two of them. Users bind pods by name at the same time,
-/// through all API servers.
+/// All schedulers compete for too little capacity, and then only two do. Users bind pods directly to nodes at the same
+/// time, through all API servers.
 pub async fn many_schedulers(run: &mut Run) {
     for wave in 0..2 {
         if wave == 1 {
@@ -175,14 +176,14 @@ pub async fn many_schedulers(run: &mut Run) {
             let pod = if index % 2 == 0 { large.bound_to(&run.any_node()) } else { large }.pod();
             let server = run.any_server();
             let client = run.client_of(&server);
-            // The API server refuses a pod that names a full node.
+            // The API server refuses a pod that specifies a full node.
             requests.spawn(async move { client.create(pod).await.is_ok() });
         }
 
         let created = requests.join_all().await.into_iter().filter(|is_created| *is_created).count();
         run.journal.note(format_args!("{created} pods with one CPU each are created"));
 
-        // Each deletion makes room, for which the schedulers compete again.
+        // Each deletion frees capacity, for which the schedulers compete again.
         let of_wave =
             async || run.pods().await.into_iter().filter(|pod| pod.name().starts_with("wave-")).collect::<Vec<_>>();
         wait::until("all pods to be bound and deleted", || async {

@@ -1,4 +1,4 @@
-//! Faults of disks: they are full, slow or broken, or they lose what was not synced.
+//! Chaos faults in which disks are full, slow or broken, or lose unsynced writes.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub fn ballast(run: &mut Run, name: &str) -> ConfigMap {
     map
 }
 
-/// Moves the directory of a daemon that does not run to a small file system of its own.
+/// Moves a stopped daemon's directory to its own small file system.
 fn move_to_small_disk(dir: &Path) {
     let old = dir.with_extension("old");
     std::fs::rename(dir, &old).expect("renamed");
@@ -33,7 +33,7 @@ fn move_to_small_disk(dir: &Path) {
     std::fs::remove_dir_all(old).expect("removed");
 }
 
-/// Fills the file system of a directory, and returns the file that takes the room.
+/// Fills the file system of a directory, and returns the filler file.
 pub fn fill(run: &Run, dir: &Path) -> PathBuf {
     let path = dir.join("filler");
     let mut file = std::fs::File::create(&path).expect("created");
@@ -43,7 +43,7 @@ pub fn fill(run: &Run, dir: &Path) -> PathBuf {
     path
 }
 
-/// Creates ConfigMaps until the store refuses one. Returns their names, and the refusal.
+/// Creates ConfigMaps until the datastore rejects one. Returns their names, and the error.
 pub async fn fill_store(run: &mut Run) -> (Vec<String>, String) {
     let mut names = Vec::new();
     let refusal = loop {
@@ -58,8 +58,8 @@ pub async fn fill_store(run: &mut Run) -> (Vec<String>, String) {
     (names, refusal)
 }
 
-/// At its quota the store takes no new objects and says why, and it still serves reads and deletions. A member whose
-/// disk is full ends and says why, while the others go on. Both recover when there is room.
+/// At its quota, the datastore rejects new objects with a clear error, but still serves reads and deletions. A member
+/// whose disk is full exits with a clear error while the others carry on. Both recover once space is freed.
 pub async fn store_is_full(run: &mut Run) {
     let (names, refusal) = fill_store(run).await;
     assert!(refusal.contains("--store-quota"), "the error must say what to do: {refusal}");
@@ -78,14 +78,14 @@ pub async fn store_is_full(run: &mut Run) {
     move_to_small_disk(&dir);
     run.settle().await;
     let filler = fill(run, &dir);
-    // The store reserves room for its log in advance, so it notices the full disk only after many writes.
+    // The datastore preallocates its log, so it notices the full disk only after many writes.
     let map = ballast(run, "ballast");
     for round in 0.. {
         if run.daemon(&server).ended().is_some() {
             break;
         }
         assert!(round < 1_000, "{server} has written 400 MB to a full disk");
-        // Requests fail while the server ends, and while the store waits for its next compaction.
+        // Requests fail while the server exits, and while the datastore waits for its next compaction.
         if run.client().create(map.clone()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
@@ -97,7 +97,7 @@ pub async fn store_is_full(run: &mut Run) {
     std::fs::remove_file(filler).expect("removed");
 }
 
-/// Switches a node off, and gives it a small disk that it watches closely. Returns the directory of that disk.
+/// Powers a node off, and gives it a small disk that it monitors closely. Returns the directory of that disk.
 pub fn give_small_disk(run: &mut Run, node: &str) -> PathBuf {
     let dir = run.slot().node_data_dir(run.machine(node));
     run.inject(&Disruption::PowerOff(node.to_owned()));
@@ -114,7 +114,7 @@ pub fn give_small_disk(run: &mut Run, node: &str) -> PathBuf {
     dir
 }
 
-/// The node reports the pressure, removes unused images, and takes no new pods until there is room again.
+/// The node reports disk pressure, removes unused images, and accepts no new pods until space is freed.
 pub async fn node_is_full(run: &mut Run) {
     let node = run.any_node();
     let dir = give_small_disk(run, &node);
@@ -146,15 +146,16 @@ pub async fn node_is_full(run: &mut Run) {
 
     std::fs::remove_file(filler).expect("removed");
     until_pressure(run, "False").await;
-    // The node has removed this image too if it had evicted all pods.
+    // If the node evicted all pods, it has removed this image too.
     load_image(run, "busybox").await;
     run.until_served(&node).await;
 }
 
-/// The leader's disk is slow, or with some seeds every disk. Writes are slow, but no node counts as unreachable.
+/// The datastore leader's disk is slow, or with some seeds every disk. Writes are slow, but no node counts as
+/// unreachable.
 pub async fn slow_syncs(run: &mut Run) {
-    // Each lease is a write, and waits for several syncs. So a failover pod may be terminated, and start again on its
-    // node.
+    // Failover-enabled pods run under a lease. Each renewal is a write that waits for several syncs, so such a pod may
+    // be terminated and restarted on its node.
     run.allow_lost_leases();
     let servers = if run.rng.bool() { vec![run.leader().await] } else { run.servers.clone() };
     servers.iter().for_each(|server| run.inject(&Disruption::SlowSyncs(server.clone())));
@@ -164,7 +165,7 @@ pub async fn slow_syncs(run: &mut Run) {
     assert!(log.contains("DELAYED"), "no sync was slow: {log}");
 }
 
-/// After a failed sync nobody knows what the disk has. So the server ends, and acknowledges nothing more.
+/// After a failed sync, the state of the disk is unknown, so the server exits without acknowledging anything else.
 pub async fn failing_syncs(run: &mut Run) {
     let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
     run.inject(&Disruption::FailSyncs(server.clone()));
@@ -175,7 +176,7 @@ pub async fn failing_syncs(run: &mut Run) {
 }
 
 /// The servers of this test keep unsynced writes in their own memory, so SIGKILL is a power cut for their disks. All of
-/// them lose their power at once, also during the election that follows.
+/// them lose power at once, and again during the election that follows.
 pub async fn power_cut(run: &mut Run) {
     run.allow_lost_leases();
     for cut in 0..6 {

@@ -1,4 +1,5 @@
-//! Faults behind the gateway, while clients call each node. An Ingress and a Gateway have virtual IPs too.
+//! Injects faults behind the gateway (the built-in reverse proxy) while clients send requests to every node. An Ingress
+//! and a Gateway also have virtual IPs.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use tokio::task::block_in_place;
 use crate::disruptions::Disruption;
 use crate::run::Run;
 
-/// Without a pause the clients would take the processor from the agents.
+/// Without this delay, the clients would starve the agents of CPU.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn apply(run: &Run, manifest: &str) {
@@ -32,7 +33,7 @@ pub async fn disrupt_under_load(run: &mut Run) {
     apply(run, &web::gateway("main", of_gateway)).await;
     run.minictl(&["rollout", "status", "deployment/web"]).await;
     all_answer("200 version 1");
-    // These clients call the nodes, because each election for a virtual IP may close connections.
+    // These clients use the nodes' own addresses, because each election for a virtual IP may close connections.
     let nodes: Vec<_> = (0..run.nodes.len()).map(|index| web::node_ip(&run.cluster, index)).collect();
     for node in &nodes {
         block_in_place(|| until_answer(*node, HOST, "/", "200"));

@@ -1,4 +1,4 @@
-//! Faults while a pod starts or ends: a registry misbehaves, or a user deletes the pod.
+//! Chaos faults during pod startup and termination: a registry misbehaves, or a user deletes the pod.
 
 use minipod_proto::Resource;
 use minipod_tests::{kernel, wait};
@@ -37,7 +37,7 @@ pub async fn delete_in_the_middle(run: &mut Run) {
     assert_no_image(run, HANGS).await;
 }
 
-/// The pods say why they wait, and no node keeps a partial image. They run when the registry works again.
+/// The pods report why they are waiting, and no node keeps a partial image. They run when the registry works again.
 pub async fn bad_registry(run: &mut Run) {
     let mut faults = [(HANGS, "timed out"), (TRUNCATES, "body"), (LIES, "but the content is sha256:")];
     run.rng.shuffle(&mut faults);

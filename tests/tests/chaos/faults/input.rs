@@ -52,11 +52,11 @@ pub async fn bad_manifests(run: &mut Run) {
     run.until_served(&node).await;
 }
 
-/// An API server serves a new client beside connections that say nothing and watchers that read nothing. It closes the
-/// connections by itself.
+/// An API server still serves a new client despite many silent connections and watchers that never read. It eventually
+/// closes those connections.
 pub async fn many_connections(run: &mut Run) {
     minipod_component_base::open_file_limit::raise_open_files();
-    // The kubeconfig file names the first server.
+    // The kubeconfig file points to the first server.
     let target = Target::read(&run.cluster.local.admin_kubeconfig()).expect("a login");
     let address = run.client_of(&run.servers[0]).servers().trim_start_matches("https://").to_owned();
 

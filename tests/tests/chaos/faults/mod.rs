@@ -1,5 +1,5 @@
-//! The faults. Each is a function that breaks a cluster under load, and checks what must follow. Afterwards its test
-//! heals the cluster and checks all invariants.
+//! The chaos faults, numbered as in `docs/development/chaos.md`. Each is a function that breaks a cluster under load,
+//! and checks the expected consequences. Afterwards its test heals the cluster and checks all invariants.
 
 pub mod certificates;
 mod clock;
@@ -85,7 +85,7 @@ faults! {
     outage: long_outage, USUAL;
 }
 
-// These faults need machines behind NAT, so they have a cluster of their own kind.
+// These faults need machines behind NAT, so they use a cluster on a simulated WAN.
 #[test]
 fn f43_relay_ends() {
     WanCluster::run(&[Site::Home, Site::Mobile, Site::Six], paths::end_each_relay);
@@ -96,7 +96,7 @@ fn f44_new_address_of_a_home() {
     WanCluster::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Cabin], paths::change_addresses);
 }
 
-/// All API servers are down for a long time. Only failover pods are terminated.
+/// All API servers are down for a long time. Only pods with failover enabled are terminated.
 async fn long_outage(run: &mut Run) {
     run.allow_lost_leases();
     run.servers.clone().into_iter().for_each(|server| run.inject(&Disruption::Kill(server)));

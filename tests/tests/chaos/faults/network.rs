@@ -1,4 +1,4 @@
-//! Faults of the network between a machine and all others.
+//! Chaos faults in the network between one machine and all others.
 
 use std::time::Duration;
 
@@ -11,19 +11,20 @@ use crate::network::Direction;
 use crate::pods::pinned_pod_of;
 use crate::run::Run;
 
-/// Longer than a node's grace period and its lease, so that a cluster that takes a node for lost shows it.
+/// Longer than a node's grace period and lease, so that the test notices if the cluster declares the node lost.
 const LONGER_THAN_TIMERS: Duration = Duration::from_secs(30);
 
 fn any_direction(run: &mut Run) -> Direction {
     if run.rng.bool() { Direction::Sent } else { Direction::Received }
 }
 
-/// Makes a node unreachable with `disruption`. Its failover pod must be replaced, and its pinned pod must wait.
+/// Makes a node unreachable with `disruption`. Its failover-enabled pod must be replaced, and the pod pinned to it must
+/// stay.
 pub async fn lose_node(run: &mut Run, node: &str, disruption: &Disruption) {
     let failover_pod = run.baseline.failover_pod_on(node);
     run.baseline.out_of_contact.insert(node.to_owned());
 
-    // The phase of the node's heartbeats differs with the seed.
+    // The phase of the node's heartbeats varies with the seed.
     tokio::time::sleep(Duration::from_millis(run.rng.u64(0..5_000))).await;
     run.inject(disruption);
     wait::until("the mover to run on another node", || async {
@@ -55,7 +56,7 @@ pub async fn cut_one_way(run: &mut Run) {
     lose_node(run, &node, &Disruption::CutOneWay(node.clone(), direction)).await;
 }
 
-/// Lets the cluster work with a bad link of `node`. No node may count as unreachable.
+/// Keeps the cluster working while `node` has a degraded link. No node may be marked unreachable.
 pub async fn endure(run: &mut Run, node: &str) {
     let end = tokio::time::sleep(LONGER_THAN_TIMERS);
     run.until_served(node).await;
@@ -74,12 +75,12 @@ pub async fn delay_packets(run: &mut Run) {
     let node = run.any_node();
     let server = run.any_server();
     run.inject(&Disruption::Delay(node.clone()));
-    // A node reaches a slow server only with both delays, and may use it all the same.
+    // A node's traffic to the slow server suffers both delays, but the node may still use that server.
     run.inject(&Disruption::Delay(server));
     endure(run, &node).await;
 }
 
-/// The pings of HTTP/2 find the dead connections, and new ones are made before the node's grace period ends.
+/// HTTP/2 pings detect the dead connections, and new ones are opened before the node's grace period expires.
 pub async fn half_open_connections(run: &mut Run) {
     let node = run.any_node();
     run.inject(&Disruption::HalfOpen(node.clone()));

@@ -1,4 +1,5 @@
-//! Faults of the paths of an encrypted network, between machines behind NAT.
+//! Chaos faults in the encrypted paths between machines behind NAT. A `Site` is a machine's location on the simulated
+//! internet, and a relay is a node that forwards packets between nodes without a direct path.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,10 +9,10 @@ use minipod_tests::wait;
 use minipod_tests::world::internet::Site;
 use minipod_tests::world::{RELAYS, WanCluster, pod_of};
 
-/// Traffic must be back this long after a fault.
+/// Traffic must recover within this time after a fault.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The address and the namespace of each node's pod. Using them needs no API server.
+/// The address and network namespace of each node's pod. Using them needs no API server.
 struct Pods(BTreeMap<Site, (String, Netns)>);
 
 impl Pods {
@@ -19,7 +20,7 @@ impl Pods {
         Pods(world.members.iter().map(|&site| (site, world.pod(&pod_of(site)))).collect())
     }
 
-    /// Checks that each of the `senders` gets an answer from each of the `receivers` in time after the fault.
+    /// Checks that each of the `senders` gets a reply from each of the `receivers` in time after the fault.
     fn assert_back(&self, senders: &[Site], receivers: &[Site], fault: Instant) {
         let pairs = senders.iter().flat_map(|&from| receivers.iter().map(move |&to| (from, to)));
         let mut missing: Vec<(Site, Site)> = pairs.filter(|(from, to)| from != to).collect();
@@ -50,8 +51,8 @@ fn members_except(world: &WanCluster, site: Site) -> Vec<Site> {
     world.members.iter().copied().filter(|&member| member != site).collect()
 }
 
-/// Cuts off the relay between the two homes, and then the relay that has replaced it. One of these two machines also
-/// runs the API server.
+/// Cuts off the relay between the two machines behind NAT, and then the relay that has replaced it. One of these relays
+/// also runs the API server.
 pub fn end_each_relay(world: &mut WanCluster) {
     let pods = Pods::of(world);
     let home = world.node(Site::Home).expect("the node");
@@ -70,7 +71,8 @@ pub fn end_each_relay(world: &mut WanCluster) {
     }
 }
 
-/// The pods of the home only answer, because a packet from there would tell the others the new address at once.
+/// The pods behind the router only reply, because an outgoing packet would immediately reveal the new address to the
+/// others.
 pub fn change_addresses(world: &mut WanCluster) {
     let pods = Pods::of(world);
     for home in [Site::Home, Site::Mobile] {

@@ -1,4 +1,4 @@
-//! Faults of the processes of pods, and of whole nodes.
+//! Chaos faults that kill pod processes, including the pod supervisor (shim), or whole nodes.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use crate::pods::{self, Template};
 use crate::programs;
 use crate::run::Run;
 
-/// Waits until a pod is ready with these start markers, and with these restart counts of its sidecar and its app.
+/// Waits until a pod is ready with these start markers (each container records its name when it starts), and with these
+/// restart counts of its sidecar and its app.
 async fn until_restarted(run: &Run, name: &str, marks: &str, restarts: [i32; 2]) -> Pod {
     wait::until(&format!("{name} to have the marks {marks:?} and the restart counts {restarts:?}"), || async {
         let pod = run.cluster.pod(name).await?;
@@ -23,7 +24,7 @@ async fn until_restarted(run: &Run, name: &str, marks: &str, restarts: [i32; 2])
     .await
 }
 
-/// The pod gets a new sandbox, and begins again with its init containers. Its old processes end.
+/// The pod gets a new sandbox, and reruns its init containers. Its old processes exit.
 async fn loses_its_sandbox(run: &mut Run, node: &str, disruption: &Disruption) {
     let name = pods::pinned_pod_of(node);
     let before = kernel::processes_in_cgroup(run.baseline.pod(&name).uid());
@@ -95,14 +96,15 @@ pub async fn out_of_memory(run: &mut Run) {
     let reason = status.state.and_then(|state| state.terminated).map(|ended| ended.reason);
     assert_eq!(reason.as_deref(), Some("OOMKilled"));
 
-    // The load pauses, because the supervisors of new pods would begin in the agent's cgroup and share its limit.
+    // The background load pauses, because the supervisors of new pods would start in the agent's cgroup and share its
+    // limit.
     let _paused = std::sync::Arc::clone(&run.load.writers).write_owned().await;
     crate::invariants::converged(run).await;
     let (hierarchy, limit) = match Path::new("/sys/fs/cgroup/memory") {
         version_1 if version_1.is_dir() => (version_1, "memory.limit_in_bytes"),
         _ => (Path::new("/sys/fs/cgroup"), "memory.max"),
     };
-    // The cluster removes this cgroup at its end, because it has the name of a node's cgroup.
+    // Cluster teardown removes this cgroup, because it is named like a node's cgroup.
     let cgroup = hierarchy.join(run.slot().node_cgroup(99));
     std::fs::create_dir(&cgroup).expect("a cgroup");
     std::fs::write(cgroup.join(limit), "65536").expect("a limit");
@@ -112,14 +114,14 @@ pub async fn out_of_memory(run: &mut Run) {
     }
     run.journal.note(format_args!("STRIKE a memory limit for the agent of {node}"));
     std::fs::write(cgroup.join("cgroup.procs"), run.daemon(&node).pid().to_string()).expect("the agent joins");
-    // The agent needs memory for an image. The command fails when the agent dies.
+    // Loading an image makes the agent allocate memory. The command fails when the agent dies.
     run.cluster.minictl(&["image", "load", &cluster::image("toolbox").to_string_lossy()]);
     let (how, _) = run.until_ended(&node).await;
     assert!(how.contains("SIGKILL"), "{how}");
 }
 
-/// A pod runs under the supervisor of version 0.1.0. A new agent takes it over, and can restart its containers and end
-/// it.
+/// A pod runs under the supervisor of version 0.1.0. A new agent adopts it, and can restart its containers and
+/// terminate it.
 pub async fn old_supervisor(run: &mut Run) {
     let node = run.any_node();
     let program = programs::first_supervisor();

@@ -1,4 +1,4 @@
-//! Faults of the replicated store in the API servers.
+//! Chaos faults in the replicated datastore that is embedded in the API servers.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub async fn kill_leader(run: &mut Run) {
     }
 }
 
-/// Asserts that a server acknowledges no write and answers no read, and that its errors say so.
+/// Asserts that a server acknowledges no write and serves no read, and that its errors say so.
 async fn assert_refuses(server: &Client) {
     let write = server.patch::<Namespace>("", "default", r#"{"metadata":{"labels":{"written":"alone"}}}"#);
     let (write, read) = tokio::join!(write, server.get::<Namespace>("", "default"));
@@ -33,8 +33,8 @@ async fn assert_refuses(server: &Client) {
     }
 }
 
-/// One server, often the leader, reaches no other one. Its nodes go to the majority before their leases end. Its
-/// watchers must not stay behind either: they may be schedulers.
+/// One server, often the leader, is partitioned from its peers. Its nodes switch to the servers with quorum before
+/// their leases expire. Its watchers must not fall behind either, since they may be schedulers.
 pub async fn cut_minority(run: &mut Run) {
     let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
     let alone = run.client_of(&server);
@@ -54,7 +54,7 @@ pub async fn cut_minority(run: &mut Run) {
     }
 }
 
-/// Two of three servers are gone. Failover pods are terminated, and all other pods run on.
+/// Two of three servers are gone. Pods with failover enabled are terminated, and all other pods keep running.
 pub async fn lose_majority(run: &mut Run) {
     let survivor = run.any_server();
     run.allow_lost_leases();
@@ -69,8 +69,8 @@ pub async fn lose_majority(run: &mut Run) {
     }
 }
 
-/// The store forgets its history under running watches, and under a server that stands still. A watcher that is too far
-/// behind must get the error that makes it list again.
+/// The datastore compacts its history while watches are open and one server is suspended. A watcher that is too far
+/// behind must get the error that makes it relist.
 pub async fn compaction(run: &mut Run) {
     let server = run.any_server();
     run.inject(&Disruption::Stop(server));
@@ -80,7 +80,7 @@ pub async fn compaction(run: &mut Run) {
 
     let load = std::sync::Arc::clone(&run.load);
     let (stalled, lists) = (load.watchers.write().await, lock(&load.counter).lists);
-    // An API server keeps changes in its memory, also after the store has compacted them. A new process has none.
+    // An API server keeps changes in memory even after the datastore has compacted them. A new process has none.
     run.servers.clone().iter().for_each(|server| run.restart(server));
     run.until_writes().await;
     let old = lock(&load.counter).acknowledged;

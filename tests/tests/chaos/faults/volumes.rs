@@ -1,14 +1,14 @@
-//! Faults in the middle of mounts and unmounts.
+//! Chaos faults in the middle of CSI mounts and unmounts.
 
 use minipod_tests::storage::{Fault, TestDriver, pod_with_claim, shell};
 
 use crate::disruptions::Disruption;
 use crate::run::Run;
 
-/// Each of these points has a volume and a pod with its name.
+/// The points at which the test driver can pause. Each has a volume and a pod named after it.
 const IN_MOUNT: [&str; 5] = ["before-attach", "before-stage", "after-stage", "before-publish", "after-publish"];
 const IN_UNMOUNT: [&str; 4] = ["before-unpublish", "after-unpublish", "before-unstage", "after-unstage"];
-/// The pods of these points are deleted by force while their node is down.
+/// The pods for these points are force-deleted while their node is down.
 const FORCED: [&str; 2] = ["after-stage", "after-unpublish"];
 
 #[derive(Debug, Clone, Copy)]
@@ -18,8 +18,8 @@ enum Victim {
     Machine,
 }
 
-/// The agent, the driver and the machine each die while a volume waits at every point. The volumes of deleted pods go
-/// to pods on another node. The driver notes if two nodes ever have a volume.
+/// The agent, the driver and the machine each die while a volume is paused at every point. The volumes of deleted pods
+/// go to pods on another node. The driver records a violation if two nodes ever hold the same volume.
 pub async fn kill_between_steps(run: &mut Run) {
     let driver = TestDriver::install(&run.cluster).await;
     let [node, other] = [0, 1].map(|index| run.nodes[index].clone());

@@ -1,5 +1,5 @@
-//! Commands that run during the faults: drains, moves, updates and wakes. A fault may make one fail, but after the
-//! healing the same command must succeed.
+//! Admin commands that run during the all-features chaos test: node drains, volume moves, app updates, and waking idle
+//! apps. A fault may make one fail, but once the cluster is healed the same command must succeed.
 
 use minipod_client::Query;
 use minipod_proto::data_kinds::{Phase, VolumeMove};
@@ -30,7 +30,7 @@ impl AdminCommand {
         AdminCommand::begin(run, user, format!("volume move {}", app.claims[0]))
     }
 
-    /// An update, or a wake without a client.
+    /// Starts an update, or wakes an app without client traffic.
     pub fn begin_with_app(run: &mut Run, user: &User) -> AdminCommand {
         let command = if run.rng.bool() { "rollout restart" } else { "wake --for 5s" };
         let app = run.rng.choice(APPS).expect("an app");
@@ -49,7 +49,7 @@ impl AdminCommand {
 
     pub async fn finish(self, run: &Run, user: &User) {
         let AdminCommand { line, drained, attempt } = self;
-        // A drain also succeeds if it leaves claims for which no node fits.
+        // A drain also succeeds if it leaves behind volumes that fit on no other node.
         let check_outcome = async |outcome: Result<String, String>| {
             let said = outcome?;
             let query = Query::namespace(NAMESPACE);
@@ -70,7 +70,7 @@ impl AdminCommand {
     }
 }
 
-/// Deletes the round's moves. Returns whether one of them has promoted the standby copy.
+/// Deletes the round's VolumeMoves. Returns whether one of them failed over to the volume's replica.
 pub async fn has_failed_over(run: &Run, user: &User) -> bool {
     let moves = finished_moves(run).await;
     for VolumeMove { metadata, status, .. } in &moves {

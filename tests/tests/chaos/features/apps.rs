@@ -1,4 +1,5 @@
-//! The apps and manifests of `shop`, the namespace of the all-features chaos test.
+//! The apps and manifests of `shop`, the namespace of the all-features chaos test. An app's `Depth` is its sleep mode:
+//! when idle, it is paused (`Freeze`) or scaled to zero (`Stop`).
 
 use std::path::Path;
 
@@ -6,7 +7,7 @@ use minipod_proto::Kind;
 use minipod_proto::sleep::Depth;
 
 pub const NAMESPACE: &str = "shop";
-/// The only claim with a standby copy.
+/// The only PVC with a standby copy (a replica on a second node).
 pub const STANDBY_CLAIM: &str = "tables";
 
 pub const WEB: App = App { name: "web", kind: Kind::Deployment, depth: Depth::Freeze, replicas: 2, claims: &[] };
@@ -14,7 +15,7 @@ pub const WIKI: App = App { name: "wiki", depth: Depth::Stop, replicas: 1, claim
 const BLOG: App = App { name: "blog", depth: Depth::Freeze, claims: &["posts"], ..WIKI };
 const DB: App = App { name: "db", kind: Kind::StatefulSet, claims: &[STANDBY_CLAIM], ..WIKI };
 pub const APPS: [App; 4] = [WEB, WIKI, BLOG, DB];
-/// The policies let only the gateway call these apps.
+/// The NetworkPolicies allow only the gateway (the built-in reverse proxy) to reach these apps.
 pub const WITH_DATA: [App; 3] = [WIKI, BLOG, DB];
 
 #[derive(Clone, Copy)]
@@ -56,7 +57,7 @@ impl App {
     }
 }
 
-/// The text of a file in this directory.
+/// The contents of a file in this directory.
 pub fn file(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chaos/features").join(name);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))

@@ -1,5 +1,6 @@
-//! Backups in the all-features chaos test. A hook in each app writes the BackupPlan's name to its volume as a *note*.
-//! Checks invariant L: each complete backup restores.
+//! Backups in the all-features chaos test, whose apps run in the namespace `shop`. A hook in each app writes the
+//! BackupPlan's name to its volume as a *note*. Checks invariant L of `docs/development/chaos.md`: each complete backup
+//! restores.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupPlan, Phase, PlanStatus};
@@ -62,7 +63,7 @@ impl Plan {
         listed
     }
 
-    /// Waits for the plan's end, and deletes it.
+    /// Waits for the plan to finish, and deletes it.
     async fn remove(&self, run: &Run, user: &User) -> PlanStatus {
         let name = &self.name;
         let end = wait::until(&format!("C: the end of the plan {name}"), || async {
@@ -78,7 +79,7 @@ impl Plan {
     }
 }
 
-/// Overwrites all claims with a backup that was complete at `complete_ms`. The apps must then have the hook's note,
+/// Overwrites all volumes with a backup that was complete at `complete_ms`. The apps must then have the hook's note,
 /// each note from before the backup, and none from after it.
 pub async fn restore(run: &mut Run, shop: &Shop, backup: &BackupSummary, complete_ms: i64, has_failed_over: bool) {
     let name = &backup.name;
@@ -87,7 +88,7 @@ pub async fn restore(run: &mut Run, shop: &Shop, backup: &BackupSummary, complet
     restored.unwrap_or_else(|error| panic!("L: {error}"));
     let after_the_backup = complete_ms..now_ms();
 
-    // A pod is ready a moment before the gateways know it.
+    // A pod becomes ready shortly before the nodes' reverse proxies learn of it.
     until_asleep(run).await;
     for answer in shop.visit_once(run).await {
         let is_saved =

@@ -1,6 +1,6 @@
 //! The all-features chaos test. The *shop* is a namespace whose apps freeze or scale to zero when idle. They have an
-//! injected sidecar, volumes, a standby copy, NetworkPolicies and routes. In each round, random disruptions hit a
-//! rollout, a backup, and a drain or volume move.
+//! injected sidecar, volumes, a standby copy (volume replica), NetworkPolicies and routes. In each round, random
+//! disruptions hit a rollout, a backup, and a drain or volume move.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -33,7 +33,7 @@ use crate::case;
 use crate::mix::Rounds;
 use crate::run::{Run, Setup};
 
-/// The disruptions begin at most this long after the work of their round.
+/// The disruptions begin at most this long after the round's operations.
 const MAX_HEAD_START_MS: u64 = 5_000;
 
 #[test]
@@ -58,7 +58,7 @@ async fn all_rounds(run: &mut Run) {
     let mut rounds = Rounds::of(run);
     let mut seeds = run.rng.fork();
     while let Some(number) = rounds.next(run) {
-        // The number of choices in a round depends on its course, which must not change the next round.
+        // How many random numbers a round draws depends on how it goes, which must not affect the next round.
         run.rng = seeds.fork();
         version = Box::pin(round(run, &shop, &mut rounds, number, version)).await;
         shop::until_asleep(run).await;
@@ -68,7 +68,7 @@ async fn all_rounds(run: &mut Run) {
     shop.close(run).await;
 }
 
-/// Takes the proxy's version before the round, and returns the one after it.
+/// Runs one round. Takes the proxy sidecar's version before the round, and returns the version after it.
 async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, stable: String) -> String {
     let user = &shop.user;
     let is_wiki_broken = run.rng.u32(0..5) == 0;
@@ -77,7 +77,8 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     }
     let mut visitor_tasks = shop.visitors.visit_periodically(&mut run.rng);
     let release = Rollout::begin(run, user, number).await;
-    // Hooks wake the apps, so only a round without a backup lets the other work meet stopped ones.
+    // Backup hooks wake the apps, so the other operations encounter scaled-to-zero apps only in rounds without a
+    // backup.
     let plan = if number % 2 == 1 { Some(Plan::begin(run, user, format!("round-{number}")).await) } else { None };
     let commands = [AdminCommand::begin_with_claims(run, user), AdminCommand::begin_with_app(run, user)];
     let (drains, commands): (Vec<_>, Vec<_>) = commands.into_iter().partition(AdminCommand::is_drain);
@@ -89,7 +90,7 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     if is_wiki_broken {
         shop.repair_wiki(run).await;
     }
-    // After a drain that has failed, a pod may wait for the cordoned node, and its injected sidecar cannot get ready.
+    // After a failed drain, a pod may wait for the cordoned node, and its injected sidecar cannot become ready.
     for drain in drains {
         drain.finish(run, user).await;
     }
@@ -111,7 +112,7 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     version
 }
 
-/// After a fault a node may still be stored as ready, so only an answer shows that its agent is back.
+/// After a fault a node may still be stored as ready, so only a response shows that its agent is back.
 async fn until_agents_answer(run: &Run) {
     minipod_tests::wait::until("C: an answer of each agent at each API server", || async {
         for server in &run.load.servers {
@@ -128,7 +129,7 @@ async fn until_agents_answer(run: &Run) {
     }
 }
 
-/// D: only a failover may lose acknowledged notes.
+/// Invariant D: only a failover may lose acknowledged notes, the records that requests write to the apps' volumes.
 fn assert_notes_kept(shop: &Shop, answers: &[AppResponse], has_failed_over: bool) {
     for answer in answers {
         let mut lost = shop.visitors.take_lost(answer);

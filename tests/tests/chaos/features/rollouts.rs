@@ -1,5 +1,5 @@
-//! Rollouts of the proxy sidecar in the all-features chaos test. Checks invariant H: a good rollout completes, and a
-//! harmful one is rolled back.
+//! Rollouts of the injected proxy sidecar in the all-features chaos test. Checks invariant H of
+//! `docs/development/chaos.md`: a good rollout completes, and a harmful one is rolled back.
 
 use minipod_proto::Kind;
 use minipod_proto::sidecars::{Handover, Phase, Sidecar, Status};
@@ -14,7 +14,7 @@ use crate::run::Run;
 pub const FIRST_VERSION: &str = "good-0";
 const GOOD: &str = "good";
 const NO_IMAGE: &str = "no-image";
-/// The proxy's script reads these words from the start of its version.
+/// The defects that a version can have. The proxy's script reads them from the version's prefix.
 const HARMS: [&str; 5] = ["wrong-upstream", "wrong-upstream", "crash", "late-crash", NO_IMAGE];
 
 pub struct Rollout {
@@ -24,7 +24,7 @@ pub struct Rollout {
 impl Rollout {
     pub async fn begin(run: &mut Run, user: &User, round: u32) -> Rollout {
         let sort = if run.rng.bool() { GOOD } else { run.rng.choice(HARMS).expect("a harm") };
-        // CI has time for only one round, and the load has good rollouts too.
+        // CI has time for only one round, and the background load already covers good rollouts.
         let sort = if round == 1 { HARMS[0] } else { sort };
         let handover = if run.rng.bool() { Handover::Restart } else { Handover::Overlap };
         let image = if sort == NO_IMAGE { "minipod.local/missing" } else { "minipod.local/nginx" };
@@ -40,7 +40,7 @@ impl Rollout {
         let is_good = self.version.starts_with(GOOD);
         let mut status = end(run).await;
         if is_good && status.phase == Phase::RolledBack {
-            // A fault can look like harm. Without faults the same version must pass.
+            // An injected fault can look like a bad version. Without faults, the same version must pass.
             user.run("rollout restart sidecar/proxy").await;
             status = end(run).await;
         }

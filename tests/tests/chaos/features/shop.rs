@@ -1,5 +1,6 @@
 //! Creates and removes `shop`, the namespace of the all-features chaos test. Checks that its apps serve clients
-//! (invariant G), and that minictl's output agrees with what clients see (invariant T).
+//! (invariant G of `docs/development/chaos.md`), and that minictl's output agrees with what clients see (invariant T).
+//! Idle apps *sleep*: they are paused or scaled to zero.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use super::visitors::{AppResponse, SHORT_TIMEOUT, Visitors};
 use crate::pods;
 use crate::run::Run;
 
-/// The files of the claim with a standby copy: 320 MiB each for the claim, the copy, and three earlier copies.
+/// Disk space for the replicated PVC: 320 MiB each for the volume, its standby replica, and three earlier copies.
 const STANDBY_FILES_KB: u64 = 5 * (320 << 10);
 
 pub struct Shop {
@@ -51,7 +52,8 @@ impl Shop {
         .await;
     }
 
-    /// G: waits until each app answers at each address, through this version of the proxy. Returns its last answer.
+    /// Invariant G: waits until each app responds at every address through this version of the proxy sidecar. Returns
+    /// each app's last response.
     pub async fn until_served(&self, run: &Run, version: &str) -> Vec<AppResponse> {
         let at_each_entry_ip = async |app: App| {
             let mut last = None;
@@ -67,7 +69,8 @@ impl Shop {
         answers
     }
 
-    /// T: `get`, `why` and `check` show the apps as asleep and available. G: the policies hold for sleeping apps.
+    /// Invariant T: `get`, `why` and `check` show the apps as asleep and available. Invariant G: the NetworkPolicies
+    /// apply to sleeping apps.
     pub async fn assert_shown_asleep(&self, run: &mut Run) {
         let pinned_pod = pods::pinned_pod_of(&run.any_node());
         let call = |app: App| format!("timeout 1 wget -qO- http://{}.{NAMESPACE}/ & ", app.name);
@@ -101,7 +104,7 @@ impl Shop {
         run.journal.note("all apps have slept, and were shown so");
     }
 
-    /// T: the apps are shown as available, so one request to each must be enough.
+    /// Invariant T: the apps are shown as available, so one request to each must be enough.
     pub async fn visit_once(&self, run: &mut Run) -> Vec<AppResponse> {
         let visits =
             APPS.map(|app| self.visitors.visit(app, self.visitors.any_entry_ip(&mut run.rng), wait::WAIT_TIMEOUT));
@@ -115,7 +118,7 @@ impl Shop {
         run.journal.note("the wiki has lost its ConfigMap");
     }
 
-    /// T: the wiki serves nobody, and `get`, `why` and `check` say so. Then it gets its ConfigMap back.
+    /// Invariant T: the wiki is unavailable, and `get`, `why` and `check` say so. Then restores its ConfigMap.
     pub async fn repair_wiki(&self, run: &mut Run) {
         wait::until("T: the wiki to be shown as down", || async {
             self.user.reads("get deployment/wiki", &["0/1"]).await?;
@@ -135,7 +138,7 @@ pub async fn until_asleep(run: &Run) {
     wait::until("C: all apps to sleep", || asleep(run)).await;
 }
 
-/// The conditions of the apps, if all sleep and have the pods that belong to their sleep mode.
+/// Returns the apps' conditions if all are asleep and their pods match their sleep mode.
 async fn asleep(run: &Run) -> Result<Vec<Sleeping>, String> {
     let mut conditions = Vec::new();
     for App { name, kind, depth, replicas, .. } in APPS {

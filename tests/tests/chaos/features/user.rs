@@ -12,7 +12,7 @@ use tokio::process::Command;
 use super::apps::{APPS, NAMESPACE};
 use crate::run::Run;
 
-/// The time for each command of [`User::state`], because the cluster may be down.
+/// The timeout for each command of [`User::state`], because the cluster may be down.
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -53,14 +53,14 @@ impl User {
         self.run(&format!("apply -f {}", self.manifest.display())).await;
     }
 
-    /// Checks that one line of a command's output has all these parts, whatever its exit code is.
+    /// Checks that one line of a command's output contains all `parts`, regardless of the exit code.
     pub async fn reads(&self, line: &str, parts: &[&str]) -> Result<(), String> {
         let (Ok(said) | Err(said)) = self.once(line).await;
         let is_found = said.lines().any(|line| parts.iter().all(|part| line.contains(part)));
         if is_found { Ok(()) } else { Err(format!("minictl {line} does not say {parts:?}:\n{said}")) }
     }
 
-    /// All about the shop, for the report of a failure.
+    /// Dumps the namespace's state for a failure report.
     pub async fn state(&self) -> String {
         let tables =
             "nodes deployments statefulsets pods endpointslices pdb volumemoves volumerestores backupplans events";

@@ -1,5 +1,5 @@
-//! Clients that call the apps through the gateways. Each request adds a *note* to the app's claims, and each answer
-//! lists all notes.
+//! Clients ("visitors") that call the apps of the all-features chaos test through the nodes' built-in reverse proxies.
+//! Each request appends a *note* to the app's volumes, and each response lists all notes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -18,14 +18,15 @@ use crate::journal::lock;
 
 /// The timeout of a client that retries.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest pause of a visitor. An app stops within a third of it, so visits meet each state of sleep.
+/// The longest delay between a visitor's requests. An idle app scales to zero within a third of it, so requests hit
+/// every stage of going to sleep.
 const MAX_PAUSE_MS: u64 = 18_000;
 
 #[derive(Debug)]
 pub struct AppResponse {
-    /// The version of the proxy.
+    /// The version of the proxy sidecar.
     pub version: String,
-    /// The notes of each claim.
+    /// The notes in each PVC.
     pub notes: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -104,7 +105,7 @@ impl Visitors {
         Ok(answer)
     }
 
-    /// Removes the acknowledged notes that an answer lacks, and returns them.
+    /// Removes the acknowledged notes that a response lacks, and returns them.
     pub fn take_lost(&self, answer: &AppResponse) -> Vec<Note> {
         let is_lost = |note: &mut Note| answer.notes.get(note.claim).is_some_and(|kept| !kept.contains(&note.text));
         lock(&self.notes).extract_if(.., is_lost).collect()

@@ -1,4 +1,5 @@
-//! Creates, resizes and deletes pods, jobs and gangs at random, and records what the API server has acknowledged.
+//! Background load for chaos tests: creates, resizes and deletes pods, jobs and gangs at random, and records what the
+//! API server has acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use crate::pods::{GANG, GANG_SIZE, Template};
 /// Maximum number of single pods and gangs at a time. All of them fit on the nodes.
 const MAX_GROUPS: usize = 4;
 
-/// The changes that the API server has acknowledged. A request without an answer promises nothing.
+/// The changes that the API server has acknowledged. A request without a response guarantees nothing.
 #[derive(Debug, Default)]
 pub struct AcknowledgedWrites {
-    /// The uid of each pod that was created, and that nobody has asked to delete.
+    /// The uid of each pod that was created, and whose deletion was never requested.
     pub created: BTreeMap<String, String>,
     /// The names of the pods that were deleted.
     pub deleted: BTreeSet<String>,
@@ -85,7 +86,7 @@ async fn create(load: &Load, templates: Vec<Template>) -> Vec<String> {
 }
 
 async fn resize(load: &Load, name: &str, memory_mi: u32) {
-    // The request names the pod's revision. So a request without an answer cannot undo a later one.
+    // The request is conditional on the pod's revision, so one that got no response cannot undo a later one.
     let Ok(pod) = load.client.get::<Pod>("default", name).await else { return };
     let memory = format!("{memory_mi}Mi");
     let resources =
@@ -104,7 +105,7 @@ async fn resize(load: &Load, name: &str, memory_mi: u32) {
     }
 }
 
-/// Deletes pods. Returns whether the API server has answered for all of them.
+/// Deletes pods. Returns whether the API server responded for all of them.
 async fn delete(load: &Load, names: &[String], is_forced: bool) -> bool {
     let options = DeleteOptions { grace_seconds: is_forced.then_some(0), ..DeleteOptions::default() };
     for name in names {

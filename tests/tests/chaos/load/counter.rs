@@ -1,5 +1,6 @@
-//! Checks invariant D (acknowledged writes survive, and watches have no gaps) with one ConfigMap, the *counter*. Each
-//! write gives it a new number. Writer, reader and watchers must all agree on which number it had at which revision.
+//! Checks chaos invariant D (acknowledged writes survive, and watches have no gaps) with one ConfigMap, the *counter*.
+//! Each write gives it a new number. Writer, reader and watchers must all agree on which number it had at which
+//! revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,7 +96,7 @@ pub(super) async fn write(load: Arc<Load>, mut rng: Rng) {
         load.pause(400, &mut rng).await;
         let _working = load.writers.read().await;
         let patch = format!(r#"{{"data":{{"number":"{number}"}}}}"#);
-        // A write without an answer may take effect or not, also much later.
+        // A write that got no response may or may not take effect, possibly much later.
         if let Ok(counter) = load.client.patch::<ConfigMap>("default", NAME, &patch).await {
             load.report(lock(&load.counter).wrote(counter.revision(), number));
         }
@@ -105,7 +106,7 @@ pub(super) async fn write(load: Arc<Load>, mut rng: Rng) {
 pub(super) async fn read(load: Arc<Load>, mut rng: Rng) {
     loop {
         load.pause(800, &mut rng).await;
-        // A server that is broken just now need not answer.
+        // A server that is currently disrupted need not respond.
         let _ = read_at(&load, load.any_server(&mut rng)).await;
     }
 }
@@ -113,7 +114,7 @@ pub(super) async fn read(load: Arc<Load>, mut rng: Rng) {
 /// Reads the counter at one server, and checks the response.
 ///
 /// # Errors
-/// When the server does not answer.
+/// When the server does not respond.
 pub async fn read_at(load: &Load, server: &Client) -> Result<(), ClientError> {
     let acknowledged = lock(&load.counter).acknowledged;
     match server.get::<ConfigMap>("default", NAME).await {
@@ -128,10 +129,10 @@ fn query() -> Query {
     Query::namespace("default").with_fields(format!("metadata.name={NAME}"))
 }
 
-/// Opens a watch at one server right before the last write but one. Its first event must be that write.
+/// Opens a watch at one server right before the second-to-last write. Its first event must be that write.
 ///
 /// # Errors
-/// When the server does not answer.
+/// When the server does not respond.
 pub async fn rewatch_at(load: &Load, server: &Client) -> Result<(), ClientError> {
     let Some(want) = lock(&load.counter).numbers.keys().nth_back(1).copied() else { return Ok(()) };
     match async { server.watch::<ConfigMap>(&query(), want - 1).await?.next().await }.await {

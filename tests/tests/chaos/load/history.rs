@@ -1,5 +1,6 @@
-//! Watches pods and nodes during a chaos test. Checks that each binding is valid (invariant R), and that a failover pod
-//! never runs twice (invariant S).
+//! Watches pods and nodes during a chaos test. Checks that each binding is valid (invariant R of
+//! `docs/development/chaos.md`), and that a failover pod, one that is replaced when its node is lost, never runs twice
+//! (invariant S).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +21,10 @@ use crate::run::NODE_MILLICORES;
 pub struct PodHistory {
     /// The node of each pod that was ever bound, by uid.
     pub nodes: BTreeMap<String, String>,
-    /// The CPU request of each pod that has a place on its node now, by uid. No resize of these tests changes it.
+    /// The CPU request of each pod that currently occupies capacity on its node, by uid. No resize in these tests
+    /// changes it.
     millicores: BTreeMap<String, i64>,
-    /// The revision of each gang's binding; `None` if a list has hidden it.
+    /// The revision of each gang's binding; `None` if it was only seen in a list.
     gangs: BTreeMap<String, Option<i64>>,
     /// The uid of each failover pod, by name.
     failover_pods: BTreeMap<String, String>,
@@ -87,7 +89,7 @@ pub(super) async fn watch_pods(load: Arc<Load>, rng: Rng) {
             }
             Observation::Deleted(pod) => drop(history.millicores.remove(pod.uid())),
             Observation::Written(pod) => {
-                // The replacement has the old pod's key in the store, so the watch may show no deletion.
+                // The replacement has the old pod's key in the datastore, so the watch may show no deletion.
                 if let Some(old) = history.replaced_by(&pod) {
                     history.millicores.remove(&old);
                     load.journal.note(format_args!("the pod {} is replaced", pod.name()));

@@ -2,10 +2,10 @@
 //!
 //! | file | clients | what they find |
 //! |---|---|---|
-//! | `counter.rs` | a writer, a reader and watchers of one ConfigMap | lost or doubled writes, stale reads, gaps |
+//! | `counter.rs` | a writer, a reader and watchers of one ConfigMap | lost or duplicated writes, stale reads, gaps |
 //! | `churn.rs` | creates, resizes and deletes pods and gangs | nothing itself: it records what was acknowledged |
-//! | `history.rs` | watchers of pods and nodes | wrong bindings, pods that are replaced while they run |
-//! | `rollouts.rs` | changes a Sidecar | nothing itself: the checks after each round cover the pods |
+//! | `history.rs` | watchers of pods and nodes | invalid bindings, pods that are replaced while they run |
+//! | `rollouts.rs` | updates an injected sidecar | nothing itself: the checks after each round cover the pods |
 
 pub mod churn;
 pub mod counter;
@@ -24,7 +24,7 @@ use crate::journal::Journal;
 
 /// Number of watchers of the counter.
 const WATCHERS: usize = 2;
-/// Pause of a client after an error.
+/// How long a client waits after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state that the clients share.
@@ -41,9 +41,9 @@ pub struct Load {
     pub counter: Mutex<counter::Counter>,
     pub acknowledged_writes: Mutex<churn::AcknowledgedWrites>,
     pub pods: Mutex<history::PodHistory>,
-    /// The names of the nodes that stopped being ready, once for each time.
+    /// The names of the nodes that stopped being ready, once per occurrence.
     pub unready_nodes: Mutex<Vec<String>>,
-    /// The factor for all pauses of the clients.
+    /// The multiplier for all client delays.
     slowness: u64,
 }
 
@@ -64,7 +64,7 @@ impl Load {
         }
     }
 
-    /// Starts the clients. They end with the runtime.
+    /// Starts the clients. They stop with the runtime.
     pub async fn start(
         client: &Client,
         journal: Arc<Journal>,
@@ -87,14 +87,14 @@ impl Load {
         load.spawn(history::watch_pods(Arc::clone(&load), rng.fork()));
         load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
         if has_pods {
-            // This client takes no number from `rng`, so the disruptions of a seed do not depend on it.
+            // This client draws nothing from `rng`, so the disruptions of a seed do not depend on it.
             load.spawn(rollouts::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
         }
 
         load
     }
 
-    /// Runs a client. Its panic fails the test, which would otherwise go on without that client's checks.
+    /// Runs a client. A panic in it fails the test, which would otherwise continue without that client's checks.
     pub fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
         let journal = Arc::clone(&self.journal);
         tokio::spawn(async move {
@@ -117,8 +117,8 @@ impl Load {
         rng.choice(&self.servers).expect("a server")
     }
 
-    /// Lists and watches objects for ever. After about `events` events, the watcher goes to a random server and resumes
-    /// there by revision.
+    /// Lists and watches objects forever. After about `events` events, the watcher switches to a random server and
+    /// resumes there by revision.
     async fn follow<K: Resource>(&self, query: Query, events: u32, mut rng: Rng, mut take: impl FnMut(Observation<K>)) {
         let mut position = None;
         loop {
@@ -134,7 +134,7 @@ impl Load {
 
                 let mut watch = server.watch::<K>(&query, *revision).await?;
                 for _ in 0..rng.u32(1..=events * 2) {
-                    // A server that is cut off from the datastore sends no events, so the watcher leaves a silent
+                    // A server that is cut off from the datastore sends no events, so the watcher abandons a silent
                     // server.
                     let Ok(next) = tokio::time::timeout(Duration::from_secs(2), watch.next()).await else { break };
                     let Some(Change { kind, revision: next }) = next? else { break };

@@ -1,5 +1,6 @@
-//! Background load that keeps rolling out Sidecar versions to the long-lived test pods, alternating between the
-//! `Restart` and `Overlap` handovers.
+//! Background load that keeps rolling out new versions of an injected sidecar to the long-lived test pods. It
+//! alternates between the two handover strategies: `Restart` stops the old container first, and `Overlap` starts the
+//! new one first.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use serde_json::json;
 use super::Load;
 use crate::pods::{INJECTED_SIDECAR, LONG_LIVED_LABEL};
 
-/// Creates the Sidecar. The container's last argument names its version, so the kernel shows which version runs.
+/// Creates the Sidecar. The container's last argument is its version, so the process list shows which version runs.
 pub(super) async fn create(client: &Client) {
     let sidecar = format!(
         "apiVersion: minipod.dev/v1

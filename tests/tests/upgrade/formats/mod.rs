@@ -1,4 +1,4 @@
-//! Opens a stored sample of each format version with the current API server and node agent.
+//! Opens a stored sample of each on-disk format version with the current API server and node agent.
 //! `tests/testdata/formats/README.md` describes the samples.
 
 mod objects;

@@ -1,6 +1,6 @@
 //! Compares the objects that two releases report, field by field.
 //!
-//! The objects stay untyped JSON, because today's types would hide a field that they have lost.
+//! The objects stay untyped JSON, because the current types would hide a field that they have dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde_json::{Deserializer, Value};
 
 /// A release may add objects to the cluster and to these namespaces. The samples have no workloads there.
 const BUILT_IN_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
-/// Kinds whose content follows the restart of a node and of its pods.
+/// Kinds whose content changes when a node and its pods restart.
 const RUNTIME_KINDS: [&str; 2] = ["Endpoints", "EndpointSlice"];
 /// The annotation of a Node that changes with each start of its agent.
 const AGENT_ANNOTATION: &str = "minipod.dev/agent";

@@ -1,4 +1,5 @@
-//! A webhook and a heartbeat on loopback, and an alert that is firing throughout the upgrade.
+//! Checks alerting across an upgrade, with a webhook receiver and a heartbeat receiver on loopback, and an alert that
+//! fires throughout.
 
 use minipod_tests::alarm_receiver::AlertReceiver;
 use tokio::runtime::Runtime;

@@ -1,5 +1,5 @@
 //! Clients that send requests throughout the upgrade, and never retry one. Pods and nodes call a ClusterIP across the
-//! encrypted network. This machine, which is no node, calls the compose project's published port on each node.
+//! encrypted network. This machine, which is not a node, calls the compose project's published port on each node.
 
 use std::path::{Path, PathBuf};
 
@@ -46,7 +46,7 @@ impl Clients {
         clients
     }
 
-    /// Waits for more requests of each client, and checks all so far.
+    /// Waits for more requests from each client, and checks all responses so far.
     pub fn assert_served(&self, after: &str) {
         for node in NODES {
             assert_responses(&self.log("external", node), &["shop"], after);

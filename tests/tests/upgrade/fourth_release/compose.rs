@@ -20,7 +20,7 @@ const SHOP: &str = "shop";
 /// when `down` sees them.
 const STAGING: &str = "shop-staging";
 
-/// A Deployment's generation is left out, because it also counts changes of annotations.
+/// A Deployment's generation is left out, because it also counts annotation changes.
 const UNCHANGED: [(&str, &str); 8] = [
     ("pods", POD_FIELDS),
     ("deployments", "{.spec}"),

@@ -1,4 +1,4 @@
-//! Upgrades from version 0.1.2, as commit 05f262cb has it.
+//! Tests the upgrade from version 0.1.2 at commit 05f262cb.
 
 mod alerts;
 mod clients;
@@ -51,7 +51,7 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
     project.assert_down_keeps_only_the_directory();
 }
 
-/// Everything that the upgrade must leave as it is.
+/// Everything that the upgrade must leave unchanged.
 fn state(user: &OldUser, daemons: &Daemons, project: &Project) -> Vec<String> {
     [project.state(), rollouts::state(user), encryption::state(user, daemons)].concat()
 }

@@ -1,5 +1,6 @@
-//! Two guarded rollouts from version 1 of a loaded image to version 2, under the same tag. Both are observing their
-//! first new pod throughout the upgrade. Afterwards `good` completes, and `bad` rolls back.
+//! Tests guarded rollouts, which observe each new pod and roll back on failure, across an upgrade. Two apps go from
+//! version 1 of a loaded image to version 2 under the same tag, and both are observing their first new pod throughout
+//! the upgrade. Afterwards `good` completes and `bad` rolls back.
 
 use std::process::Command;
 
@@ -11,7 +12,7 @@ use crate::old_user::OldUser;
 use crate::support::{temporary, until};
 
 const APPS: [&str; 2] = ["good", "bad"];
-/// Makes `root.tar`: the layer of the busybox archive `$1`, and the file `/version` with the text `$2`.
+/// Builds `root.tar`: the layer of the busybox archive `$1`, and the file `/version` containing `$2`.
 const BUILD_IMAGE: &str = r#"tar -xf "$1"; gzip -dcf "blobs/sha256/$(ls -S blobs/sha256 | head -1)" >root.tar
     echo "$2" >version; tar -rf root.tar version"#;
 const UNCHANGED: [(&str, &str); 5] = [

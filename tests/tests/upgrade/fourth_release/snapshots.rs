@@ -24,7 +24,7 @@ pub fn await_first(user: &OldUser, daemons: &Daemons) {
     }
 }
 
-/// `minictl up` gives the keys by flags, so a snapshot has only those of later rotations.
+/// `minictl up` passes the Secret encryption keys as flags, so a snapshot includes only keys from later rotations.
 fn find_snapshot(daemons: &Daemons, server: &str) -> Option<PathBuf> {
     let directory = daemons.data().join(format!("store-{server}/snapshots"));
     fs::read_dir(directory)

@@ -2,7 +2,7 @@
 
 use crate::old_user::OldUser;
 
-/// No node has this network, so none takes the address.
+/// No node is on this network, so none claims the address.
 const ADDRESS: &str = "192.0.2.1";
 const POOL: &str = "get configmap minipod-addresses -n kube-system -o yaml";
 

@@ -1,5 +1,5 @@
-//! Apps that run during the upgrade test: a site with a Sidecar behind an Ingress and an HTTPRoute, two sleeping apps,
-//! and Sidecars that some pods lack.
+//! Apps that run during the upgrade test: a web site with an injected sidecar behind an Ingress and an HTTPRoute, two
+//! apps that sleep (are paused or scaled to zero) when idle, and Sidecar objects that some pods lack.
 
 use std::fs;
 
@@ -14,7 +14,7 @@ use crate::support::temporary;
 
 /// The apps of the example, each with the state in which it sleeps.
 const SLEEPERS: [(&str, &str); 2] = [("notes", "Frozen"), ("wiki", "Stopped")];
-/// The spec has the steps. The other fields show each rollout that begins or goes on.
+/// The spec contains the rollout steps. The other fields reveal any rollout that starts or progresses.
 const SIDECAR_FIELDS: &str = "{.metadata.generation} {.spec} {.status.phase} {.status.step} {.status.updatedPods} \
     {.status.revision} {.status.revisions[*].number}";
 /// A wake would change the time of a condition, even if the app had stopped again since.
@@ -55,12 +55,12 @@ impl Apps<'_> {
         apps
     }
 
-    /// All that the upgrade must leave as it is.
+    /// Everything that the upgrade must leave unchanged.
     pub fn state(&self) -> Vec<String> {
         [self.user.state("default", &UNCHANGED), vec![self.user.await_output(STOPPED_APP, |_| true)]].concat()
     }
 
-    /// Waits for more visits, and checks all so far.
+    /// Waits for more requests, and checks all responses so far.
     pub fn assert_served(&self, after: &str) {
         for node in NODES {
             let mut wrong = await_more_lines(&self.evidence.path().join(node), 5);
@@ -76,8 +76,8 @@ impl Apps<'_> {
         }
     }
 
-    /// The stored rollout resumes, a request wakes each sleeping app, and the pod of an old supervisor gets a new
-    /// sidecar without a restart.
+    /// The stored rollout resumes, a request wakes each sleeping app, and a pod under an old supervisor (shim) gets a
+    /// new sidecar without a restart.
     pub fn wake_and_release(self) {
         let user = self.user;
         user.old(r#"patch sidecar halfway -p {"spec":{"rollout":{"pauseSeconds":1}}}"#);

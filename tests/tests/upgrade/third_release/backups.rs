@@ -1,5 +1,5 @@
-//! Tests a backup destination, plans and backups of the old release. Each mix of old and new daemons during the upgrade
-//! adds a backup.
+//! Tests a backup destination, BackupPlans and backups created by the old release. Each mix of old and new daemons
+//! during the upgrade adds a backup.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,13 +11,13 @@ use crate::daemons::run;
 use crate::old_user::OldUser;
 use crate::support::{planted, temporary, until};
 
-/// A plan that runs during the upgrade. A new plan could have none of these numbers.
+/// A plan that runs during the upgrade. None of its numbers would be accepted in a new plan.
 const BOUNDLESS_PLAN: &str = "{apiVersion: minipod.dev/v1, kind: BackupPlan, metadata: {name: boundless}, spec: \
     {destination: default, claims: [plain], schedule: '* * * * *', keep: 2000000000, maxPauseSeconds: 2000000000, \
     hooks: [{selector: {matchLabels: {app: plain}}, command: ['true'], timeoutSeconds: 2000000000}]}}";
-/// A schedule that does not come during the test.
+/// A schedule that does not fire during the test.
 const SELDOM: &str = "@every 1000h";
-/// More replaced copies than a claim gets today.
+/// A restore keeps the data that it replaces. This is more such copies than the current release keeps per PVC.
 const REPLACED_COPIES: usize = 3;
 
 /// A backup, with the [`claims::contents`] at its time.
@@ -59,7 +59,7 @@ impl Backups<'_> {
         backups
     }
 
-    /// Changes the claims, and backs up the cluster with a plan of this name.
+    /// Modifies the volumes, and backs up the cluster with a plan of this name.
     pub fn add(&mut self, plan: &str) {
         claims::change(self.user);
         let name = self.user.old(&format!("backup create {plan} --cluster -o name"));
@@ -145,7 +145,7 @@ impl Backups<'_> {
         run(restic.env("RESTIC_PASSWORD", password)).unwrap_or_else(|error| panic!("restic {arguments:?}: {error}"));
     }
 
-    /// Restores each backup over the present data. That pushes out no copy that the old release has replaced.
+    /// Restores each backup over the current data. That must not evict any copy that the old release's restores kept.
     pub fn restore_each(&self) {
         let replaced = claims::record(self.user, "plain").spares;
         for Saved { name, contents } in &self.saved {

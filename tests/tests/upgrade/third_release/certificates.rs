@@ -15,7 +15,7 @@ use minipod_store::admin::certs::CLUSTER_KEYS;
 
 use crate::daemons::run;
 
-/// Gives the key of the first node a certificate of last year, and renews that. `data` is the cluster's directory.
+/// Issues last year's certificate for the first node's key, and renews it. `data` is the cluster's data directory.
 pub fn assert_expired_one_is_renewed(data: &Path) {
     let read = |name| fs::read_to_string(data.join("certs").join(CLUSTER_KEYS).join(name)).expect("a file of the CA");
     let ca = CertificateAuthority::from_pem(&read(CA_CERTIFICATE), &read(CA_KEY)).expect("the CA");

@@ -1,5 +1,5 @@
-//! Volumes of the upgrade test: an ordinary PersistentVolumeClaim and one with a standby copy in the namespace `data`,
-//! and a claim that moves in the namespace `moves`.
+//! Volumes of the upgrade test: an ordinary PersistentVolumeClaim and one with a standby copy (an asynchronous replica)
+//! in the namespace `data`, and a PVC that moves between nodes in the namespace `moves`.
 
 use minipod_proto::claim_data::{ANNOTATION, DataRecord};
 use minipod_tests::databases::now_ms;
@@ -9,7 +9,7 @@ use crate::evidence::POD_FIELDS;
 use crate::old_user::OldUser;
 use crate::support::until;
 
-/// The claims of the namespace `data`.
+/// The PVCs in the namespace `data`.
 pub const CLAIMS: [&str; 2] = ["plain", "mirrored"];
 /// Prints the content and the attributes of all files below the working directory.
 pub const DESCRIBE: &str = "(find . -type f -exec sha256sum {} + -exec stat -c '%n %h %Y' {} +; readlink link; \
@@ -39,7 +39,7 @@ pub fn create(user: &OldUser) {
     await_standby_round(user);
 }
 
-/// Runs a script in the directory of a claim, as soon as its pod runs.
+/// Runs a script in a volume's directory, as soon as its pod runs.
 pub fn shell(user: &OldUser, namespace: &str, claim: &str, script: &str) -> String {
     user.run(&["-n", namespace, "exec", &format!("{claim}-0"), "--", "sh", "-ec", script])
 }
@@ -61,7 +61,7 @@ pub fn record(user: &OldUser, claim: &str) -> DataRecord {
     serde_json::from_str(claim["metadata"]["annotations"][ANNOTATION].as_str().expect("a record")).expect("JSON")
 }
 
-/// All that the upgrade must leave as it is.
+/// Everything that the upgrade must leave unchanged.
 pub fn state(user: &OldUser) -> Vec<String> {
     let mut lines = user.state("data", &UNCHANGED);
     for mut spare in record(user, "plain").spares {
@@ -76,10 +76,10 @@ pub fn state(user: &OldUser) -> Vec<String> {
 /// Waits until the standby copy has all writes so far, and returns its node.
 pub fn await_standby_round(user: &OldUser) -> String {
     let since_ms = now_ms() as i64;
-    // An idle volume gets no rounds. `DESCRIBE` leaves out the time of this directory.
+    // An idle volume is not synced. `DESCRIBE` ignores this directory's timestamp.
     shell(user, "data", "mirrored", "touch .");
 
-    // An idle volume has no rounds. This changes only the ctime.
+    // An idle volume is not synced. This changes only the ctime.
     shell(user, "data", "mirrored", "chmod u+r .");
 
     until("a new standby copy", || match record(user, "mirrored") {
@@ -88,7 +88,7 @@ pub fn await_standby_round(user: &OldUser) -> String {
     })
 }
 
-/// Lets each agent send a claim and receive it.
+/// Has each agent both send and receive a volume.
 pub fn move_there_and_back(user: &OldUser) {
     for _ in 0..2 {
         shell(user, "moves", "moving", "echo further >>journey");
@@ -96,14 +96,14 @@ pub fn move_there_and_back(user: &OldUser) {
     }
 }
 
-/// The standby copy, which old and new agents have written in turn, becomes the claim.
+/// The standby copy, which old and new agents have written in turn, becomes the primary copy.
 pub fn change_to_standby(user: &OldUser) {
     let node = await_standby_round(user);
     assert_eq!(move_away(user, "data", "mirrored"), node);
     assert_ne!(await_standby_round(user), node);
 }
 
-/// Moves a claim, compares its files, and returns its new node.
+/// Moves a volume, compares its files, and returns its new node.
 fn move_away(user: &OldUser, namespace: &str, claim: &str) -> String {
     let node = || user.old(&format!("-n {namespace} get pod {claim}-0 -o jsonpath={{.spec.nodeName}}"));
     let files = shell(user, namespace, claim, DESCRIBE);

@@ -1,4 +1,4 @@
-//! Ingresses with annotations that version 0.1.2 has ignored or refused. They lead to the site of `apps.yaml`.
+//! Ingresses with annotations that version 0.1.2 ignored or rejected. They route to the web site in `apps.yaml`.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Upgrades from version 0.1.2, as commit bd4dcf0b has it.
+//! Tests the upgrade from version 0.1.2 at commit bd4dcf0b.
 
 mod addresses;
 mod apps;

@@ -1,4 +1,4 @@
-//! Begins a cluster with a backup that version 0.1.2 has written. `libs/backup/tests/earlier.rs` restores its claim.
+//! Starts a cluster from a backup that version 0.1.2 has written. `libs/backup/tests/earlier.rs` restores its volume.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::daemons::run;
 use crate::support::{Server, temporary};
 
-/// The parts of an object that no controller changes while the nodes are away.
+/// The parts of an object that no controller changes while the nodes are down.
 const LASTING: [&str; 5] = ["/metadata/uid", "/metadata/generation", "/spec", "/data", "/parameters"];
 
 #[test]

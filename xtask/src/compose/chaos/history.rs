@@ -1,29 +1,29 @@
-//! The checks that need the history of the run, which `minictl check` does not know. There is no I/O here. An *app* is
-//! the process of a pod's app container. Each problem begins with a letter for the broken invariant: `D` for a lost
-//! write, `C` for a cluster that has not converged, `A` for an app that has ended without a reason.
+//! The checks that need the history of a chaos run, which `minictl check` does not know. There is no I/O here. An *app*
+//! is the process of a pod's app container. Each violation begins with a letter for the broken invariant: `D` for a
+//! lost write, `C` for a cluster that has not converged, `A` for an app that has exited without cause.
 
 use super::plan::Fault;
 use super::processes::App;
 use std::collections::BTreeMap;
 
-/// The names of pods that move when their node is lost begin with this.
+/// The name prefix of "movable" pods, which are replaced on another node when theirs is lost.
 pub const MOVABLE: &str = "move-";
 
-/// The state that an object must have, according to the answers of the API servers.
+/// The state that an object must have, according to the API servers' responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expectation {
     /// Its creation was acknowledged, and nobody has tried to delete it.
     Exists,
     /// Its deletion was acknowledged.
     Deleted,
-    /// A call got no answer. It may still take effect, for example in a paused API server.
+    /// A call got no response. It may still take effect, for example in a paused API server.
     Nothing,
 }
 
 /// The expected state for each object. A key looks like `pod/move-3`.
 pub type Expectations = BTreeMap<String, Expectation>;
 
-/// An object in a list of the API.
+/// An object in an API list response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     pub is_terminating: bool,
@@ -66,7 +66,7 @@ pub fn unfinished(expectations: &Expectations, listed: &BTreeMap<String, Listed>
     expectations.iter().filter_map(problem).collect()
 }
 
-/// The apps that ran before the fault and have ended, although neither the fault nor a deletion allowed that.
+/// The apps that ran before the fault and have exited, although neither the fault nor a deletion allowed that.
 pub fn restarted(fault: &Fault, expectations: &Expectations, before: &[App], after: &[App]) -> Vec<String> {
     let must_stay = |app: &&App| {
         expectations.get(&format!("pod/{}", app.pod)) == Some(&Expectation::Exists)

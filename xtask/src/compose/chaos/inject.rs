@@ -10,19 +10,19 @@ const TABLE: &str = "ip chaos";
 const DROP_IN: &str = "chain in { type filter hook prerouting priority -400; iifname \"eth0\" drop; };";
 const DROP_OUT: &str = "chain out { type filter hook postrouting priority 400; oifname \"eth0\" drop; };";
 
-/// Begins the fault.
+/// Injects the fault.
 pub fn begin(fault: &Fault) -> Result<(), String> {
     match fault.action {
         Action::Kill => docker("kill", fault),
         Action::Pause => docker("pause", fault),
-        // `docker network disconnect` would remove the network interface. A program notices that at once, unlike a
+        // `docker network disconnect` would remove the network interface. A process notices that at once, unlike a
         // broken network.
         Action::Cut => nft(&format!("table {TABLE} {{ {DROP_IN} {DROP_OUT} }}"), fault),
         Action::Mute => nft(&format!("table {TABLE} {{ {DROP_OUT} }}"), fault),
     }
 }
 
-/// Ends the fault.
+/// Heals the fault.
 pub fn heal(fault: &Fault) -> Result<(), String> {
     match fault.action {
         Action::Kill => docker("start", fault),
@@ -45,7 +45,7 @@ fn nft(rules: &str, fault: &Fault) -> Result<(), String> {
     Ok(())
 }
 
-/// The containers that docker has restarted by itself, which it does when their program has crashed.
+/// The containers that docker has restarted by itself, which it does when their main process has crashed.
 pub fn crashed(ids: &str) -> Result<Vec<String>, String> {
     let format = "--format={{if .RestartCount}}{{.Name}}{{end}}";
     let names = run::output(Command::new("docker").args(["inspect", format]).args(ids.split_whitespace()))?;

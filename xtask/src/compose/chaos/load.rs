@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The load keeps about this many objects. With this number, each node has both movable and ordinary pods, and a pod
-/// lives for several rounds of faults.
+/// The load keeps about this many objects. With this number, each node has both ordinary pods and movable ones (which
+/// fail over when their node is lost), and a pod lives for several rounds of faults.
 pub const OBJECTS: usize = 40;
-/// The pause before each deletion, and after a call that has failed.
+/// The delay before each deletion, and after a failed call.
 const PAUSE: Duration = Duration::from_millis(700);
 
 /// Makes calls until the run ends.

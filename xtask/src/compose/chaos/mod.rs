@@ -1,8 +1,8 @@
-//! `cargo xtask compose chaos`: breaks the cluster in containers again and again, under load.
+//! `cargo xtask compose chaos`: repeatedly breaks the containerized cluster under load.
 //!
-//! A *round* begins a fault, heals it, waits until the cluster has done all its work, and checks the invariants.
+//! A *round* injects a fault, heals it, waits until the cluster has done all its work, and checks the invariants.
 //! `minictl check` checks the current state, and [`history`] compares that state with what happened earlier in the run.
-//! The seed decides the faults and their order, but not the timing.
+//! The seed determines the faults and their order, but not the timing.
 
 mod history;
 mod inject;
@@ -20,11 +20,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The time between two searches for a movable pod that runs twice.
+/// How often to search for a movable pod (one that fails over when its node is lost) that is running twice.
 const SEARCH_EVERY: Duration = Duration::from_millis(100);
 /// The search for pods that run twice ignores the processes of a paused node, because they do nothing. After the pause
-/// it ignores them for this much longer, so that their supervisors have time to kill them (docs/guides/lost-nodes.md,
-/// "Limits").
+/// it ignores them for this much longer, so that their pod supervisors (shims) have time to kill them
+/// (docs/guides/lost-nodes.md, "Limits").
 const THAW: Duration = Duration::from_secs(2);
 
 /// The flags of the command.
@@ -49,7 +49,7 @@ struct Shared {
 /// Starts a cluster, runs rounds for the given time, and removes the cluster.
 ///
 /// # Errors
-/// When a flag is wrong, the cluster does not start, or an invariant is broken. The error for a broken invariant
+/// When a flag is invalid, the cluster does not start, or an invariant is violated. The error for a violated invariant
 /// contains the seed and the timeline.
 pub fn run(flags: &[&str]) -> Result<(), String> {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -141,7 +141,7 @@ fn under_load(cluster: &Cluster, options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs rounds until the time is over, and returns their number.
+/// Runs rounds until the time is up, and returns their number.
 fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize, String> {
     wait("the load's first objects", || {
         let count = load::names(&lock(&shared.expectations), Expectation::Exists).len();
@@ -160,7 +160,7 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
         let settled = settle(cluster, shared);
 
         // The apps are read first. If the expectations were read first, the load could delete a pod in between, and its
-        // end would look like a violation.
+        // exit would look like a violation.
         let after = processes::apps();
         let mut problems = history::restarted(&fault, &lock(&shared.expectations), &before, &after);
         problems.extend(lock(&shared.twice).take());
@@ -175,7 +175,7 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
     Ok(count)
 }
 
-/// Begins the fault, waits, and heals it.
+/// Injects the fault, waits, and heals it.
 fn inject_and_heal(shared: &Shared, fault: &Fault) -> Result<(), String> {
     let begun = inject::begin(fault);
     if begun.is_ok() {
@@ -216,7 +216,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     }
 
     cluster.check_invariants()?;
-    // Deletes the objects for which a call got no answer. The load never deletes them, so they would pile up. Their
+    // Deletes the objects for which a call got no response. The load never deletes them, so they would pile up. Their
     // expectation stays `Nothing`, because their creation may still arrive.
     let listed = load::list(cluster)?;
     for name in load::names(&before, Expectation::Nothing).iter().filter(|name| listed.contains_key(*name)) {

@@ -1,4 +1,5 @@
-//! Chooses the faults from the seed, and says which containers of pods a fault may end. There is no I/O here.
+//! Chooses a chaos run's faults from the seed, and determines which pod containers a fault may terminate. There is no
+//! I/O here.
 
 use super::super::{NODES, SERVERS};
 use super::random::Random;
@@ -77,8 +78,8 @@ pub fn faults(seed: u64) -> impl Iterator<Item = Fault> {
 }
 
 impl Fault {
-    /// Whether the fault may end a container on this node. `is_movable` says whether the container's pod moves when its
-    /// node is lost.
+    /// Whether the fault may terminate a container on this node. `is_movable` says whether the container's pod moves
+    /// when its node is lost.
     pub fn may_end(&self, node: &str, is_movable: bool) -> bool {
         let is_hit = self.victims.contains(&node);
         let stops_the_store = self.victims.iter().filter(|victim| SERVERS.contains(victim)).count() * 2 > SERVERS.len();
@@ -109,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_fault_may_terminate_only_certain_containers() {
-        // The last column says whether the fault may end an ordinary pod, and a movable pod, on node-1.
+        // The last column says whether the fault may terminate an ordinary pod, and a movable pod, on node-1.
         for (action, victims, seconds, ends) in [
             (Action::Kill, vec!["node-1"], SHORT, (true, true)),
             (Action::Kill, vec!["node-2"], LONG, (false, false)),

@@ -1,4 +1,4 @@
-//! Finds the app containers of the load's pods in this machine's /proc. It asks neither docker nor the cluster.
+//! Finds the app containers of a chaos run's pods in this machine's /proc. It queries neither docker nor the cluster.
 
 use super::super::CGROUPS;
 use std::fs;
@@ -38,7 +38,7 @@ fn app(pid: u32) -> Option<App> {
     let pod =
         environment.split('\0').find_map(|entry| entry.strip_prefix(NAME_VARIABLE)?.strip_prefix('='))?.to_owned();
     let node = format!("node-{}", read("cgroup")?.split_once(CGROUPS)?.1.split('/').next()?);
-    // Field 22 of proc_pid_stat(5). Field 2 is the program's name in parentheses.
+    // Field 22 of proc_pid_stat(5). Field 2 is the command name in parentheses.
     let start_ticks = read("stat")?.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
     Some(App { pod, node, pid, start_ticks })
 }

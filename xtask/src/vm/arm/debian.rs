@@ -1,4 +1,4 @@
-//! Makes the disk of a clean Debian for arm64, with systemd and the dependencies of minipod's package.
+//! Builds the disk image of a clean Debian for arm64, with systemd and the dependencies of minipod's package.
 
 use super::{Kernel, PLATFORM, disk};
 use crate::{debian_root, images, run, setup};
@@ -15,13 +15,13 @@ StandardOutput=tty
 StandardError=tty
 ";
 
-/// Returns the disk of an earlier run, or makes one. debootstrap downloads the packages on this machine. Their scripts
-/// need an arm64 processor, so `boot` must start a machine from the draft of the disk, which then installs them.
+/// Returns the disk of an earlier run, or builds one. debootstrap downloads the packages on this machine. Their scripts
+/// need an arm64 processor, so `boot` must start a machine from the unfinished disk, which then installs them.
 ///
 /// # Errors
 /// When no package archive can be reached, or the installation fails.
 pub fn disk(kernel: &Kernel, work: &Path, boot: impl FnOnce(&Path) -> Result<(), String>) -> Result<PathBuf, String> {
-    // The disk has the kernel's modules, so it lies beside the kernel, and goes with it.
+    // The disk contains the kernel's modules, so it is stored next to the kernel and removed with it.
     let image = kernel.image.with_file_name("debian.img");
     if image.is_file() {
         return Ok(image);

@@ -1,6 +1,6 @@
 //! `cargo xtask arm-test`: installs the release for arm64 on Debian for arm64, in qemu, and runs pods there.
 //!
-//! The machine boots once for each script of [`BOOTS`], always from the same clean Debian. A second disk brings the
+//! The machine boots once for each script of [`BOOTS`], always from the same clean Debian. A second disk holds the
 //! release, the script and the node's tests.
 
 mod debian;
@@ -17,11 +17,11 @@ const PLATFORM: Platform = Platform::CrossArm64;
 /// Size of the second disk. The image file is sparse.
 const FILES_DISK: &str = "1G";
 
-/// Each script, with additional arguments of the kernel.
+/// Each script, with additional kernel arguments.
 const BOOTS: [(&str, &str); 2] =
     [(include_str!("board.sh"), "cgroup_disable=memory"), (include_str!("cluster.sh"), "")];
 
-/// Tests the release of `--release DIR`, or else a package with the programs of the quick profile.
+/// Tests the release of `--release DIR`, or else a package with binaries built with the quick profile.
 ///
 /// # Errors
 /// When something cannot be fetched or built, or a script fails.
@@ -74,7 +74,7 @@ fn gather(release: Option<&Path>, files: &Path, work: &Path) -> Result<String, S
     let tests = programs::build_node_tests(PLATFORM, release.is_none())?;
     run::output(PLATFORM.binutil("strip").arg("-o").arg(files.join("node-tests")).arg(&tests))?;
 
-    // Cargo's programs are beside the directory `deps`, which has the tests.
+    // Cargo puts binaries next to the `deps` directory, which holds the tests.
     let built = tests.ancestors().nth(2).unwrap_or(&tests);
     let to = files.join("release");
     match release {
