@@ -88,7 +88,7 @@ login "$(<certificate), token: $(printf '%04000d' 0)x, exec: {command: touch, ar
 fails 'is not minipod' env KUBECONFIG=other.conf minictl delete pods --all
 says 'name: x' env KUBECONFIG=other.conf minictl create configmap x --dry-run=client -o yaml
 [[ $(sort -u other.log | paste -sd,) == 'listening,request without certificate and token' && ! -e was-run ]]
-# The other server does notice a login.
+# Check that the other server does detect credentials.
 fails '' minictl --kubeconfig other.conf auth whoami
 eventually grep 'request with a login' other.log
 

@@ -4,14 +4,14 @@ kind: KubeletConfiguration
 cgroupRoot: /kubelet-root
 cgroupDriver: cgroupfs
 oomScoreAdj: 0
-# The kubelet fails, and writes nothing, if one of its kernel settings has another value than it wants.
+# If a kernel setting differs from what the kubelet wants, it fails instead of changing it.
 protectKernelDefaults: true
 failSwapOn: false
-# The defaults of these two name files of the real machine.
+# By default, these two point to files on the host.
 volumePluginDir: /var/lib/kubelet/volume-plugins
 resolvConf: ""
 clusterDNS: [10.96.0.10]
 clusterDomain: cluster.local
-# As for minipod's node: a full disk ends no pod and removes no image.
+# As on minipod's node, a full disk neither evicts pods nor removes images.
 evictionHard: {memory.available: 50Mi}
 imageGCHighThresholdPercent: 100

@@ -1,4 +1,4 @@
-# Makes the private machine of one side, and then runs the arguments as a command in it. machine.rs starts this script
+# Isolates one side of the benchmark (minipod or Kubernetes), then runs the arguments. machine.rs starts this script
 # as the first process of new namespaces, with private mounts. Never run it in any other way.
 
 # The side finds no socket and no data of the real machine, and its own files vanish with the namespaces.
@@ -46,6 +46,6 @@ echo node >/proc/sys/kernel/hostname
 ip link set lo up
 touch /run/whole-cluster/ready
 
-# The shell stays the first process, and reaps orphans. When it ends, the kernel kills all other processes.
+# The shell stays PID 1 and reaps orphans. When it exits, the kernel kills all other processes.
 "$@"
 exit

@@ -5,7 +5,7 @@ ip link add eth0 type veth peer name browser netns "$1"
 ip -n "$1" address add 192.0.2.0/31 dev browser
 ip -n "$1" link set browser up
 ip address add 192.0.2.1/31 dev eth0
-# Chromium ends its requests when an address appears, as one of IPv6 does after a second.
+# Chromium aborts its requests when a new address appears, as an IPv6 address does after a second.
 ip link set eth0 addrgenmode none
 ip link set eth0 up
 ip link set lo up

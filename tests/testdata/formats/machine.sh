@@ -53,7 +53,7 @@ minictl() {
     timeout 180 minictl --server http://127.0.0.1:7650 "$@"
 }
 
-# Repeats a command until it succeeds. The deadline only ends a hang.
+# Retries a command until it succeeds. The deadline only guards against a hang.
 eventually() {
     local deadline=$((SECONDS + 180))
     until "$@" >/run/attempt 2>&1; do

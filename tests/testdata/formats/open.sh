@@ -9,8 +9,8 @@ if [ $$ != 1 ]; then
     exit
 fi
 
-# The controllers queue all stored workloads when they start. So these have had their turn when a later one has had
-# its own.
+# The controllers queue all stored workloads on startup. So once a newer workload has been reconciled, all of those
+# have been too.
 await_controllers() {
     minictl create deployment "$1" --image=none --replicas=0
     minictl rollout status "deployment/$1"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Makes the disk of a new machine in the directory ROOT, as a copy of the clean Debian in DEBIAN. NAME is its host name.
+# Creates a new machine's disk in the directory ROOT, as a copy of the clean Debian in DEBIAN. NAME is its host name.
 set -euo pipefail
 
 cp -a "$DEBIAN" "$ROOT"

@@ -1,4 +1,4 @@
-# Two pods for the shutdown of the node `two`. The first one notes in a file of the node how it starts and ends.
+# Two pods for the shutdown of the node `two`. The first logs its start and termination to a file on the node.
 apiVersion: v1
 kind: Pod
 metadata: {name: stayer}

@@ -11,7 +11,7 @@ from kubernetes.config.incluster_config import InClusterConfigLoader
 config.load_kube_config()
 core = client.CoreV1Api()
 
-# The library logs in as it does in a pod. It asks for these paths with a final slash.
+# The library authenticates as it does in a pod. It requests these paths with a trailing slash.
 outside, inside = client.Configuration.get_default_copy(), client.Configuration()
 server = urllib.parse.urlsplit(outside.host)
 with open("token", "wb") as file:

@@ -18,7 +18,7 @@ says() {
     [[ $output == *"$1"* ]]
 }
 
-# count NUMBER KIND OPTIONS...: succeeds if there are so many objects.
+# count NUMBER KIND OPTIONS...: succeeds if there are this many objects.
 count() {
     [ "$(minictl get "${@:2}" -o name 2>/dev/null | wc -l)" = "$1" ]
 }
@@ -55,12 +55,12 @@ address_of() {
     minictl get node "$1" -o 'jsonpath={.status.addresses[?(@.type=="InternalIP")].address}'
 }
 
-# fetch URL: asks from outside of the cluster.
+# fetch URL: sends a request from outside the cluster.
 fetch() {
     timeout 3 busybox wget -Y off -qO- "$1"
 }
 
-# as_eve PATH: asks the server of api-services.txt with the token in the file `token`, and claims to be somebody else.
+# as_eve PATH: calls the server of api-services.txt with the token in the file `token`, and claims to be somebody else.
 as_eve() {
     /usr/bin/python3 - "$(kubectl config view -o 'jsonpath={..server}')" "$1" <<'END'
 import http.client, ssl, sys
@@ -71,7 +71,7 @@ print(server.getresponse().read().decode())
 END
 }
 
-# at_kubelet LOGIN PATH...: asks the port 10250 of node a, and prints a line for each answer. LOGIN is `none`, a file
+# at_kubelet LOGIN PATH...: queries port 10250 of node a, and prints one line per response. LOGIN is `none`, a file
 # with a token, or a .pem file with a certificate and its key.
 at_kubelet() {
     /usr/bin/python3 - "$(address_of a)" "${METHOD:-GET}" "$@" <<'END'
@@ -90,7 +90,7 @@ for path in paths:
 END
 }
 
-# codes_at_kubelet LOGIN: prints the HTTP codes of all pages.
+# codes_at_kubelet LOGIN: prints the HTTP status codes of all endpoints.
 codes_at_kubelet() {
     at_kubelet "$1" /metrics /metrics/{cadvisor,resource,probes,slis} /stats/summary /pods /healthz | cut -c-3 | xargs
 }
@@ -112,7 +112,7 @@ keeps_helpers() {
     "$@" && helpers_of_web | diff helpers -
 }
 
-# sleeper KIND NAME [FIELDS [POD_FIELDS]]: applies a workload with a Service, and lets it stop after a second.
+# sleeper KIND NAME [FIELDS [POD_FIELDS]]: applies a workload with a Service. It scales to zero after one idle second.
 sleeper() {
     object v1 Service "$2" "spec: {selector: {app: $2}, ports: [{port: 80, targetPort: http}]}" && workload "$@" &&
         minictl annotate "$1" "$2" minipod.dev/sleep-after=1s minipod.dev/sleep-depth=Stop

@@ -9,7 +9,7 @@ kind: CertificateSigningRequest
 metadata: {name: old-request}
 spec: {request: "REQUEST", signerName: kubernetes.io/kube-apiserver-client, usages: [client auth]}
 ---
-# A volume with an effect would be released, because its claim is gone.
+# If this volume were active, it would be released, because its PVC is gone.
 apiVersion: v1
 kind: PersistentVolume
 metadata: {name: old-volume}

@@ -4,7 +4,7 @@ kind: Service
 metadata: {name: front}
 spec: {type: LoadBalancer, selector: {app: shop}, ports: [{port: 8088, targetPort: http}], externalIPs: [192.0.2.7]}
 ---
-# One client on each node. Each line of its file is the answer of a request, or the word FAILED.
+# One client on each node. Each line of its file is a response, or the word FAILED.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: client}
@@ -44,7 +44,7 @@ spec:
     - from: [{podSelector: {matchExpressions: [{key: app, operator: In, values: [shop, client]}]}}]
       ports: [{port: 5000}]
 ---
-# The policy keeps this pod away from the database. Each line of its file is an answer, or the word denied.
+# The policy blocks this pod from the database. Each line of its file is a response, or the word denied.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: stranger}
@@ -69,7 +69,7 @@ spec:
                 sleep 0.1
               done >>/evidence/stranger
 ---
-# A new claim with an empty class is refused. A stored one keeps its directory.
+# A new PVC with an empty class is rejected. An existing one keeps its directory.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: archive}

@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# The first program of the initramfs: loads the drivers of the disk, mounts it, and starts its /sbin/vm-init.
+# The initramfs init process: loads the disk drivers, mounts the disk, and starts its /sbin/vm-init.
 /bin/busybox mount -t proc none /proc
 /bin/busybox mount -t devtmpfs none /dev
 for module in $(/bin/busybox cat /modules); do

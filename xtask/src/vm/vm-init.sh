@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# The first program on the disk: mounts the file systems that a node has, with cgroup version 2 alone. xtask appends the
+# The disk's init process: mounts the file systems that a node has, with only cgroup v2. xtask appends the
 # commands that run the tests.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root TMPDIR=/tmp RUST_BACKTRACE=1
 end() {
@@ -9,7 +9,7 @@ end() {
     sleep 60
 }
 mount -t proc none /proc
-# xtask takes a machine without this heartbeat for frozen.
+# Without this heartbeat, xtask considers the machine frozen.
 while echo "minipod-vm: alive"; do sleep 10; done &
 mount -t sysfs none /sys
 mkdir -p /dev/pts /dev/shm /dev/mqueue

@@ -1,5 +1,5 @@
-# Appends numbered lines to the claim's file `log`. The file /witness/$CLAIM, which all nodes share, records the state
-# of the claim at each start, and each line after it is written.
+# Appends numbered lines to the volume's file `log`. The file /witness/$CLAIM, which all nodes share, records the
+# volume's state at each start, and each line after it is written.
 trap 'is_ending=yes' TERM
 witness=/witness/$CLAIM
 read -r uptime _ < /proc/uptime
@@ -15,7 +15,7 @@ set -- $(tail -n 1 log)
 number=${1:-0}
 echo "start $run $state $number ${2:-nobody}" >> "$witness"
 
-# The last line comes after TERM, so a copy from before the pod's end always lacks it.
+# The last line is written after SIGTERM, so a copy taken before the pod stops always lacks it.
 while :; do
   is_last=$is_ending
   # A line of 64 bytes never crosses a page, so a full disk takes all of it or nothing.

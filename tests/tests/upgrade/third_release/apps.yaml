@@ -1,4 +1,4 @@
-# A site with a Sidecar, two routes to it, and their visitor. EVIDENCE stands for a directory of the test.
+# A web site with an injected sidecar, two routes to it, and their client. EVIDENCE stands for a test directory.
 apiVersion: minipod.dev/v1
 kind: Sidecar
 metadata: {name: helper}
@@ -51,7 +51,7 @@ spec:
   parentRefs: [{name: main}]
   rules: [{backendRefs: [{name: site, port: 8081}]}]
 ---
-# One visitor on each node. Each line of its file has the answers through the Ingress and through the HTTPRoute.
+# One client on each node. Each line of its file has the responses through the Ingress and through the HTTPRoute.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: visitor}

@@ -27,7 +27,8 @@ pub fn store(user: &OldUser) {
     user.await_output("why ingress/beside", |steps| steps.contains("leads to"));
 }
 
-/// The upgrade closes the path beside an access rule for the whole host. All else waits for a write.
+/// The upgrade blocks a path whose host has a host-wide access rule (a "guard") from another Ingress. All other
+/// annotations take effect only when their Ingress is next written.
 pub fn write_again(user: &OldUser) {
     user.await_output("why ingress/beside", |steps| steps.contains("cannot hold a guard of Ingress default/clients"));
     assert!(!user.old("get ingressclass minipod -o json").contains("hsts"));

@@ -1,4 +1,4 @@
-# A Sidecar with the default steps. It is younger than the pod of the site, and the wiki is stopped, so no pod has it.
+# A Sidecar with default rollout steps. It is newer than the site's pod, and the wiki has no pods, so no pod has it.
 apiVersion: minipod.dev/v1
 kind: Sidecar
 metadata: {name: late}
@@ -10,7 +10,7 @@ spec:
     imagePullPolicy: Never
     command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
 ---
-# Its release reaches one of the two visitors before the upgrade, and the other one after it.
+# Its rollout reaches one of the two client pods before the upgrade, and the other after it.
 apiVersion: minipod.dev/v1
 kind: Sidecar
 metadata: {name: halfway}

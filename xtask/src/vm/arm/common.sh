@@ -1,7 +1,7 @@
 # The beginning of each script in the machine. xtask sets the variables `now` and `agent_of_tests`.
 set -eu
 export HOME=/root
-# xtask takes a machine without this heartbeat for frozen.
+# Without this heartbeat, xtask considers the machine frozen.
 while echo "minipod-vm: alive"; do sleep 10; done &
 
 fail() {
