@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `data-HANDLE/` | the content of a volume |
 //! | `attached-HANDLE`, `staged-HANDLE` | the node that has the volume |
-//! | `fault-POINT-HANDLE`, `reached-POINT-HANDLE` | a [`Fault`] at a point such as `after-stage`; a call has reached it |
+//! | `fault-POINT-HANDLE`, `reached-POINT-HANDLE` | a [`Fault`] at a point such as `after-stage`; a call has hit it |
 //! | `lie-HANDLE` | the driver reports an unpublish that it has not done |
 //! | `calls`, `violations` | one line for each call; for each CSI protocol violation |
 //!

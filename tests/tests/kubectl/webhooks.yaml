@@ -1,4 +1,4 @@
-# The test replaces the placeholder below with the CA certificate.
+# The test replaces AUTHORITY with the CA certificate.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata: {name: labeller}

@@ -8,7 +8,7 @@
 //! | `evidence.rs` | reads what pods have recorded, and compares objects |
 //! | `first_release.rs` | from version 0.1.0: stored data, pods, credentials and the encryption of Secrets |
 //! | `formats/` | opens a stored sample of each format version, without old binaries |
-//! | `fourth_release/` | from version 0.1.2 (05f262cb): compose, automatic rollback, loaded images, alerts, encryption |
+//! | `fourth_release/` | from version 0.1.2 (05f262cb): compose, rollbacks, loaded images, alerts, encryption |
 //! | `old_user.rs` | starts an old cluster, and runs the old minictl |
 //! | `pod_defaults.rs` | from version 0.1.1: the defaults that only new pods get |
 //! | `second_release.rs` | from version 0.1.1: workloads, Services and policies under load |
