@@ -44,12 +44,12 @@ impl PendingEvent {
         PendingEvent { kind, custom_type: None, report, component, host, precedes_start: false }
     }
 
-    /// An event of a built-in controller. `what` has its type, reason and message.
+    /// An event from a built-in controller. `what` has its type, reason and message.
     pub fn of_controlled(kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) -> PendingEvent {
         PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), Reporter::Controllers)
     }
 
-    /// An event of a scheduler about a pod. An empty name stands for the default scheduler.
+    /// An event from a scheduler about a pod. An empty name stands for the default scheduler.
     fn of_scheduler(pod: (&str, &str, &str), scheduler: &str, what: (&str, &str, String)) -> PendingEvent {
         let event = PendingEvent::new(Kind::Pod, report(pod, what), Reporter::Scheduler);
         if scheduler.is_empty() { event } else { PendingEvent { component: scheduler.to_owned(), ..event } }
@@ -100,8 +100,8 @@ impl Recorder {
         self.without_namespace((Kind::Node, &meta.name, &meta.uid), what);
     }
 
-    /// Same as [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so
-    /// this event names the Namespace `default`, in which it is stored.
+    /// Same as [`Recorder::of_node`], about a part of the cluster that has no object. An event must refer to an object,
+    /// so this event refers to the Namespace `default`, in which it is stored.
     pub fn of_cluster(&self, what: (&str, &str, String)) {
         self.without_namespace((Kind::Namespace, NODES_NAMESPACE, ""), what);
     }
@@ -138,7 +138,7 @@ impl Recorder {
         self.record(PendingEvent { precedes_start: true, ..event });
     }
 
-    /// Records that no node can take a pod.
+    /// Records that a pod fits on no node.
     pub fn unschedulable(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Warning", "FailedScheduling", message.to_owned());
         self.record(PendingEvent::of_scheduler((namespace, pod, uid), scheduler, what));

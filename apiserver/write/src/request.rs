@@ -10,18 +10,18 @@ use minipod_proto::v1::Time;
 
 use crate::resource::ApiResource;
 
-/// The controllers have the names of Kubernetes' own, because webhooks and tools look for them.
+/// The controllers use the same names as Kubernetes' own, because webhooks and tools look for them.
 static CONTROLLER_USER: LazyLock<User> =
     LazyLock::new(|| User::new("system:kube-controller-manager", [MASTERS.to_owned()]));
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 static SERVER_USER: LazyLock<User> = LazyLock::new(|| User::new("system:apiserver", [MASTERS.to_owned()]));
 const SERVER_MANAGER: &str = "minipod-apiserver";
-/// The field manager of the clients of gRPC that name none.
+/// The field manager for gRPC clients that specify none.
 const GRPC_MANAGER: &str = "minipod-grpc";
 /// Maximum length of a field manager's name, as in Kubernetes.
 const MANAGER_CHARS: usize = 128;
 
-/// The sender of a write. It decides which steps of the chain the write skips.
+/// The sender of a write. It determines which admission steps the write skips.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// A caller of gRPC or of Kubernetes' HTTP API.
@@ -39,7 +39,7 @@ pub enum Origin {
     Server,
 }
 
-/// The verb of a request, as the rules of webhooks and policies name it.
+/// The operation, as it appears in webhook and policy rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are Kubernetes'")]
 pub enum Operation {
@@ -134,8 +134,8 @@ impl<'a> WriteRequest<'a> {
         }
     }
 
-    /// The requests that webhooks and policies get for this one. They get a change of the scale twice: as itself, and
-    /// as an update of the whole object. Otherwise `kubectl scale` would get past a rule on `spec.replicas`.
+    /// The requests that webhooks and policies get for this one. They get a scale change twice: as a `scale` write, and
+    /// as an update of the whole object. Otherwise `kubectl scale` would bypass a rule on `spec.replicas`.
     pub(crate) fn as_reviewed(&self) -> impl Iterator<Item = WriteRequest<'a>> + use<'a> {
         let whole = (self.subresource == Subresource::Scale).then(|| self.clone().with_subresource(Subresource::None));
         std::iter::once(self.clone()).chain(whole)

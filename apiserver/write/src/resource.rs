@@ -97,7 +97,7 @@ impl ApiResource {
         self.custom().map_or(self.kind().name(), |custom| custom.definition.kind())
     }
 
-    /// The name in URLs, roles and rules.
+    /// The name in URLs, RBAC roles and admission rules.
     pub fn plural(&self) -> &str {
         self.custom().map_or(self.kind().plural(), |custom| custom.definition.plural())
     }
@@ -142,7 +142,7 @@ impl ApiResource {
         with_managed_fields(self.encode(object), object.meta())
     }
 
-    /// Removes the fields that the schema lacks, and returns a problem for each.
+    /// Removes the fields that the schema lacks, and returns an error for each.
     pub fn remove_unknown_fields(&self, json: &mut Json) -> Vec<Problem> {
         let mut trail = ProblemCollector::default();
         if let Some(schema) = self.custom_schema() {

@@ -1,4 +1,4 @@
-//! Chooses the cluster IP and the node ports of a Service. The commit reserves them, see
+//! Admission step that allocates the cluster IP and the node ports of a Service. The commit reserves them, see
 //! [`crate::registry::addresses`].
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
@@ -29,7 +29,8 @@ use crate::{
 /// Number of candidate addresses that are checked with one datastore read.
 const TRIED_AT_ONCE: usize = 16;
 
-/// Checks the addresses that a Service asks for, and chooses the missing ones.
+/// Validates the addresses that a Service requests, and allocates the missing ones. An `Exposure` describes the ports
+/// that it requests outside its cluster IP.
 pub async fn assign(
     registry: &Registry,
     old: Option<&ObjectDraft>,
@@ -73,7 +74,7 @@ pub async fn assign(
     Ok(AddressChange { before, after: addresses_of(new.meta(), &spec) })
 }
 
-/// An earlier release has stored a `healthCheckNodePort` unchecked. If the Service cannot have that port, it gets
+/// An earlier release stored `healthCheckNodePort` without validation. If the Service cannot have that port, it gets
 /// another one, because a rejection would block even a change of the metadata.
 async fn drop_unusable_health_port(
     registry: &Registry,
@@ -173,7 +174,7 @@ impl AdditionalAddresses {
     }
 }
 
-/// Takes an address of an additional range only if `--service-cidr` has none.
+/// Falls back to an additional ServiceCIDR only if `--service-cidr` is exhausted.
 async fn choose_cluster_ip(registry: &Registry, settings: Settings) -> Result<u32, ApiError> {
     let own = [settings.services.others()];
     if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&own), |_| false).await? {
@@ -205,7 +206,7 @@ async fn check_cluster_ip(registry: &Registry, settings: Settings, requested: &s
     check_free(registry, AddressSpace::ClusterIps(&ranges), field, requested).await
 }
 
-/// Checks or chooses the node ports and the health port.
+/// Validates or allocates the node ports and the health check port.
 async fn assign_ports(
     registry: &Registry,
     exposure: &Exposure,
@@ -234,7 +235,7 @@ async fn assign_ports(
     Ok(())
 }
 
-/// Copies only the addresses, so that the other fields stay as they are written, also those of the wrong type.
+/// Copies only the addresses, so that the other fields stay as they are written, including those of the wrong type.
 fn copy_addresses(from: &ServiceSpec, spec: &mut Json) {
     let Some(fields) = spec.as_object_mut() else { return };
     let cluster_ip = Some(from.cluster_ip.as_str()).filter(|ip| !ip.is_empty());
@@ -286,7 +287,7 @@ async fn check_free(
     field: &str,
     requested: &str,
 ) -> Result<u32, ApiError> {
-    // Clients look for Kubernetes' words, which differ for an IP and a port.
+    // Clients look for Kubernetes' wording, which differs for an IP and a port.
     let (what, value) = match requested.parse::<u32>() {
         Ok(port) => ("port", Json::from(port)),
         Err(_) => ("IP", Json::from(requested)),
@@ -329,7 +330,7 @@ async fn choose_free(
 }
 
 /// Starts at a random position in the range. The lowest addresses come last, so that they stay free for Services that
-/// ask for a specific address.
+/// request a specific address.
 fn search_order(range: Range<u32>) -> impl Iterator<Item = u32> {
     let end_of_reserved = range.start + ((range.end - range.start) / 32).min(256);
     let start = end_of_reserved + uuid::Uuid::new_v4().as_fields().0 % (range.end - end_of_reserved);

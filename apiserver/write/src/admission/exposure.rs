@@ -1,5 +1,6 @@
-//! Admission step that rejects external addresses and ports that no Service may use, as far as the API server knows
-//! them. The nodes know more, and also enforce this for stored Services, so only what a write adds is checked here.
+//! Admission step that rejects external addresses and ports (a Service's *exposure*) that no Service may use, as far as
+//! the API server knows them. The nodes know more, and also enforce this for stored Services, so only what a write adds
+//! is checked here.
 
 use std::{
     collections::BTreeSet,
@@ -63,8 +64,8 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
     problems
 }
 
-/// The addresses of the nodes, the API servers, the virtual IP pool and other balancers, and the external IPs. An
-/// additional range of Services may contain them. As a cluster IP, such an address would no longer lead to its owner.
+/// The addresses of the nodes, the API servers, the virtual IP pool and other load balancers, and the external IPs. An
+/// additional ServiceCIDR may contain them. As a cluster IP, such an address would no longer reach its owner.
 pub(super) fn external_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
     let cache = &*registry.cache;
     let mut all: Vec<IpAddr> = server_ports(registry).iter().map(SocketAddr::ip).collect();
@@ -83,7 +84,7 @@ pub(super) fn external_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
     all.into_iter().filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }).chain(of_pool).collect()
 }
 
-/// The external IPs of a Service, and the addresses that a balancer has given it.
+/// The external IPs of a Service, and the addresses that a load balancer has assigned to it.
 fn external_addresses_of(object: &Object) -> Vec<IpAddr> {
     let service = Service::of(object);
     let exposure = Exposure::with_spec(object, &service.spec);
@@ -91,13 +92,13 @@ fn external_addresses_of(object: &Object) -> Vec<IpAddr> {
     exposure.external_ips().chain(assigned).collect()
 }
 
-/// The ports of the API servers that advertise an address, and not a name.
+/// The ports of the API servers that advertise an IP address rather than a host name.
 fn server_ports(registry: &Registry) -> BTreeSet<SocketAddr> {
     let servers = registry.cache.replicas().into_values().flat_map(|seen| [seen.address, seen.secure, seen.relay]);
     servers.filter_map(|server| server.rsplit("://").next()?.parse().ok()).collect()
 }
 
-/// A node port is at all addresses of the nodes. So it excludes the same port of another LoadBalancer, and the same
+/// A node port is open on all node addresses. So it conflicts with the same port of another LoadBalancer, and the same
 /// port at an external IP that is a node's address.
 fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
     let mut problems = Vec::new();
@@ -137,14 +138,14 @@ fn is_on_nodes(registry: &Registry, exposed_at: ExposedAt) -> bool {
     nodes.iter().filter_map(|node| node.object.as_node()).any(|node| node.address("InternalIP") == Some(ip.as_str()))
 }
 
-/// Whether `own` or another Service has this number as its own port. Then no node port gets it by chance.
+/// Whether `own` or another Service has this number as its own port. Random node port allocation skips such numbers.
 pub fn is_exposed(registry: &Registry, own: &Exposure, number: u64) -> bool {
     let others = exposure::others_with_ports(&*registry.cache, &own.key, [number]);
     let mut exposed = others.iter().chain([own]).filter(|service| !service.places.is_empty());
     exposed.any(|service| service.ports.iter().any(|port| port.number == number))
 }
 
-/// Checks the switch of the built-in LoadBalancer in the metadata of a namespace.
+/// Validates the namespace annotation that turns the built-in LoadBalancer on or off.
 pub fn check_balancer_switch(old: Option<&ObjectMeta>, new: &ObjectMeta) -> Result<(), ApiError> {
     let stored = old.and_then(|old| old.annotations.get(BALANCER_SWITCH));
     match new.annotations.get(BALANCER_SWITCH).filter(|_| new.name == SWITCH_NAMESPACE) {

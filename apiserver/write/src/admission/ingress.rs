@@ -19,7 +19,7 @@ use minipod_routing::class::Classes;
 /// Events.
 const NEIGHBOURS: usize = 32;
 
-/// A dry run also warns of missing objects. At a real write, they are often later in the same file.
+/// A dry run also warns about missing objects. In a real write, they often come later in the same manifest.
 pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     let content = new.typed_with_faults::<minipod_api_types::Ingress>();
     ingress::enforce(new.meta_mut(), &content.value.spec);
@@ -36,7 +36,7 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     let mut found = preview::notes(&all, &mut find, Timers::now()).remove(&key).unwrap_or_default();
     found.retain(|note| is_dry_run || !preview::is_about_missing_object(note));
 
-    // A response can carry only a few warnings, so each category of note gets one.
+    // A response can carry only a few warnings, so each category of finding gets one.
     for is_fatal in [true, false] {
         let messages: Vec<&str> =
             found.iter().filter(|note| note.is_fatal == is_fatal).map(|note| &*note.message).collect();

@@ -1,5 +1,5 @@
 //! Gives a new Ingress the default IngressClass, because some ingress controllers skip an Ingress without a class. Also
-//! checks the gateway's classes.
+//! validates the classes of the gateway (the built-in ingress proxy).
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -31,7 +31,7 @@ pub fn built_in_ingress_class(is_new_cluster: bool) -> Object {
     class.into()
 }
 
-/// Refuses invalid addresses of one of the gateway's classes, and warns of a class that only seems to be internal.
+/// Rejects invalid addresses in one of the gateway's classes, and warns about a class that looks internal but is not.
 pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
     let name = &new.meta().name;
     let spec = new.typed::<IngressClass>().spec;
@@ -75,7 +75,7 @@ pub fn set_default(cache: &Cache, new: &mut ObjectDraft) {
     choose(new, cache.all(Kind::IngressClass).iter().map(|class| class.object.meta()));
 }
 
-/// Any other default class wins over the built-in one. Of several, the newest counts, and then the first by name.
+/// Any other default class wins over the built-in one. Among several, the newest wins, with ties broken by name.
 fn choose<'a>(ingress: &mut ObjectDraft, classes: impl Iterator<Item = &'a ObjectMeta>) {
     let defaults = classes.filter(|class| class.annotations.get(IS_DEFAULT).is_some_and(|value| value == "true"));
     let newest = defaults.min_by_key(|class| {

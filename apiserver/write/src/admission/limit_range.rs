@@ -12,7 +12,7 @@ pub fn apply_to_new(cache: &Cache, new: &mut Object) -> Result<(), ApiError> {
     let ranges = ranges_for(cache, new);
     if !ranges.is_empty() {
         limits::apply(new, &ranges).map_err(ApiError::Forbidden)?;
-        // The requests of the whole pod may follow from those that its containers have got now.
+        // Pod-level requests may be derived from the container requests that were just defaulted.
         defaults::apply(new);
     }
     Ok(())

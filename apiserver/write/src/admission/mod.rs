@@ -1,5 +1,5 @@
-//! The built-in steps of the write chain that look at other objects. Kubernetes calls them admission plugins.
-//! [`crate::chain`] has their order. The webhooks and policies of users are in [`crate::extensions`].
+//! The built-in admission steps that read other objects. Kubernetes calls them admission plugins. [`crate::chain`]
+//! defines their order. User-defined webhooks and policies are in [`crate::extensions`].
 
 pub mod addresses;
 pub mod escalation;

@@ -19,16 +19,17 @@ use crate::registry::Registry;
 /// An API server whose last status summary is older than this is considered stopped.
 const MAX_SUMMARY_AGE: Duration = Duration::from_secs(20);
 
-/// Whether an API server of an earlier release runs. It would drop the record at its next write of the pod, and then
-/// the tolerations would have an effect. So pods get no defaults until the last such server is upgraded.
+/// Whether an API server from an earlier release is running. It would drop `spec.additions` on its next write of the
+/// pod, and then the tolerations would have an effect. So pods get no defaults until the last such server is upgraded.
 fn has_older_server(cache: &Cache) -> bool {
     cache.has_replica(|seen| !seen.knows_additions && seen.at.elapsed() < MAX_SUMMARY_AGE)
 }
 
-/// Discards the record that the pod was sent with, because only the server may write it. If webhooks follow, it makes
-/// the additions that they rely on, and returns the record: a webhook's patch goes through JSON, which lacks it.
+/// Discards the `spec.additions` record that the pod was sent with, because only the server may write it. If webhooks
+/// follow, it makes the additions that they rely on, and returns the record: a webhook's patch goes through JSON, which
+/// lacks it.
 pub fn before_webhooks(cache: &Cache, pod: &mut Pod, has_webhooks: bool) -> Option<Box<PodAdditions>> {
-    // The copy of another pod must not take that pod's defaults for its own tolerations.
+    // A copy of another pod must not treat that pod's default tolerations as explicitly set.
     default_tolerations::remove(pod.spec_mut());
     pod.spec_mut().additions = None;
     if !has_webhooks || has_older_server(cache) {

@@ -19,7 +19,8 @@ use crate::pod_security::{
 };
 use crate::registry::Registry;
 
-/// The most pods that are compared with the new standard of their namespace. The request waits while they are decoded.
+/// Maximum number of pods that are checked against their namespace's new standard. The request waits while they are
+/// decoded.
 const CHECKED_PODS: usize = 3_000;
 
 /// The level of namespaces without the label `pod-security.kubernetes.io/enforce`.
@@ -61,7 +62,7 @@ pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(
 /// Checks a change of an object: a pod with a new image or a new ephemeral container, and a namespace with new labels.
 ///
 /// # Errors
-/// Same as [`check_create`]. Invalid labels that the namespace had before are no error.
+/// Same as [`check_create`]. Invalid labels that the namespace had before are tolerated.
 pub fn check_update(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -> Result<(), ApiError> {
     if new.kind_of() == Some(Kind::Namespace) {
         let wrong = |object: &ObjectDraft| Policy::of(&object.meta().labels, default_level(registry)).1;
@@ -108,11 +109,11 @@ fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft
     Ok(())
 }
 
-/// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates these
-/// pods, so neither would learn of it otherwise.
+/// Warns the user and annotates the audit log if a workload's pods would violate a standard. A controller creates these
+/// pods, so the violation would otherwise go unnoticed.
 ///
-/// It refuses new probe and hook calls to other hosts, because the pods of a stored workload may make those of their
-/// template.
+/// Rejects new probes and lifecycle hooks that call other hosts, because pods may keep the calls that their stored
+/// workload's template has.
 fn check_template(
     registry: &Registry,
     namespace: &Object,
@@ -164,7 +165,7 @@ fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSe
     }
 }
 
-/// A pod as a workload would make it; `None` for other objects.
+/// A pod as a workload would create it; `None` for other objects.
 fn template_of(object: &ObjectDraft) -> Option<Box<Pod>> {
     object.kind_of().filter(|kind| kind.is_in_all())?;
     let example = minipod_kube_schema::rules::example_pod(&object.content()["spec"])?;

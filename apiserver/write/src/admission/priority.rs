@@ -17,7 +17,8 @@ const NEVER: &str = "Never";
 /// Sets `spec.priority` and `spec.preemptionPolicy`.
 ///
 /// # Errors
-/// When the class does not exist, the pod has another priority than its class, or wants to preempt against its class.
+/// When the class does not exist, or the pod's priority differs from the class's, or it requests preemption that the
+/// class forbids.
 pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError> {
     if resolve_from_cache(&registry.cache, pod).is_ok() {
         return Ok(());
@@ -41,8 +42,8 @@ fn resolve_from_cache(cache: &Cache, pod: &mut Pod) -> Result<(), ApiError> {
     set_priority(pod.spec_mut(), &classes, has_controller)
 }
 
-/// A pod may always give up preemption. A pod that asks for it against its class is refused, unless it has a
-/// controller: a workload must be able to replace its pods, so these get the policy of the class.
+/// A pod may always opt out of preemption. A pod that requests it although its class forbids it is rejected, unless it
+/// has a controller: a workload must be able to replace its pods, so these get the policy of the class.
 fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: bool) -> Result<(), ApiError> {
     let class = if spec.priority_class_name.is_empty() {
         classes.iter().filter(|class| class.global_default).min_by_key(|class| class.value)

@@ -14,7 +14,7 @@ use crate::registry::Registry;
 /// Checks a write of the subresource `resize` against the pod's node.
 ///
 /// # Errors
-/// When the node is too small or its agent is too old, and the errors of the datastore.
+/// When the node is too small or its agent is too old, or the datastore fails.
 pub(crate) async fn check(registry: &Registry, old: &Pod, new: &Pod) -> Result<(), ApiError> {
     let Some(name) = old.node_name().filter(|_| old.spec != new.spec) else { return Ok(()) };
     // The cache may not have seen the upgrade of the agent yet.
@@ -90,7 +90,7 @@ fn check_size(old: &Pod, new: &Pod, node: &Node) -> Result<(), ApiError> {
 mod tests {
     use super::*;
 
-    /// A pod with these requests of CPU: for the pod as a whole, an init container, a sidecar and the app.
+    /// A pod with these CPU requests: for the pod as a whole, an init container, a sidecar and the app.
     fn pod([whole, init, sidecar, app]: [&str; 4]) -> Pod {
         let cpu = |amount: &str| (!amount.is_empty()).then(|| json!({"requests": {"cpu": amount}}));
         let init_containers = json!([

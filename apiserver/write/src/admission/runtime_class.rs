@@ -8,7 +8,7 @@ use minipod_proto::{Kind, names, quantity::Quantity, v1::PodSpec};
 
 use crate::registry::Registry;
 
-/// Applies the class that the pod names. A controller's pod without a class may have an overhead, because a stored
+/// Applies the class that the pod specifies. A controller's pod without a class may have an overhead, because a stored
 /// workload must be able to replace its pods.
 ///
 /// # Errors

@@ -47,7 +47,7 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
     Ok(())
 }
 
-/// Sets the pod's account, and says whether the pod would get a token now. The pod inherits nothing yet, because a
+/// Sets the pod's account, and returns whether the pod would get a token now. The pod inherits nothing yet, because a
 /// webhook may choose another account.
 pub(super) fn expects_token(cache: &Cache, pod: &mut Pod) -> bool {
     name_account(pod.spec_mut());

@@ -50,8 +50,8 @@ pub async fn mark_old_namespaces(registry: &Registry) -> Result<(), ApiError> {
 }
 
 async fn mark_once(registry: &Registry) -> Result<(), ApiError> {
-    // List the namespaces before reading the key, so that the list has none that another server created after it
-    // finished annotating.
+    // List the namespaces before reading the completion marker, so that the list has none that another server created
+    // after it finished annotating.
     registry.catch_up().await?;
     let names: Vec<String> = registry.cache.all(Kind::Namespace).iter().map(|entry| entry.key.clone()).collect();
     let key = keys::service_links_decided();

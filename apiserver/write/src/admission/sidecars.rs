@@ -21,7 +21,7 @@ use minipod_proto::{
 
 use crate::registry::Registry;
 
-/// The parsed Sidecars with their resourceVersions, so that a new pod parses none.
+/// Caches the parsed Sidecars by resourceVersion, so that creating a pod does not parse them.
 #[derive(Default)]
 pub struct Injectors(Mutex<HashMap<(Kind, String), Parsed>>);
 
@@ -36,7 +36,7 @@ impl Injectors {
             return Ok(());
         }
 
-        // The namespace may be a moment old, and its labels decide.
+        // The namespace may have just been created, and the selectors need its labels.
         if !cache.has(Kind::Namespace, pod.namespace()) {
             Box::pin(registry.catch_up()).await?;
         }
@@ -126,7 +126,7 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
 /// # Errors
 /// Same as [`set`], and for the resize of an injected sidecar.
 pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result<(), ApiError> {
-    // A sender with another annotation has an older state of the pod, or only the manifest.
+    // A sender with a different sidecar annotation has an older state of the pod, or only the manifest.
     if old.meta().annotations.get(ANNOTATION) == new.meta().annotations.get(ANNOTATION) {
         for injected in old.spec().current_helpers() {
             let name = injected.name();

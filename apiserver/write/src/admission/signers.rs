@@ -38,7 +38,7 @@ pub fn admit(
     Ok(())
 }
 
-/// A role may name the signer, or all signers of its domain as `example.com/*`.
+/// A role may list the signer, or all signers of its domain as `example.com/*`.
 fn check(access: &AccessControl, user: &User, verb: &'static str, signer: &str) -> Result<(), ApiError> {
     if user.is_in(MASTERS) {
         return Ok(());

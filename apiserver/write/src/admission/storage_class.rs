@@ -32,7 +32,8 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     Ok(())
 }
 
-/// A PVC keeps the parameters that its class has now.
+/// Copies the class's current parameters into the PVC's data record, the annotation with its replication and backup
+/// state.
 fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
     let awaits_restore = claim.meta().annotations.contains_key(claim_data::AWAIT_RESTORE);
     if (policy.is_some() || awaits_restore) && !claim.is_barred_from_directory() {
@@ -40,7 +41,7 @@ fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
     }
 }
 
-/// Any other default class wins over the built-in one. Of several, the newest counts, and then the first by name.
+/// Any other default class wins over the built-in one. Among several, the newest wins, with ties broken by name.
 fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<StorageClass>>) {
     claim.take_annotated_class();
     claim.meta_mut().annotations.remove(claims::DIRECTORY);
@@ -66,7 +67,8 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<S
     }
 }
 
-/// Does nothing for other kinds. A directory of the built-in provisioner has no fixed size, and may always grow.
+/// Does nothing for other kinds. A node-local directory from the built-in provisioner has no fixed size, and may always
+/// grow.
 ///
 /// # Errors
 /// When a PVC grows, and nobody would expand its volume.

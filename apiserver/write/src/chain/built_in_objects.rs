@@ -1,4 +1,5 @@
-//! Writes the objects that the API server provides, such as the ServiceAccount `default` of each namespace.
+//! Writes the objects that the API server provides, such as the ServiceAccount `default` of each namespace. They go
+//! through the write chain (the admission pipeline).
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::{kind_of, managed_fields};
@@ -17,8 +18,8 @@ use crate::{
     request::{Operation, WriteRequest},
 };
 
-/// The namespaces that every cluster of Kubernetes has. Charts and controllers rely on them, so a missing one is
-/// created when an object is put into it.
+/// The namespaces that every Kubernetes cluster has. Charts and controllers rely on them, so a missing one is created
+/// along with its first object.
 const WELL_KNOWN_NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 
 impl WriteChain {
@@ -95,7 +96,7 @@ impl WriteChain {
         self.create_if_missing(Document { metadata: Some(meta), ..Document::empty(Kind::ServiceAccount) }.into()).await
     }
 
-    /// Creates a ConfigMap, or corrects it if it has other data.
+    /// Creates a ConfigMap, or corrects it if its data differs.
     ///
     /// # Errors
     /// When the write fails.

@@ -1,4 +1,5 @@
-//! The create path of the API server's write chain: runs the admission steps on a new object, and commits it.
+//! The create path of the API server's write chain (admission pipeline): runs the admission steps on a new object, and
+//! commits it.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::kind_of;
@@ -53,7 +54,8 @@ impl WriteChain {
     /// Creates the Node object for an agent.
     ///
     /// # Errors
-    /// Same as [`WriteChain::create`], and [`ApiError::Stale`] if the key of `guard` has changed.
+    /// Same as [`WriteChain::create`], and [`ApiError::Stale`] if the datastore key in the precondition `guard` has
+    /// changed.
     pub fn create_node(&self, node: Node, guard: Guard) -> BoxFuture<'_, Result<Object, ApiError>> {
         Box::pin(async move {
             let request =

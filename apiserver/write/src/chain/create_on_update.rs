@@ -1,5 +1,5 @@
-//! Create on update: creates the object if a client's update or server-side apply finds none. gRPC and Kubernetes' HTTP
-//! API share these rules.
+//! Create on update: the write chain (admission pipeline) creates the object if a client's update or server-side apply
+//! finds none. gRPC and Kubernetes' HTTP API share these rules.
 
 use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_kinds::{Subresource, properties_of};
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl WriteRequest<'_> {
-    /// Whether a replacement or a server-side apply that has failed with `error` goes on with
+    /// Whether a replacement or a server-side apply that has failed with `error` falls back to
     /// [`WriteChain::create_missing`].
     pub fn creates_after(&self, error: &ApiError) -> bool {
         let kind = self.resource.kind();
@@ -27,7 +27,7 @@ impl WriteChain {
     /// Creates the object that `update` has not found. `new` must have its namespace.
     ///
     /// # Errors
-    /// When a replacement names a uid, or the user lacks the permission to create the object. Otherwise as
+    /// When a replacement specifies a uid, or the user lacks the permission to create the object. Otherwise as
     /// [`WriteChain::create`].
     pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<CreatedObject, ApiError> {
         let resource = &update.resource;

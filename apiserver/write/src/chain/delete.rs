@@ -1,5 +1,5 @@
-//! The delete path of the API server's write chain: deletes and evicts objects, and runs admission for other requests
-//! that store nothing, such as exec.
+//! The delete path of the API server's write chain (admission pipeline): deletes and evicts objects, and runs admission
+//! for other requests that store nothing, such as exec.
 
 use std::{sync::Arc, time::Instant};
 
@@ -150,7 +150,7 @@ impl WriteChain {
         Box::pin(self.evict_as(request, eviction, (EVICTION_REASON, EVICTION_MESSAGE)))
     }
 
-    /// Evicts a pod so that the data of its PVCs can change. If it has no controller, it is recreated.
+    /// Evicts a pod so that the data of its PVCs can be moved or replaced. If it has no controller, it is recreated.
     ///
     /// # Errors
     /// Same as [`WriteChain::evict`].

@@ -1,4 +1,5 @@
-//! Stores a Kubernetes Event. Repetitions of the same event are counted in one object.
+//! Stores a Kubernetes Event through the write chain (the admission pipeline). Repetitions of the same event are
+//! counted in one object.
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::hash::fnv1a;
@@ -10,11 +11,11 @@ use minipod_proto::{
 use super::WriteChain;
 use crate::{events::PendingEvent, registry::UpdateDecision};
 
-/// Longest message, in characters; longer ones are cut.
+/// Maximum message length in characters; longer messages are truncated.
 const MESSAGE_LIMIT: usize = 1_024;
 
 impl WriteChain {
-    /// Writes an event at once. An event that may get lost belongs in the queue of the
+    /// Writes an event immediately. A best-effort event belongs in the queue of the
     /// [`Recorder`](crate::events::Recorder).
     ///
     /// # Errors

@@ -57,10 +57,10 @@ pub trait PodBinder: Send + Sync {
     /// When the request is invalid, or the datastore cannot be reached and nothing was written.
     fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>>;
 
-    /// Writes a new pod, which the chain has admitted, and binds it to the node that its spec names.
+    /// Writes a new pod, which the chain has admitted, and binds it to the node in its spec.
     ///
     /// # Errors
-    /// When the pod's name is taken, or the node cannot take it.
+    /// When the pod's name is taken, or the node cannot accept it.
     fn create_on_node<'a>(
         &'a self,
         key: String,
@@ -93,7 +93,7 @@ impl WriteChain {
     }
 
     /// After a client has written a rule for other writes, such as a role, a policy or a quota, waits until this server
-    /// uses the change. So the change applies to the client's next request.
+    /// has picked up the change. So the change applies to the client's next request.
     async fn until_in_effect(&self, request: &WriteRequest<'_>) {
         let kind = request.resource.kind();
         let is_role = roles::KINDS.contains(&kind);

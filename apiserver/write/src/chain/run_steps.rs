@@ -35,8 +35,8 @@ pub(super) struct Admission<'a> {
     request: &'a WriteRequest<'a>,
     /// Whether a webhook or a policy has a rule for the request.
     pub has_admission_rules: bool,
-    /// For [`Origin::Trial`]: the pod before the steps, and the source of the only injected sidecar that they may
-    /// change.
+    /// For [`Origin::Trial`], the dry run for a new injected sidecar: the pod before the steps, and the Sidecar object
+    /// whose container alone they may change.
     pub trial: Option<(&'a Pod, &'a str)>,
     /// Whether the caller checks the quotas itself.
     pub skips_quotas: bool,
@@ -73,8 +73,8 @@ impl<'a> Admission<'a> {
         result
     }
 
-    /// Runs the steps in order. Those up to [`Step::Prepare`], which build the object, are handled here. The drafts let
-    /// all steps share the parsed content of both objects.
+    /// Runs the steps in order. Those up to [`Step::Prepare`], which build the object, are handled here. `ObjectDraft`
+    /// lets all steps share the parsed content of both objects.
     async fn run_steps_on_draft(&mut self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
         let Admission { chain, request, .. } = *self;
         let registry = &*chain.registry;
@@ -87,8 +87,8 @@ impl<'a> Admission<'a> {
             custom_version: request.resource.custom_schema(),
         };
 
-        // A webhook's patch goes through JSON, which lacks `spec.helpers`. The pod of a trial brings its own injected
-        // sidecars.
+        // A webhook's patch goes through JSON, which lacks `spec.helpers` (the injected sidecars). The pod of a trial
+        // brings its own injected sidecars.
         let mut injected = match new.as_pod() {
             Some(pod) if request.origin == Origin::Trial && self.trial.is_none() => pod.spec().helpers.clone(),
             _ => Vec::new(),
@@ -168,7 +168,7 @@ impl<'a> Admission<'a> {
             Step::Signers if kind == Kind::CertificateSigningRequest => {
                 signers::admit(&chain.access, request, old, new)?
             }
-            // An update that changes nothing takes no address.
+            // A no-op update allocates no address.
             Step::Addresses if kind == Kind::Service && old != Some(&*new) => {
                 self.addresses = Box::pin(addresses::assign(registry, old, new)).await?;
             }
@@ -315,7 +315,7 @@ impl<'a> Admission<'a> {
             return if self.request.dry_run { Ok(()) } else { Err(ApiError::Exists { kind, key }) };
         }
 
-        // Of all JSON-encoded objects, only a Service counts by its content.
+        // Services are the only JSON-encoded objects whose quota usage depends on their content.
         let decoded = |object: &ObjectDraft| Box::new(object.to_decoded::<Service>());
         let stored = old.map(decoded);
         let new = decoded(new);
@@ -338,8 +338,8 @@ fn drop_owners_if_too_large(object: &mut Object) {
 }
 
 impl WriteChain {
-    /// Performs the steps of a deletion or an action. These have no object to store, so only webhooks and policies have
-    /// work to do.
+    /// Performs the steps of a deletion or an action such as exec. These have no object to store, so only webhooks and
+    /// policies have work to do.
     pub(super) async fn run_steps_without_object(
         &self,
         request: &WriteRequest<'_>,
@@ -359,7 +359,7 @@ impl WriteChain {
     }
 }
 
-/// Joins the results of two checks, so that a client gets all problems at once.
+/// Joins the results of two checks, so that a client gets all errors at once.
 fn merge_results(first: Result<(), ApiError>, second: Result<(), ApiError>) -> Result<(), ApiError> {
     match (first, second) {
         (Err(ApiError::Invalid(first)), Err(ApiError::Invalid(second))) => {

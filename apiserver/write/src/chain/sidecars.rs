@@ -1,4 +1,5 @@
-//! Adds, replaces and removes the injected sidecars of an existing pod, for the Sidecar controller.
+//! Adds, replaces and removes the injected sidecars of an existing pod, for the Sidecar controller. The API types call
+//! an injected sidecar a `helper`.
 //!
 //! Many policies check only pod creation. So a new sidecar version passes admission as the dry-run creation of a pod,
 //! called a *trial*. Removals and rollbacks need no trial, so that a broken webhook cannot block them.
@@ -97,7 +98,7 @@ impl WriteChain {
     ) -> Result<Option<Pod>, ApiError> {
         let Some(old) = stored.as_pod().filter(|pod| is_active_target(pod, target)) else { return Ok(None) };
 
-        // If the stored sidecars differ from the cached ones, the controller's next plan decides again.
+        // If the stored sidecars differ from the cached ones, the controller's next reconcile pass decides again.
         if !change.source_versions(old).eq(change.source_versions(cached)) {
             return Ok(None);
         }

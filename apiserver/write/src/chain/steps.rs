@@ -1,5 +1,5 @@
-//! The admission steps of the write chain: their order, the operations that they apply to, and the origins (senders)
-//! that skip them.
+//! The admission steps of the API server's write chain (admission pipeline): their order, the operations that they
+//! apply to, and the origins (senders) that skip them.
 
 use crate::request::{
     Operation::{self, Connect, Create, Delete, Update},
@@ -16,13 +16,13 @@ pub enum Step {
     IneffectiveFields,
     /// Sets the defaults of the kind.
     Defaults,
-    /// Refuses a new object whose namespace or definition is being deleted. Creates a well-known namespace.
+    /// Refuses a new object whose namespace or CRD is being deleted. Creates a well-known namespace.
     Lifecycle,
     /// Records the sender as the owner of the fields that it changes.
     FieldOwners,
     /// Gives a new Ingress the default class.
     IngressClass,
-    /// Gives a new pod the injected sidecars of the Sidecars that select it.
+    /// Injects the containers of matching Sidecar objects into a new pod.
     InjectSidecars,
     /// Gives a new pod the default tolerations and the token's volume, for the webhooks.
     EarlyAdditions,
@@ -40,33 +40,33 @@ pub enum Step {
     ServiceAccount,
     /// Gives a new pod the settings of its RuntimeClass, the default tolerations and the token's volume.
     Additions,
-    /// Sets the fields that belong to the server, and keeps those that the write cannot change.
+    /// Sets the server-owned fields, and preserves those that the write cannot change.
     Prepare,
-    /// Checks the object by the rules of its kind.
+    /// Validates the object against its kind's rules.
     Validate,
     /// Refuses a role or a binding that grants permissions which the sender lacks, and external IPs without the
     /// permission.
     Escalation,
     /// Refuses an admission policy or binding whose sender may not read its parameters.
     ParamPermissions,
-    /// Refuses the approval or the certificate of a request without the permission on its signer.
+    /// Rejects approving or signing a CertificateSigningRequest without the permission on its signer.
     Signers,
     /// Checks the addresses and ports of a Service, and chooses the missing ones.
     Addresses,
     /// Checks changed amounts against the LimitRanges.
     LimitBounds,
-    /// Refuses a larger PVC, unless its class allows that.
+    /// Rejects a PVC expansion unless its class allows it.
     Expansion,
     /// Refuses a resize that the pod's node can never carry out.
     Resize,
     /// Checks a pod or a template against the Pod Security Standard of its namespace.
     PodSecurity,
-    /// Writes the warnings about the types in its expressions into the status of a ValidatingAdmissionPolicy.
+    /// Writes CEL type-checking warnings into a ValidatingAdmissionPolicy's status.
     TypeChecking,
     /// Marks an Ingress as written by a client, and warns about anything in it or in an IngressClass that the gateway
-    /// does not support.
+    /// (built-in ingress proxy) does not support.
     IngressAnnotations,
-    /// Warns about a misspelled sleep or rollout annotation.
+    /// Warns about a misspelled annotation for rollouts or for sleep (pausing or scaling to zero when idle).
     WorkloadAnnotations,
     /// Runs the ValidatingAdmissionPolicies.
     Policies,
@@ -102,10 +102,12 @@ const STEPS: &[Row] = &[
     // Before the webhooks, as in Kubernetes: the sender does not own the fields that they add.
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::IngressClass, operations: &[Create], skipped_by: NOBODY },
-    // Before the webhooks, so that an injected sidecar gets the same changes in a new pod as in a running one.
+    // Before the webhooks, so that an injected sidecar gets the same changes in a new pod as in a running one. A
+    // `Trial` is the dry-run creation of a running pod with a new sidecar version.
     Row { step: Step::InjectSidecars, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::EarlyAdditions, operations: &[Create], skipped_by: &[Trial] },
-    // A webhook that puts an owner or a finalizer back would make its controller write endlessly.
+    // `Bookkeeping` writes change only owners or finalizers. A webhook that restored one would make the controller
+    // write endlessly.
     Row { step: Step::Mutation, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::StorageClass, operations: &[Create], skipped_by: NOBODY },

@@ -1,4 +1,5 @@
-//! Issues service account tokens (TokenRequest), for both gRPC and Kubernetes' HTTP API.
+//! Issues service account tokens (TokenRequest), for both gRPC and Kubernetes' HTTP API. The request passes the write
+//! chain (the admission pipeline).
 
 use std::sync::Arc;
 
@@ -70,7 +71,7 @@ impl WriteChain {
     async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
         let key = keys::object_key(kind, namespace, name)?;
 
-        // The datastore may have a new object in the place of a deleted one that the cache still shows.
+        // The datastore may have a recreated object while the cache still shows the deleted one.
         let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.summary.is_terminating) {
             Some(entry) => Some(entry),
             None => self.registry.read(kind, &key).await?.map(Arc::new),

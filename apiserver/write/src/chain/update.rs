@@ -1,5 +1,5 @@
-//! The update path of the API server's write chain: runs the admission steps on the changed object, commits it, and
-//! retries after a conflict.
+//! The update path of the API server's write chain (admission pipeline): runs the admission steps on the changed
+//! object, commits it, and retries after a conflict.
 
 use std::{
     borrow::Cow,
@@ -24,12 +24,13 @@ use crate::{
 type Edit<'a> = &'a (dyn Fn(&Object) -> Result<Object, ApiError> + Sync);
 
 impl WriteChain {
-    /// Changes an object, or the subresource that the request names. `edit` gets the stored object and returns the new
-    /// one. If the object changes meanwhile, `edit` is called again. All these objects have the request's API version.
+    /// Changes an object, or the subresource that the request specifies. `edit` gets the stored object and returns the
+    /// new one. If the object changes meanwhile, `edit` is called again. All these objects have the request's API
+    /// version.
     ///
     /// # Errors
-    /// When the object does not exist, `edit` or a step fails, or the result of `edit` states another uid or
-    /// resourceVersion than the stored object has.
+    /// When the object does not exist, `edit` or a step fails, or the result of `edit` has a uid or resourceVersion
+    /// that differs from the stored one.
     pub fn update<'a>(
         &'a self,
         request: &'a WriteRequest<'_>,

@@ -1,4 +1,4 @@
-//! Finds the definitions of custom kinds, checks their objects, and converts objects between versions.
+//! Looks up CustomResourceDefinitions, validates custom resources, and converts them between versions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,13 +18,13 @@ use serde_json::{Value as Json, json};
 use super::{Extensions, run_blocking};
 use crate::resource::{ApiResource, CustomVersion};
 
-/// Time limit for a webhook that converts objects.
+/// Timeout for a conversion webhook.
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks a custom resource against the schema and the rules of its version. `old` is its stored state in that version.
 ///
 /// # Errors
-/// [`ApiError::Invalid`] with the problems, or a rejection if Go clients could not read the object.
+/// [`ApiError::Invalid`] with the validation errors, or a rejection if Go clients could not read the object.
 pub(crate) async fn validate_custom(
     custom: &CustomVersion,
     old: Option<&ObjectDraft>,
@@ -66,7 +66,7 @@ impl Extensions {
         self.definitions.of(&entry, Definition::read)
     }
 
-    /// The other definitions in the group of the definition `name`.
+    /// The other CRDs in the same API group as the CRD `name`.
     fn siblings(&self, name: &str) -> Vec<Arc<CachedObject>> {
         let group = |name: &str| name.split_once('.').map(|(_, group)| group.to_owned());
         let own_group = group(name);
@@ -74,7 +74,7 @@ impl Extensions {
         all.iter().filter(|entry| entry.key != name && group(&entry.key) == own_group).cloned().collect()
     }
 
-    /// Records in the status of a definition which of its names no other definition has.
+    /// Records in a CRD's status those of its names that no other CRD uses.
     pub(crate) fn accept_names(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
         let siblings = self.siblings(&new.meta().name);
         let siblings: Vec<_> =
@@ -86,7 +86,7 @@ impl Extensions {
         });
     }
 
-    /// The names of the definitions in the group of the definition `name` that have a name conflict.
+    /// The CRDs that have a name conflict in the same API group as the CRD `name`.
     pub fn waiting_definitions(&self, name: &str) -> Vec<String> {
         let waits = |entry: &Arc<CachedObject>| definition::waits_for_names(&entry.object.to_json());
         self.siblings(name).into_iter().filter(waits).map(|entry| entry.key.clone()).collect()
@@ -113,7 +113,7 @@ impl Extensions {
         Ok(find())
     }
 
-    /// The resource through which the cluster itself writes a stored object. For a custom resource that is the version
+    /// The resource through which the control plane writes a stored object. For a custom resource that is the version
     /// that the object has, so that the write needs no conversion webhook.
     pub fn resource_of(&self, kind: Kind, key: &str) -> ApiResource {
         let own_version = || {
@@ -227,7 +227,7 @@ impl Extensions {
         let api_version = format!("apiextensions.k8s.io/{}", converter.review_version);
         let mut config = WebhookClientConfig::default();
 
-        // An invalid value lets the call fail.
+        // An invalid value makes the call fail.
         config.read(converter.client_config.clone(), &mut Vec::new());
         let response =
             self.send_review(&config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;

@@ -69,7 +69,7 @@ fn is_exempt(kind: Kind) -> bool {
     kind != Kind::CustomResourceDefinition && KINDS.contains(&kind)
 }
 
-/// The extensions of the API. It reads them from the cache.
+/// The API extensions, as read from the cache.
 pub struct Extensions {
     registry: Arc<Registry>,
     sender: Arc<dyn WebhookSender>,
@@ -107,10 +107,10 @@ impl Extensions {
     }
 
     /// Waits until the cache has the extensions that were stored before this server started. Until then, discovery
-    /// would lack the custom kinds, and writes would pass no webhook.
+    /// would lack the custom kinds, and writes would bypass the webhooks.
     ///
     /// # Errors
-    /// When the datastore does not answer, or the cache does not catch up in time.
+    /// When the datastore does not respond, or the cache does not catch up in time.
     pub async fn until_loaded(&self) -> Result<(), ApiError> {
         if !self.are_loaded.load(Ordering::Acquire) {
             Box::pin(self.registry.catch_up()).await?;
@@ -141,7 +141,7 @@ impl<T> Parsed<T> {
         known.get(&entry.key)?.1.clone()
     }
 
-    /// The forms of all objects, which are sorted by key. It forgets those of deleted objects.
+    /// The parsed forms of all `entries`, which must be sorted by key. Evicts those of deleted objects.
     fn of_all(&self, entries: &[Arc<CachedObject>], parse: impl Fn(&serde_json::Value) -> Option<T>) -> Vec<Arc<T>> {
         let exists = |key: &String| entries.binary_search_by(|entry| entry.key.cmp(key)).is_ok();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|key, _| exists(key));
@@ -149,7 +149,7 @@ impl<T> Parsed<T> {
     }
 }
 
-/// Runs work that can take a second, so that it does not stop other requests.
+/// Runs work that can take a second on a blocking thread, so that it does not stall other requests.
 async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::Unavailable("the server is stopping".into()))
 }

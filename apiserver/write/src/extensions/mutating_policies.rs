@@ -163,7 +163,8 @@ impl Extensions {
     }
 }
 
-/// Whether the budget allows another run. If not, the policy fails. The log gets only the first such failure.
+/// Whether the policy cost budget allows another run. If not, the policy fails. The log gets only the first such
+/// failure.
 fn may_run(
     bound: &Bound,
     request: &WriteRequest,
@@ -227,7 +228,7 @@ fn patched(
         check_size(&json).map_err(failed)?;
         let mut problems = schema_violations(resource, &json, refuses_unknown);
         if !problems.is_empty() {
-            // The client's own mistakes are no failure of the policy.
+            // Schema violations that the client's object already had do not count against the policy.
             let before = schema_violations(resource, shown, refuses_unknown);
             problems.retain(|problem| !before.contains(problem));
         }

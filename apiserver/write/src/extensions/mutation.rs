@@ -34,7 +34,7 @@ impl Mutator {
 /// The result of one policy or webhook.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MutationOutcome {
-    /// It does not want the object, or it has failed before any change and is ignored.
+    /// It does not match the object, or it failed before making any change and the failure is ignored.
     Skipped,
     Unchanged,
     Changed,
@@ -52,8 +52,8 @@ impl Extensions {
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
     ) -> Result<(), ApiError> {
-        // Policies get a change of the scale only as such. A policy that changes the template must not start a rollout
-        // each time an autoscaler acts.
+        // Policies see a scale change only as a write to the `scale` subresource. A policy that changes the template
+        // must not start a rollout each time an autoscaler acts.
         let invocations = self.invocations(request, Payload::Object { old, new }).await?;
         let mut mutators: Vec<Mutator> = invocations.into_iter().map(Mutator::Policy).collect();
         for request in request.as_reviewed() {
@@ -99,7 +99,7 @@ impl Extensions {
         Ok(())
     }
 
-    /// Replaces `new` with a changed object, which may have another version than the request.
+    /// Replaces `new` with a changed object, which may be in a different API version from the request.
     pub(super) async fn adopt_changes(
         &self,
         request: &WriteRequest<'_>,
@@ -114,8 +114,9 @@ impl Extensions {
     }
 }
 
-/// The object that a policy or a webhook has made of `object`, with its defaults; `None` if nothing changes. It has
-/// seen the object as `shown`, in the version `resource` and with the members `added`, and has turned that into `json`.
+/// The result of a policy's or webhook's mutation of `object`, with defaults applied; `None` if nothing changes. The
+/// mutator saw the object as `shown`, in the version `resource` and with the members `added`, and turned it into
+/// `json`.
 pub(super) fn changed_object(
     request: &WriteRequest,
     object: &ObjectDraft,

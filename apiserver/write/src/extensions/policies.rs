@@ -1,5 +1,5 @@
-//! Finds the admission policies that match a request and their parameters, and carries out the verdict of the
-//! validating ones. The crate minipod-apiserver-policies makes the decisions.
+//! Finds the admission policies that match a request and their parameters, and enforces the verdict of the validating
+//! ones. The crate minipod-apiserver-policies makes the decisions.
 
 use std::sync::Arc;
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use minipod_apiserver_cel::cpu_time;
 use serde_json::Value as Json;
 
-/// A run is a validating policy, one mutation, or the conditions of a mutating policy, with one parameter.
+/// Maximum number of runs. A run evaluates a validating policy, one mutation, or a mutating policy's conditions, with
+/// one parameter.
 const MAX_RUNS: u32 = 1_000;
-/// The CPU time of all runs. Waiting does not count, because a busy machine must not make a write fail.
+/// Maximum total CPU time of all runs. Waiting does not count, because a busy machine must not make a write fail.
 const MAX_TIME: Duration = Duration::from_secs(5);
-/// The size of an object's JSON after a mutation.
+/// Maximum size of an object's JSON after a mutation.
 const MAX_OBJECT_BYTES: usize = 3 << 20;
 
 /// The work that the mutating or the validating policies have done for one write.
@@ -19,12 +20,12 @@ const MAX_OBJECT_BYTES: usize = 3 << 20;
 pub(super) struct PolicyBudget {
     runs: u32,
     time: Duration,
-    /// Whether a policy has failed because nothing was left.
+    /// Whether a policy has failed because the budget was exhausted.
     pub has_stopped_a_policy: bool,
 }
 
 impl PolicyBudget {
-    /// Fails if no further run may begin. `sort` is `mutating` or `validating`.
+    /// Fails if the budget allows no more runs. `sort` is `mutating` or `validating`.
     pub fn check(&self, sort: &str) -> Result<(), String> {
         let used = if self.runs >= MAX_RUNS {
             format!("{MAX_RUNS} runs")

@@ -1,4 +1,4 @@
-//! Shows an object as a `Scale`, which clients, webhooks and policies get for the subresource `scale`.
+//! Represents an object as a `Scale`, which clients, webhooks and policies get for the subresource `scale`.
 
 use minipod_apiserver_custom::Scale;
 use minipod_apiserver_storage::error::ApiError;
@@ -14,7 +14,7 @@ impl Extensions {
     /// A version of the custom kind that an autoscaler refers to.
     ///
     /// # Errors
-    /// When no definition has that kind.
+    /// When no CRD has that kind.
     pub fn custom_kind(&self, object: &Reference) -> Result<CustomVersion, String> {
         let Reference { kind, .. } = object;
         let group = object.group();
@@ -86,10 +86,10 @@ pub(super) fn of_json(mut json: Json, resource: &ApiResource) -> Json {
     json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status})
 }
 
-/// The number of replicas that a `Scale` asks for. Go leaves out a 0.
+/// The number of replicas that a `Scale` specifies. Go omits a 0.
 ///
 /// # Errors
-/// When the value is no such number.
+/// When the value is not a valid replica count.
 pub fn replicas(scale: &Json) -> Result<i32, ApiError> {
     let wanted = &scale["spec"]["replicas"];
     let count = if wanted.is_null() { Some(0) } else { wanted.as_u64().and_then(|count| count.try_into().ok()) };

@@ -1,5 +1,5 @@
-//! Checks the expressions of a ValidatingAdmissionPolicy against the schemas of the kinds that it names, and writes the
-//! result into the policy's status. The warnings refuse nothing, because a definition may change later.
+//! Checks the expressions of a ValidatingAdmissionPolicy against the schemas of the kinds that it matches, and writes
+//! the result into the policy's status. Type errors are only warnings, because a CRD may change later.
 
 use minipod_apiserver_cel::on_large_stack;
 use minipod_apiserver_kinds::ObjectDraft;

@@ -8,15 +8,15 @@ use serde_json::{Value as Json, json};
 
 use super::Extensions;
 
-/// The reason why a webhook has given no response.
+/// Why a webhook call got no response.
 pub type SendError = Box<dyn Error + Send + Sync>;
 
 /// The HTTP client for webhooks. The crate minipod-apiserver-outbound implements it.
 pub trait WebhookSender: Send + Sync {
-    /// Posts JSON text to a webhook, and reads its response. `url` is the one that `config` stands for.
+    /// Posts JSON text to a webhook, and reads its response. `url` is derived from `config`.
     ///
     /// # Errors
-    /// When the webhook cannot be reached, or its response is not a success with JSON.
+    /// When the webhook cannot be reached, or its response is an error or is not JSON.
     fn post<'a>(
         &'a self,
         config: &'a WebhookClientConfig,
@@ -50,7 +50,7 @@ impl Extensions {
         };
 
         let mut reply = reply.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?;
-        // As in Kubernetes, only a review of v1 must come back with its uid.
+        // As in Kubernetes, only a v1 response must echo the request's uid.
         let is_ours =
             |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
         let response = reply.get_mut("response").map(Json::take).filter(is_ours);

@@ -1,4 +1,4 @@
-//! Counts and times the calls of admission webhooks, with Kubernetes' names and labels.
+//! Counts and times admission webhook calls, with Kubernetes' metric names and labels.
 
 use std::{
     collections::HashSet,
@@ -66,7 +66,7 @@ impl WebhookMetrics {
     }
 }
 
-/// Waits for webhooks, and notes the time for the metrics of the client's request.
+/// Waits for webhooks, and records the time for the metrics of the client's request.
 pub(super) async fn timed<T>(calls: impl Future<Output = T>) -> T {
     let begun = Instant::now();
     let result = calls.await;

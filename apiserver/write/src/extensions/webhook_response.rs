@@ -46,7 +46,7 @@ struct Details {
     retry_after_seconds: Option<i32>,
 }
 
-/// The changes that a webhook may ask for.
+/// How a patch in a webhook's response is treated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Patches {
     Allowed,

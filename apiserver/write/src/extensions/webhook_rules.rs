@@ -13,7 +13,7 @@ use crate::{request::WriteRequest, resource::ApiResource};
 pub(super) const MUTATING: Kind = Kind::MutatingWebhookConfiguration;
 pub(super) const VALIDATING: Kind = Kind::ValidatingWebhookConfiguration;
 
-/// The webhooks of a configuration that can be read and have a rule.
+/// A configuration's webhooks that parse and have at least one rule.
 fn read_all(configuration: &Json) -> Option<Vec<Arc<Webhook>>> {
     let read = |json: &Json| {
         let webhook = Webhook::read(json, configuration["kind"] == MUTATING.name());

@@ -1,4 +1,4 @@
-//! Calls admission webhooks, and carries out their responses.
+//! Calls admission webhooks, and applies their responses.
 
 use std::{sync::Arc, time::Instant};
 
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{request::WriteRequest, resource::ApiResource};
 
-/// A webhook has got a request, and has not refused it.
+/// The result of a webhook call that allowed the request.
 struct Allowed {
     /// The version in which the webhook has seen the object.
     resource: ApiResource,
@@ -85,7 +85,7 @@ impl Extensions {
         timed(join_all(calls)).await.into_iter().try_for_each(|response| response.map(drop))
     }
 
-    /// Calls one webhook. Returns `None` if the webhook does not want the request, or has failed and is ignored.
+    /// Calls one webhook. Returns `None` if the webhook does not match the request, or has failed and is ignored.
     async fn call(
         &self,
         webhook: &Arc<Webhook>,
@@ -134,7 +134,7 @@ impl Extensions {
         Ok(Some(Allowed { resource, sent_object, added, patch }))
     }
 
-    /// Whether a review meets the webhook's `matchConditions`, or the error of a condition. Gives the review back.
+    /// Whether a review meets the webhook's `matchConditions`, or the error of a condition. Also returns the review.
     async fn check_conditions(
         &self,
         webhook: &Arc<Webhook>,

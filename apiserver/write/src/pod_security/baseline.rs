@@ -94,7 +94,7 @@ fn capabilities(pod: &Subject) -> Option<Violation> {
     added_capabilities(pod, &CAPABILITIES).map(|detail| Violation { reason: "non-default capabilities", detail })
 }
 
-/// A message that names the containers which add capabilities outside of `allowed`; `None` if no container does.
+/// A message that lists the containers which add capabilities outside of `allowed`; `None` if no container does.
 pub(super) fn added_capabilities(pod: &Subject, allowed: &[&str]) -> Option<String> {
     let mut forbidden = BTreeSet::new();
     let mut names = Vec::new();

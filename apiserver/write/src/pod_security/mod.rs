@@ -71,18 +71,18 @@ pub struct PodSecurityDecision {
     pub refuse: Option<String>,
     /// Warnings for the user. A pod that is refused has none.
     pub warnings: Vec<String>,
-    /// Texts for the audit log (`pod-security.kubernetes.io/audit-violations`).
+    /// Messages for the audit log (`pod-security.kubernetes.io/audit-violations`).
     pub audit: Vec<String>,
 }
 
-/// Compares a pod with the policy of its namespace. For the pod template of a workload, the caller should turn `refuse`
-/// into a warning: Kubernetes only warns about templates, and refuses their pods.
+/// Checks a pod against the policy of its namespace. For the pod template of a workload, the caller should turn
+/// `refuse` into a warning: Kubernetes only warns about templates, and refuses their pods.
 #[must_use]
 pub fn decide(policy: &Policy, pod: &Pod) -> PodSecurityDecision {
     decide_without(policy, pod, None)
 }
 
-/// `spared` is the reason of a rule that only warns.
+/// `spared` identifies a rule, by its `reason`, that only warns instead of rejecting.
 fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> PodSecurityDecision {
     let violated = |standard: Standard, spared: Option<&str>| {
         let violations = evaluate(standard.level, standard.version, pod.meta(), pod.spec());
@@ -96,8 +96,9 @@ fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> PodSecuri
     PodSecurityDecision { refuse, warnings, audit: would(policy.audit) }
 }
 
-/// Same as [`decide`], but it does not refuse the pod for calls to other hosts that are all in `stored`. The rule
-/// against such calls is newer than some stored pods and workloads, and must not stop their updates or their next pods.
+/// Same as [`decide`], but it does not refuse the pod for probe and hook calls to other hosts that are all in `stored`.
+/// The rule against such calls is newer than some stored pods and workloads, and must not stop their updates or their
+/// next pods.
 #[must_use]
 pub fn decide_with_stored(policy: &Policy, pod: &Pod, stored: &BTreeSet<HostCall>) -> PodSecurityDecision {
     decide_without(policy, pod, host_calls(pod.spec()).is_subset(stored).then_some(hosts::REASON))

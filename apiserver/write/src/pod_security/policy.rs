@@ -108,9 +108,10 @@ impl Policy {
     /// Reads the labels `pod-security.kubernetes.io/enforce`, `audit` and `warn`, and the same with `-version`.
     /// `default` is the enforced level if the label `enforce` is missing.
     ///
-    /// Also returns a problem for each label with an invalid value. The caller should refuse a new namespace that has
-    /// such a label, and a change that adds one. The policy is usable in any case: as in Kubernetes, an invalid level
-    /// means `restricted` for `enforce` and `privileged` for `audit` and `warn`, and an invalid version means `latest`.
+    /// Also returns a validation error for each label with an invalid value. The caller should refuse a new namespace
+    /// that has such a label, and a change that adds one. The policy is usable in any case: as in Kubernetes, an
+    /// invalid level means `restricted` for `enforce` and `privileged` for `audit` and `warn`, and an invalid version
+    /// means `latest`.
     #[must_use]
     pub fn of(labels: &BTreeMap<String, String>, default: Level) -> (Self, Vec<Problem>) {
         let mut labels = Labels { labels, problems: Vec::new() };
@@ -142,14 +143,14 @@ impl Policy {
     }
 }
 
-/// The labels of a namespace, and the problems that were found while reading them.
+/// The labels of a namespace, and the errors that were found while reading them.
 struct Labels<'a> {
     labels: &'a BTreeMap<String, String>,
     problems: Vec<Problem>,
 }
 
 impl Labels<'_> {
-    /// `None` if there is no such label, and an error if its value is wrong.
+    /// `None` if there is no such label, and an error if its value is invalid.
     fn read<T: FromStr<Err = &'static str>>(&mut self, name: &str) -> Option<Result<T, ()>> {
         let name = format!("pod-security.kubernetes.io/{name}");
         let value = self.labels.get(&name)?;

@@ -7,7 +7,7 @@ use minipod_proto::v1::{ContainerPort, Lifecycle, ObjectMeta, PodSecurityContext
 /// The first minor version that relaxes rules for pods with a user namespace (KEP-127).
 pub(super) const OWN_USERS_SINCE: u32 = 35;
 
-/// A pod, or the template of pods, and the version whose rules apply.
+/// A pod or pod template, and the version whose rules apply.
 pub(super) struct Subject<'a> {
     pub(super) metadata: &'a ObjectMeta,
     pub(super) spec: &'a PodSpec,
@@ -20,7 +20,7 @@ impl<'a> Subject<'a> {
         self.spec.security_context.as_ref()
     }
 
-    /// Whether the pod has a user namespace, and the version takes that into account. The root of such a pod has no
+    /// Whether the pod has a user namespace, and the version takes that into account. Root in such a pod has no
     /// privileges on the node.
     pub(super) fn is_relaxed(&self) -> bool {
         self.minor >= OWN_USERS_SINCE && self.spec.has_own_users()

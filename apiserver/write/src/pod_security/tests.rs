@@ -1,4 +1,4 @@
-//! One test for each rule of the standards, with allowed and forbidden values, and tests of the policy.
+//! One test for each Pod Security Standards rule, with allowed and forbidden values, and tests of the namespace policy.
 
 use std::collections::BTreeMap;
 

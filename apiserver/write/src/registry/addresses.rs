@@ -18,11 +18,12 @@ use super::Registry;
 
 /// The key of the Service through which pods reach the API. Only this Service gets the first cluster IP.
 pub const API_SERVICE: &str = "default/kubernetes";
-/// The ports that Services get on the nodes, as in Kubernetes.
+/// The NodePort range, as in Kubernetes.
 pub(crate) const NODE_PORTS: Range<u32> = 30_000..32_768;
 
 /// The addresses that a Service has: its cluster IP, and the numbers of its node ports. Earlier releases stored a
-/// `healthCheckNodePort` without a key, so that port counts only in a Service with the activation marker.
+/// `healthCheckNodePort` without a key, so that port counts only in a Service with the marker annotation that activates
+/// it.
 pub(crate) fn addresses_of(service: &ObjectMeta, spec: &ServiceSpec) -> BTreeSet<String> {
     let health_port = service_traffic::has_traffic_marker(service).then_some(spec.health_check_node_port);
     let ports = spec.ports.iter().map(|port| port.node_port).chain(health_port).filter(|number| *number > 0);
@@ -44,7 +45,8 @@ pub(crate) struct AddressChange {
 }
 
 impl AddressChange {
-    /// For a write that has not passed the chain, which knows the change without another parse.
+    /// Computes the change for a write that bypassed admission. Admission already knows the change, without another
+    /// parse.
     pub(super) fn between(old: Option<&CachedObject>, new: Option<&Object>) -> AddressChange {
         let after = new.map(|new| addresses_of(new.meta(), &Service::of(new).spec));
         AddressChange { before: addresses_of_stored(old), after: after.unwrap_or_default() }

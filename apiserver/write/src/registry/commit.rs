@@ -70,11 +70,11 @@ impl Transaction {
 
 impl Registry {
     /// Changes an object: `decide` gets its current state, and the result is written. If the object has changed
-    /// meanwhile, `decide` is called again. The write passes no step of the write chain: no defaults, validation,
-    /// webhooks or quotas. `docs/design/api.md` lists the writes that may do this.
+    /// meanwhile, `decide` is called again. The write bypasses admission: no defaults, validation, webhooks or quotas.
+    /// `docs/design/api.md` lists the writes that may do this.
     ///
     /// # Errors
-    /// The error of `decide` for the state in the datastore, and errors of the datastore.
+    /// The error of `decide` for the state in the datastore, and datastore errors.
     pub async fn modify_without_admission<F>(&self, kind: Kind, key: &str, decide: F) -> Result<WriteResult, ApiError>
     where
         F: FnMut(&Object) -> Result<UpdateDecision, ApiError>,
@@ -184,7 +184,7 @@ impl Registry {
         Ok(None)
     }
 
-    /// Writes a new object that the chain has admitted. `guard` replaces the check of the namespace.
+    /// Writes a new object that has passed admission. `guard` replaces the check of the namespace.
     ///
     /// # Errors
     /// [`ApiError::Stale`] if `guard` fails. Also when the name is taken, or the namespace is missing.
@@ -199,8 +199,8 @@ impl Registry {
         let value = encode(kind, key, &object)?;
         let uid = object.meta().uid.clone();
 
-        // A node, or a pod that names its node, changes a ledger, and each attempt needs its decoded form. Any other
-        // object is handed to the cache, which then need not decode it when the datastore reports the write.
+        // A node, or a pod with `spec.nodeName` set, changes a ledger, and each attempt needs its decoded form. Any
+        // other object is handed to the cache, which then need not decode it when the datastore reports the write.
         let (object_with_ledger, note) = match ledger_change(None, Some(&object))? {
             Some(_) => (Some(object), None),
             None => {
@@ -320,7 +320,8 @@ impl Registry {
             let next = apply_ledger_change(&node, ledger.as_deref(), change)?;
 
             // A ledger that seems to need no write still needs a guard, because this server's copy may be outdated.
-            // Callers find the ledger by the position of its guard, so the identity's guard must not take that place.
+            // Callers find the ledger by the position of its guard, so the guard on the node's identity record must not
+            // occupy that position.
             if next.is_some() || !is_same_for_ledger(old.map(|old| &*old.object), new) {
                 guards.push(Guard::new(keys::ledger(&node), revision));
             }
@@ -401,8 +402,8 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
     Ok(bytes)
 }
 
-/// The change of a ledger that follows from a change of an object, with the name of the ledger's node. A bound pod
-/// never changes its node, so only one ledger can change.
+/// The ledger change that an object's change implies, with the node's name. A bound pod never changes its node, so only
+/// one ledger can change.
 fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String, LedgerChange)>, ApiError> {
     let invalid_requests = |error| ApiError::Invalid(format!("spec: the requests cannot be summed: {error}"));
     let either = new.or(old);
@@ -431,7 +432,8 @@ fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(S
     })
 }
 
-/// Whether two versions of a node agree in all that its ledger copies. Such a write need not compete with bindings.
+/// Whether two versions of a node agree in all fields that its ledger copies. Such a write need not compete with
+/// bindings.
 fn is_same_for_ledger(old: Option<&Object>, new: Option<&Object>) -> bool {
     let copied = |object: Option<&Object>| Ledger::of_node(object?.as_node()?).ok();
     copied(old).is_some_and(|old| Some(old) == copied(new))
@@ -441,7 +443,8 @@ fn is_same_for_ledger(old: Option<&Object>, new: Option<&Object>) -> bool {
 /// already, so it needs no check.
 fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
-    // Nothing may prevent the removal of an injected sidecar, or a rollback to a version that the pod still has.
+    // Nothing may prevent the removal of an injected sidecar (`helpers`), or a rollback to a version that the pod still
+    // has.
     if let Some((old, new)) =
         old.as_pod().zip(new.as_pod()).filter(|(old, new)| old.spec().helpers != new.spec().helpers)
     {

@@ -164,8 +164,8 @@ fn decide_with_options(
     })
 }
 
-/// The object with the finalizer that stands for the deletion's policy. As in Kubernetes, the latest policy that a
-/// client has chosen wins. A default policy leaves such a finalizer alone.
+/// The object with the finalizer that represents the deletion's propagation policy. As in Kubernetes, the latest policy
+/// that a client has chosen wins. A default policy leaves such a finalizer alone.
 fn with_propagation<'a>(object: &'a Object, options: &DeleteOptions) -> Cow<'a, Object> {
     let is_policy = |name: &String| name == FOREGROUND || name == ORPHAN;
     let wanted = match options.propagation {

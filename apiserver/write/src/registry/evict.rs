@@ -125,8 +125,9 @@ impl Registry {
         Err(ApiError::Stale { kind: Kind::Pod, key: key.to_owned(), detail })
     }
 
-    /// Deletes a pod, with its own grace period, to free resources for a pod with a higher priority. `message` names
-    /// the preempting pod. Returns `false` if the pod is gone, is already being deleted, or has a different uid.
+    /// Deletes a pod, with its own grace period, to free resources for a pod with a higher priority. `message`
+    /// identifies the preempting pod. Returns `false` if the pod is gone, is already being deleted, or has a different
+    /// uid.
     ///
     /// # Errors
     /// When the pod cannot be written.

@@ -1,4 +1,4 @@
-//! Lists objects in pages, and begins watches. gRPC and Kubernetes' HTTP API share this code.
+//! Lists objects in pages, and starts watches. gRPC and Kubernetes' HTTP API share this code.
 
 use std::sync::Arc;
 
@@ -108,7 +108,7 @@ impl Registry {
         }
     }
 
-    /// Begins a watch in the cache.
+    /// Starts a watch in the cache.
     ///
     /// # Errors
     /// When the revision is invalid, or the changes since that revision are no longer kept.

@@ -1,5 +1,6 @@
 //! Removes pods from nodes that are lost (unreachable for too long) or tainted. Each call makes one attempt. If the pod
-//! or a key in the caller's guards has changed meanwhile, the call writes nothing and returns [`UpdateDecision::Keep`].
+//! or a key in the caller's guards (datastore preconditions) has changed meanwhile, the call writes nothing and returns
+//! [`UpdateDecision::Keep`].
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ impl Registry {
         written
     }
 
-    /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
+    /// Removes a pod from a lost node, so that its controller creates a replacement. Returns what was written.
     pub async fn force_remove_pod(
         &self,
         entry: &Arc<CachedObject>,
@@ -75,7 +76,7 @@ impl Registry {
     }
 }
 
-/// Whether a pod was evicted so that its data can move, and no controller would recreate it.
+/// Whether a pod was evicted so that its volume data can move, and no controller would recreate it.
 pub fn returns_after_eviction(pod: &Pod) -> bool {
     let is_for_data =
         pod.condition(DISRUPTION_TARGET).is_some_and(|condition| condition.reason == claim_data::EVICTION_REASON);
@@ -89,7 +90,7 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     let mut pod = kinds::pod::as_new(old);
     pod.meta_mut().traceparent = span.traceparent();
 
-    // The pod keeps the injected sidecars that admission has seen. Their controller brings them up to date.
+    // The pod keeps the injected sidecars (`helpers`) that admission has seen. Their controller brings them up to date.
     pod.spec_mut().helpers.retain(|injected| injected.role() == Role::Current);
     for injected in &mut pod.spec_mut().helpers {
         injected.earlier_restarts = 0;

@@ -137,7 +137,7 @@ pub struct Registry {
     /// How full the datastore is.
     pub space: Arc<SpaceMonitor>,
     storage_index: storage_index::FollowedIndex,
-    /// Joins writes into transactions.
+    /// Batches writes into transactions.
     write_batcher: Arc<write_batcher::WriteBatcher>,
     /// The cluster's settings.
     pub settings: SettingsSlot,
@@ -193,7 +193,7 @@ impl Registry {
         }
     }
 
-    /// Waits until the cache has all that was written before the call.
+    /// Waits until the cache has everything that was written before the call.
     pub async fn catch_up(&self) -> Result<(), ApiError> {
         self.cache.wait_for_revision(self.storage.revision().await?).await
     }

@@ -6,8 +6,8 @@ use minipod_proto::Kind;
 use super::Registry;
 
 impl Registry {
-    /// Checks that the namespace of a new object exists and is not being deleted.
-    /// Returns a guard that fails if the namespace changes meanwhile; `None` for a cluster-scoped object.
+    /// Checks that the namespace of a new object exists and is not being deleted. Returns a guard (transaction
+    /// precondition) that fails if the namespace changes meanwhile; `None` for a cluster-scoped object.
     pub async fn namespace_guard(&self, kind: Kind, key: &str) -> Result<Option<Guard>, ApiError> {
         let Some(namespace) = keys::namespace_of(kind, key) else { return Ok(None) };
         match self.cached_or_stored(Kind::Namespace, namespace).await? {

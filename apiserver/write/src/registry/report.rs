@@ -1,8 +1,9 @@
 //! The fast path for a node's routine pod status report, which is the most frequent write in a large cluster.
 //!
-//! A report is routine if the pod is settled both before and after it (see `SchedulingStatus`). The node's resource
-//! ledger then does not change, and the new status can replace the old one within the encoded pod. All other reports
-//! need [`Registry::modify_without_admission_while`].
+//! A report is routine if the pod is bound, not terminal and not being resized both before and after it (see
+//! `SchedulingStatus`). The node's resource ledger (the record of its pods' requests) then does not change, and the new
+//! status can replace the old one within the encoded pod. All other reports need
+//! [`Registry::modify_without_admission_while`].
 
 use minipod_apiserver_cache::{
     DecodedValue,
@@ -62,11 +63,11 @@ fn merged_completely(entry: &CachedObject, reported: PodStatus) -> Object {
 }
 
 impl Registry {
-    /// Writes a routine report if the node's `session` is unchanged. Returns the revision of the write, or `None` if
-    /// the pod or the session has changed meanwhile.
+    /// Writes a routine report if the node's `session` (the record of its current control stream) is unchanged. Returns
+    /// the revision of the write, or `None` if the pod or the session has changed meanwhile.
     ///
     /// # Errors
-    /// The errors of the datastore.
+    /// When the datastore fails.
     pub async fn write_routine_report(&self, report: RoutineReport, session: &Guard) -> Result<Option<i64>, ApiError> {
         let RoutineReport { pod, value, summary } = report;
         let note = self.cache.register_write(pod.key.clone(), &value, DecodedValue::Summary(summary));

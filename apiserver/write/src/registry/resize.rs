@@ -75,8 +75,8 @@ impl Registry {
     }
 }
 
-/// Grants the resources in the pod's spec. The pod is never without a condition before they are in force, because
-/// clients take that as the end of the resize.
+/// Grants the resources in the pod's spec. The pod keeps a resize condition until they are in force, because clients
+/// treat its absence as completion.
 fn allocate(pod: &mut Pod, now: Time) {
     let granted = pod.clone();
     let status = pod.status_mut();
@@ -128,7 +128,7 @@ mod tests {
         pod
     }
 
-    /// The CPU that the container's status shows as allocated, and the thousandths that the ledger counts.
+    /// The CPU that the container's status shows as allocated, and the millicores that the ledger counts.
     fn amounts(pod: &Pod) -> String {
         let counted = resize::bound_requests(pod).expect("valid amounts").cpu_milli;
         format!("{} {counted}", pod.status().container_statuses[0].allocated_resources["cpu"])

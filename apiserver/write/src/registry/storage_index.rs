@@ -8,7 +8,7 @@ use minipod_volume_binding::StorageIndex;
 
 use super::Registry;
 
-/// The index, and the changes that it lacks.
+/// The index, and the listener that collects the changes not yet applied to it.
 pub(super) struct FollowedIndex {
     index: Mutex<StorageIndex>,
     change_listener: Arc<ChangeListener>,
@@ -34,7 +34,7 @@ impl Registry {
         });
 
         for (before, after) in changes {
-            // Most changes are reports about pods, and the index must not decode those.
+            // Most changes are routine pod status reports, and the index must not decode those.
             if before.is_some() && after.as_ref().is_some_and(|entry| entry.is_routine) {
                 continue;
             }
@@ -55,7 +55,7 @@ impl Registry {
     }
 }
 
-/// False for a pod that is not bound or has no PersistentVolumeClaim (PVC). The test decodes nothing.
+/// False for a pod that is not bound or has no PersistentVolumeClaim (PVC). The check decodes nothing.
 pub fn concerns_storage(entry: &CachedObject) -> bool {
     entry.object.stored_kind() != Kind::Pod
         || entry.summary.references.iter().any(|reference| matches!(reference, Reference::Claim(_)))

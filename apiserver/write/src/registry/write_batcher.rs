@@ -1,12 +1,12 @@
 //! Batches the writes of many callers into one datastore transaction (group commit).
 //!
 //! A transaction costs a request, a log entry, a wake-up and a response, whether it writes one object or a hundred. So
-//! while a transaction is under way, new writes wait, and the next transaction takes all of them. There is no timer: a
-//! write that comes while no transaction is under way is sent immediately.
+//! while a transaction is in flight, new writes wait, and the next transaction takes all of them. There is no timer: a
+//! write that comes while no transaction is in flight is sent immediately.
 //!
-//! A [`StoreTransaction`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed.
-//! The transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own part. The
-//! parts of one transaction do not affect each other's keys, see [`plan`].
+//! A [`StoreTransaction`] is one caller's write (a *part*), with its *guards*: the keys that must be unchanged for it
+//! to succeed. The transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own
+//! part. The parts of one transaction do not affect each other's keys, see [`plan`].
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -22,17 +22,17 @@ use minipod_component_base::{
 use tokio::sync::oneshot;
 
 /// Maximum number of bytes of keys and values in one transaction: half of etcd's limit for a request. The other half is
-/// for the encoding around them. A larger write goes alone.
+/// for the encoding around them. A larger write is sent alone.
 const LIMIT_BYTES: usize = 768 * 1024;
 
 /// How many waiting writes are considered for one transaction, as a multiple of [`Storage::max_ops`]. This is enough to
 /// skip many writes of the same key, and it limits the search.
 const LOOKAHEAD_FACTOR: usize = 4;
 
-/// When a transaction ends, the writes that have waited for longer than this fail. Nothing of them was written.
+/// When a transaction finishes, writes that have been queued for longer than this fail without being written.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Joins writes into transactions. A server has one.
+/// Batches writes into transactions. There is one per server.
 pub struct WriteBatcher {
     storage: Storage,
     queue: Mutex<Queue>,
@@ -84,7 +84,7 @@ impl WriteBatcher {
             !std::mem::replace(&mut queue.is_running, true)
         };
         if was_idle {
-            // A task of its own, so that the writes of others go on when this caller is dropped.
+            // Use a separate task, so that other callers' writes continue if this caller is dropped.
             tokio::spawn(Arc::clone(self).run());
         }
 

@@ -1,8 +1,10 @@
+//! Tests of how the writes of many callers are batched into datastore transactions.
+
 use super::*;
 use minipod_apiserver_storage::Guard;
 
-/// Creates a part from words: `?KEY` compares a key, `=KEY` writes it, `-KEY` deletes it, and `=KEY*BYTES` writes a
-/// value of that size.
+/// Builds a *part*, one caller's write within a batch, from words: `?KEY` compares a key, `=KEY` writes it, `-KEY`
+/// deletes it, and `=KEY*BYTES` writes a value of that size.
 fn part(words: &str) -> StoreTransaction {
     let mut part = StoreTransaction::default();
     for word in words.split_whitespace() {
@@ -57,7 +59,8 @@ fn a_transaction_is_split_at_the_limits_of_the_store() {
     assert_eq!(planned(&[&[large], &creates[..]].concat(), 32).len(), 22);
     assert_eq!(planned(&[&creates[..25], &[large]].concat(), 32).len(), 25);
 
-    // A part that is too large to share a transaction goes alone. The datastore decides whether it accepts such a part.
+    // A part that is too large to share a transaction is sent alone. The datastore decides whether it accepts such a
+    // part.
     assert_eq!(planned(&["?a =a*2000000", "?b =b"], 128), [0]);
     assert_eq!(planned(&["?b =b", "?a =a*2000000", "?c =c"], 128), [0]);
     assert_eq!(planned(&["?a =a*400000", "?b =b*300000", "?c =c*200000"], 128), [0, 1]);

@@ -12,7 +12,7 @@ use super::{ClusterCidr, ConfiguredSettings, ServiceRange, Setting, Settings};
 /// The prefix length that is assumed for a range of which only the lowest address is known.
 const USUAL_BITS: u32 = 16;
 
-/// The addresses that the cluster has given out.
+/// The addresses that the cluster has allocated.
 #[derive(Debug, Default)]
 pub struct AddressesInUse {
     /// The pod subnet of each node.
@@ -70,7 +70,7 @@ pub fn decide(
     ConfiguredSettings { values, named: before.named.iter().chain(accepted).copied().collect() }
 }
 
-/// The pod range with the flags that the operator set explicitly. `None` if they give no valid range.
+/// The pod CIDR after applying the explicitly set flags. `None` if the result is invalid.
 fn proposed_pods(before: &ConfiguredSettings, own: &ConfiguredSettings) -> Option<ClusterCidr> {
     let source = |setting| if own.names(setting) { own.values.pods } else { before.values.pods };
     source(Setting::ClusterCidr).with_node_bits(source(Setting::NodeCidrMaskSize).node_bits()).ok()
@@ -80,16 +80,16 @@ fn may_replace_pods(before: &ConfiguredSettings, new: ClusterCidr, in_use: &Addr
     let old = before.values.pods;
     let fitting = |pods| in_use.parts.iter().filter(|part| part.fits(pods)).count();
     let keeps_all = in_use.parts.iter().all(|part| part.fits(new) || !part.fits(old));
-    // Servers that disagreed have given out subnets of both ranges. The operator has chosen only the new one.
+    // Servers with conflicting flags have allocated subnets from both ranges. The operator has explicitly chosen only
+    // the new one.
     let (base, bits) = new.network();
     let beats_default = !before.names(Setting::ClusterCidr) && !old.overlaps(base, bits) && fitting(new) > 0;
-    // An additional ServiceCIDR may have given addresses outside of the range of Services.
+    // An additional ServiceCIDR may have supplied addresses outside the main Service CIDR.
     let takes_service = in_use.services.iter().any(|address| new.contains(*address) && !old.contains(*address));
     (keeps_all && !takes_service) || beats_default || fitting(new) > fitting(old)
 }
 
-/// The range of Services for a cluster with the range `pods`. `None` if the current range overlaps `pods`, and must
-/// stay.
+/// The Service CIDR for a cluster with the pod CIDR `pods`. `None` if the current range overlaps `pods`, and must stay.
 fn services_beside(
     pods: ClusterCidr,
     before: &ConfiguredSettings,
@@ -141,7 +141,7 @@ fn inferred_pods(parts: &[NodeSubnet]) -> Option<ClusterCidr> {
     format!("{}/{bits}", Ipv4Addr::from_bits(base)).parse::<ClusterCidr>().ok()?.with_node_bits(node_bits).ok()
 }
 
-/// The shortest prefix length from `bits` on with which `base` is the lowest address of a network.
+/// The shortest prefix length, at least `bits`, for which `base` is a network address.
 fn aligned(base: u32, bits: u32) -> u32 {
     bits.max(32 - base.trailing_zeros())
 }
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn servers_start_one_after_the_other() {
-        // Each row has the addresses in use, the command lines with `|` between them, and the settings at the end that
+        // Each row has the addresses in use, the command lines with `|` between them, and the final settings that
         // differ from the defaults.
         for (used, starts, expected) in [
             ("", "", ""),
@@ -211,7 +211,7 @@ mod tests {
                 "cluster-cidr=10.9.0.0/16 node-cidr-mask-size=21",
             ),
             ("", "service-cidr=10.96.0.0/12 | cluster-cidr=10.99.0.0/16", "service-cidr=10.96.0.0/12"),
-            // A range may grow, but must keep the nodes and their numbers.
+            // A range may grow, but must keep the nodes' subnets and their indexes.
             (DEFAULT_NODES, "| cluster-cidr=10.99.0.0/16", ""),
             (DEFAULT_NODES, "cluster-cidr=10.99.0.0/16", ""),
             (DEFAULT_NODES, "| cluster-cidr=10.42.0.0/24", ""),
@@ -220,7 +220,7 @@ mod tests {
             (DEFAULT_NODES, "| cluster-cidr=10.42.0.0/15", "cluster-cidr=10.42.0.0/15 service-cidr=172.30.0.0/16"),
             ("svc:10.43.7.7", "| cluster-cidr=10.42.0.0/15", ""),
             ("svc:10.99.7.7", "| cluster-cidr=10.99.0.0/16", ""),
-            // Servers that disagreed, in both orders.
+            // Servers with conflicting flags, in both start orders.
             (ONE_OUTSIDE, "", "cluster-cidr=10.99.0.0/16"),
             (ONE_OUTSIDE, "| cluster-cidr=10.99.0.0/20", "cluster-cidr=10.99.0.0/20"),
             (TWO_OUTSIDE, "| cluster-cidr=10.99.0.0/16 |", "cluster-cidr=10.99.0.0/16"),

@@ -2,7 +2,8 @@
 //! snapshot have them. A server's flags are proposals.
 //!
 //! `decide.rs` has the rules for a proposal, and `ranges.rs` the types of the address ranges. The task
-//! `minipod_apiserver::tasks::settings` reads and writes the datastore, and fills the [`SettingsSlot`].
+//! `minipod_apiserver::tasks::settings` reads and writes the datastore, and publishes the result through the shared
+//! [`SettingsSlot`].
 
 mod decide;
 mod ranges;
@@ -137,10 +138,10 @@ impl ConfiguredSettings {
         serde_json::to_vec(&record).unwrap_or_default()
     }
 
-    /// Reads a value of the datastore.
+    /// Decodes a value from the datastore.
     ///
     /// # Errors
-    /// When the value is damaged.
+    /// When the value is corrupt.
     pub fn decode(value: &[u8]) -> Result<ConfiguredSettings, Box<dyn Error + Send + Sync>> {
         let record: Record = serde_json::from_slice(value)?;
         let values = Settings {
@@ -177,7 +178,7 @@ impl SettingsSlot {
         SettingsSlot { own, known: watch::Sender::new(None) }
     }
 
-    /// The cluster's settings, or this server's own until it has read the datastore. Code that gives out addresses must
+    /// The cluster's settings, or this server's own until it has read the datastore. Code that allocates addresses must
     /// use [`SettingsSlot::known`].
     #[must_use]
     pub fn get(&self) -> Settings {
@@ -187,7 +188,7 @@ impl SettingsSlot {
     /// The cluster's settings. Waits for them while the server starts.
     ///
     /// # Errors
-    /// [`ApiError::Unavailable`] if the datastore has not answered in time.
+    /// [`ApiError::Unavailable`] if the datastore has not responded in time.
     pub async fn known(&self) -> Result<Settings, ApiError> {
         let known = *self.known.borrow();
         if let Some(settings) = known {
@@ -205,7 +206,7 @@ impl SettingsSlot {
         found.ok().and_then(|known| *known).unwrap_or(self.own)
     }
 
-    /// Gives the settings to all parts of the server. Returns those from before, if there were any.
+    /// Publishes the settings to all of the server's components. Returns the previous ones, if any.
     pub fn set(&self, settings: Settings) -> Option<Settings> {
         self.known.send_replace(Some(settings))
     }

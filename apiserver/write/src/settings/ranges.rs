@@ -15,7 +15,7 @@ pub struct ClusterCidr {
     node_bits: u32,
 }
 
-/// The text is not a valid range of pod addresses.
+/// The string is not a valid pod CIDR.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no cluster CIDR: an IPv4 network of 8 to 24 bits such as 10.42.0.0/16")]
 pub struct CidrError(String);
@@ -83,7 +83,7 @@ impl ClusterCidr {
         self.node_bits
     }
 
-    /// Whether this is an address for pods.
+    /// Whether the address is in the pod CIDR.
     pub fn contains(self, address: Ipv4Addr) -> bool {
         self.overlaps(address.to_bits(), 32)
     }
@@ -98,14 +98,14 @@ impl ClusterCidr {
         1 << (self.node_bits - self.bits)
     }
 
-    /// The number of a range; `None` if the text is not the range of a node in this cluster.
+    /// The index of a node subnet; `None` if the string is not a node subnet of this cluster.
     pub fn index(self, range: &str) -> Option<u32> {
         let address = cidr::parse_v4(range)?.addr().to_bits();
         let index = address.checked_sub(self.base)? >> (32 - self.node_bits);
         (index < self.capacity() && self.range(index) == range).then_some(index)
     }
 
-    /// The range with this number, which must be below [`ClusterCidr::capacity`].
+    /// The node subnet with this index, which must be below [`ClusterCidr::capacity`].
     pub fn range(self, index: u32) -> String {
         format!("{}/{}", Ipv4Addr::from(self.base | index << (32 - self.node_bits)), self.node_bits)
     }
@@ -169,13 +169,13 @@ impl ServiceRange {
         self.base + 2..self.base | u32::MAX >> self.bits
     }
 
-    /// Whether the network has this address.
+    /// Whether the network contains this address.
     #[must_use]
     pub fn contains(self, address: Ipv4Addr) -> bool {
         (self.base ^ address.to_bits()).leading_zeros() >= self.bits
     }
 
-    /// Whether the network has an address for pods.
+    /// Whether the network overlaps the pod CIDR.
     #[must_use]
     pub fn overlaps(self, pods: ClusterCidr) -> bool {
         pods.overlaps(self.base, self.bits)
