@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use crate::{ObjectDraft, claim_data::spec_problems, storage::name, strategy::Strategy};
 
-/// The name is in the title of each message.
+/// The cluster name appears in the title of each alert.
 const MAX_CLUSTER_NAME_CHARS: usize = 63;
 
 pub struct AlarmTargetStrategy;

@@ -35,8 +35,8 @@ impl Strategy for CertificateRequestStrategy {
         new.copy_content(old);
     }
 
-    /// Keeps the permissions to approve and to sign apart: `approval` writes only the conditions, and `status` decides
-    /// nothing. Also gives new conditions their times.
+    /// Separates the permissions to approve and to sign: the `approval` subresource writes only the conditions, and
+    /// `status` cannot approve or deny. Also timestamps new conditions.
     fn prepare_subresource(
         &self,
         write: SubresourceWrite<ObjectDraft>,

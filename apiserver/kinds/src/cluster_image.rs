@@ -1,5 +1,5 @@
-//! The write rules (strategy) for ClusterImages. `minictl image load` writes the versions into the status, so an object
-//! that a client creates has no effect.
+//! The write rules (strategy) for ClusterImages: images that the cluster stores and replicates without a registry.
+//! `minictl image load` writes the versions into the status, so an object that a client creates has no effect.
 
 use minipod_cluster_images::{ClusterImage, ImageVersion, is_digest, object_name};
 use minipod_proto::{names::dns_subdomain, problem::Problem};
@@ -33,7 +33,7 @@ impl Strategy for ClusterImageStrategy {
     }
 }
 
-/// Nodes use the digests as the names of files.
+/// Nodes use the digests as file names.
 fn version_problems(path: &str, version: &ImageVersion) -> Vec<Problem> {
     let layers = version.layers.iter().flat_map(|layer| [&layer.digest, &layer.diff_id]);
     let digests = version.digests().chain(layers).chain(version.config.iter().map(|config| &config.digest));

@@ -15,7 +15,7 @@ impl Strategy for CronJobStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// Checks the schedule and the time zone. A problem that the stored CronJob has too does not count.
+    /// Checks the schedule and the time zone. An error that the stored CronJob already has is tolerated.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let problem_of = |cron_job: &ObjectDraft| timetable::problem(&cron_job.content()["spec"]);
         problem_of(new).filter(|problem| old.and_then(problem_of).as_ref() != Some(problem)).into_iter().collect()

@@ -1,5 +1,5 @@
-//! The write rules (strategy) for all custom kinds. Their definitions have the defaults, and say whether the status is
-//! a subresource.
+//! The write rules (strategy) for all custom kinds. Their CRDs specify the defaults, and whether the status is a
+//! subresource.
 
 use minipod_kube_schema::RuleError;
 use serde_json::Value as Json;

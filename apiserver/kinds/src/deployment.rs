@@ -1,5 +1,6 @@
 //! The write rules (strategy) for Deployments, including the annotations for guarded rollouts, which observe new pods
-//! and roll back on failure.
+//! and roll back on failure. The annotations call such a rollout a `release`. Those for `sleep` pause an idle
+//! Deployment or scale it to zero.
 
 use minipod_api_types::rollout_sources::{self, COPIES, PINNED_IMAGES};
 use minipod_proto::{
@@ -26,7 +27,8 @@ impl Strategy for DeploymentStrategy {
 
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         sleep::enforce(new, context);
-        // An earlier release may have stored the annotation, and an upgrade must not change a rollout.
+        // Only a client's write activates the annotation: an earlier minipod version may have stored it without effect,
+        // and an upgrade must not change a rollout.
         if context.client.is_some() {
             let meta = new.meta_mut();
             meta.annotations.remove(releases::ENFORCED);

@@ -1,5 +1,5 @@
-//! The mutable form of an object while it passes through defaulting, admission and validation. An object is either a
-//! protobuf message, such as a Pod, or a `Document`, whose content is JSON text.
+//! A *draft* is the mutable form of an object while it passes through defaulting, admission and validation. An object
+//! is either a protobuf message, such as a Pod, or a `Document`, whose content is JSON text.
 
 use std::{borrow::Cow, sync::OnceLock};
 
@@ -18,7 +18,7 @@ use serde_json::Value as Json;
 pub struct ObjectDraft {
     /// The text of a JSON-encoded object is empty unless `is_printed`.
     object: Object,
-    /// `None` for a protobuf object, and for a string that is not a JSON object.
+    /// `None` for a protobuf object, and for text that is not a JSON object.
     parsed: OnceLock<Option<Json>>,
     is_printed: bool,
 }
@@ -76,18 +76,18 @@ impl ObjectDraft {
     }
 
     /// The fields of a JSON-encoded object without `apiVersion`, `kind` and `metadata`. The result is null for a
-    /// protobuf object, and for a string that is not a JSON object.
+    /// protobuf object, and for text that is not a JSON object.
     pub fn content(&self) -> &Json {
         let parse = || self.object.as_document()?.fields().ok().map(Json::Object);
         self.parsed.get_or_init(parse).as_ref().unwrap_or(&Json::Null)
     }
 
-    /// The content in the type of its kind. An invalid value is 0, false or empty in it.
+    /// The content deserialized into its kind's Rust type. Invalid values become 0, false or empty.
     pub fn typed<T: KindContent>(&self) -> T {
         self.typed_with_faults().value
     }
 
-    /// Same as [`ObjectDraft::typed`], with the invalid values.
+    /// Same as [`ObjectDraft::typed`], but also reports the invalid values.
     pub fn typed_with_faults<T: KindContent>(&self) -> ParsedContent<T> {
         ParsedContent::of_json(self.content().clone())
     }
@@ -148,7 +148,7 @@ impl ObjectDraft {
         object
     }
 
-    /// Reads the object into a type that has its JSON form.
+    /// Deserializes the object's JSON form into `T`.
     ///
     /// # Errors
     /// Same as [`Document::read`].
@@ -169,7 +169,7 @@ impl ObjectDraft {
         &mut self.object
     }
 
-    /// The object with an empty string, so that a function that would parse the text looks only at the rest.
+    /// The object with empty JSON text, so that a function that would parse the text sees only the rest.
     pub(crate) fn without_content(&self) -> Cow<'_, Object> {
         let Some(Document { api_version, kind, metadata, collection, .. }) = self.object.as_document() else {
             return Cow::Borrowed(&self.object);
@@ -182,8 +182,8 @@ impl ObjectDraft {
         )
     }
 
-    /// Changes the content, and sets the schema's defaults in the result. A string that is not a JSON object stays as
-    /// it is, and validation refuses it.
+    /// Changes the content, and sets the schema's defaults in the result. Text that is not a JSON object stays as it
+    /// is, and validation rejects it.
     pub fn edit_content(&mut self, edit: impl FnOnce(&mut Json)) {
         let Some(kind) = self.kind_of() else { return };
         let Some(mut content) = self.take_content() else { return };
@@ -245,7 +245,7 @@ impl ObjectDraft {
         }
     }
 
-    /// Takes the content of another JSON-encoded object, with its exact text.
+    /// Copies the content of another JSON-encoded object, with its exact text.
     pub(crate) fn copy_content(&mut self, from: &ObjectDraft) {
         self.parsed.clone_from(&from.parsed);
         self.set_text(from.text().map(str::to_owned));
@@ -284,7 +284,7 @@ impl ObjectDraft {
         self.object.as_document().filter(|_| self.is_printed).map(|document| document.content.as_str())
     }
 
-    /// `None` says that only the parsed content is up to date.
+    /// `None` means that only the parsed content is up to date.
     fn set_text(&mut self, text: Option<String>) {
         if let Some(document) = self.object.as_document_mut() {
             self.is_printed = text.is_some();

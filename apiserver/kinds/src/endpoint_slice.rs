@@ -21,8 +21,8 @@ impl Strategy for EndpointSliceStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// Activates the label [`HEADLESS`]. Only a client's write does so, because the controller also copies the label
-    /// from a Service on which it has no effect yet.
+    /// Sets the marker without which the label [`HEADLESS`] has no effect. Only a client's write does so, because the
+    /// controller also copies the label from a Service on which it has no effect yet.
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         let counts = context.client.is_some() || old.is_some_and(|old| has_traffic_marker(old.meta()));
         let meta = new.meta_mut();

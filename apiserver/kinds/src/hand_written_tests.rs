@@ -1,4 +1,4 @@
-//! Compares the types that are written by hand with the .proto files from which the schemas of their kinds come.
+//! Checks the hand-written Rust types against the .proto files that define their kinds' schemas.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 
 type Names = BTreeSet<String>;
 
-/// Reads nothing, and records the fields that a struct asks for.
+/// A deserializer that only records the fields that a struct requests.
 struct FieldRecorder<'a>(&'a mut Names);
 
 impl<'de> Deserializer<'de> for FieldRecorder<'_> {
@@ -67,7 +67,7 @@ fn a_hand_written_type_has_the_fields_of_its_message() {
     let role: &[Kind] = &[Kind::Role, Kind::ClusterRole];
     let binding: &[Kind] = &[Kind::RoleBinding, Kind::ClusterRoleBinding];
     for (kinds, path, own) in [
-        // A struct with a flattened field does not name its fields, but this one writes all of them.
+        // A struct with a flattened field does not declare its fields to serde, but this one serializes all of them.
         (sidecar, "spec", keys(&json!(sidecars::Spec::default()))),
         (sidecar, "spec.imagePullSecrets", fields::<sidecars::PullSecret>()),
         (sidecar, "spec.order", fields::<sidecars::Order>()),

@@ -1,5 +1,5 @@
-//! The write rules (strategy) for Ingresses. The write chain has the rules that need the classes and the other
-//! Ingresses.
+//! The write rules (strategy) for Ingresses. The rules that depend on IngressClasses and other Ingresses are admission
+//! steps in minipod-apiserver-write.
 
 use crate::{Generation, KindProperties};
 

@@ -43,7 +43,8 @@ impl Strategy for JobStrategy {
     };
 
     fn prepare_create(&self, job: &mut ObjectDraft, context: &WriteContext) {
-        // A client's own values stay, and validation refuses them. A stored CronJob may have them in its template.
+        // A selector or labels that a client has set are left for validation to reject. A stored CronJob may have them
+        // in its template.
         if context.client.is_none() || conflicting_selection(job).is_empty() {
             select_own_pods(job);
         }

@@ -94,7 +94,7 @@ pub use self::{
 };
 use self::{shared::document, strategy::AnyStrategy};
 
-/// The strategy of a kind. The match names every kind, so a new kind does not compile without its line.
+/// The strategy of a kind. The match lists every kind, so a new kind does not compile without its line.
 fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
     match kind {
         Kind::Pod => &pod::PodStrategy,
@@ -183,8 +183,8 @@ pub fn kind_of(object: &Object) -> Result<Kind, RuleError> {
     object.kind_of().ok_or_else(|| Problem::new("object", "missing, or of a kind that is not known here").into())
 }
 
-/// Sets the defaults of an object, and gives its values their normal form. A second call changes nothing. Values of the
-/// wrong type stay as they are, and [`validate()`] refuses them.
+/// Sets the defaults of an object, and normalizes its values. A second call changes nothing. Values of the wrong type
+/// stay as they are, and [`validate()`] rejects them.
 pub fn set_defaults(new: &mut ObjectDraft, context: &WriteContext) {
     let Some(kind) = new.kind_of() else { return };
     defaults::apply(new.maybe_without_text_mut());

@@ -1,5 +1,5 @@
 //! The write rules (strategy) for MutatingAdmissionPolicies and their bindings. Unlike validating policies, they need
-//! no activation, because no release stored them without effect.
+//! no marker annotation to take effect, because no release stored them without effect.
 
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;

@@ -33,7 +33,7 @@ impl Strategy for NamespaceStrategy {
 
     fn prepare_create(&self, namespace: &mut Namespace, _: &WriteContext) {
         namespace.status.insert(Default::default()).phase = "Active".into();
-        // The defaults could not know a generated name.
+        // A generated name is not yet known during defaulting.
         defaults::label_namespace(namespace);
         let finalizers = &mut namespace.spec.get_or_insert_default().finalizers;
         if !finalizers.iter().any(|name| name == NAMESPACE_CONTENTS) {

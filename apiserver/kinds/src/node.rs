@@ -40,7 +40,8 @@ impl Strategy for NodeStrategy {
     }
 
     fn prepare_subresource(&self, write: SubresourceWrite<Node>, new: &mut Node) -> Result<(), RuleError> {
-        // JSON lacks these fields, and the agent reports them only when they change.
+        // JSON lacks these fields, and the agent reports them only when they change. `gateway` is the built-in ingress
+        // proxy, and `moving_addresses` are virtual IPs.
         let refused_ports = new.status().refused_ports.clone();
         let gateway = new.status().gateway.clone();
         let moving_addresses = new.status().moving_addresses.clone();

@@ -28,7 +28,8 @@ impl Strategy for ClaimStrategy {
         let is_barred = claim.is_barred_from_directory();
         let selected = claim.meta().annotations.get(claims::SELECTED_NODE).cloned();
 
-        // Only a binding writes this. A controller would have it from a user's template.
+        // Only a pod binding may set this annotation, which reserves node capacity for the pod. A controller would have
+        // copied it from a user's template.
         claim.meta_mut().annotations.remove(SELECTED_FOR);
         claim.adopt_data();
         claim.status = None;
@@ -44,14 +45,14 @@ impl Strategy for ClaimStrategy {
         protect(claim.meta_mut(), claims::PROTECTION);
     }
 
-    /// Keeps what a manifest lacks when a client sends it again: the volume, the location of the data, and the
-    /// finalizer.
+    /// Preserves what a re-applied manifest lacks: the volume, the location of the data, and the finalizer.
     fn prepare_update(&self, old: &Claim, new: &mut Claim, _: &WriteContext) {
         if let (Some(old), Some(new)) = (&old.spec, &mut new.spec) {
             if new.volume_name.is_empty() {
                 new.volume_name.clone_from(&old.volume_name);
             }
-            // An earlier release gave a directory to a PVC with an empty class, and its manifest still has that.
+            // An earlier release provisioned a directory for a PVC with an empty class, and the PVC's manifest still
+            // has the empty class.
             if new.storage_class_name.is_empty() {
                 new.storage_class_name.clone_from(&old.storage_class_name);
                 new.empty_storage_class_name.clone_from(&old.empty_storage_class_name);
@@ -86,7 +87,7 @@ impl Strategy for ClaimStrategy {
         Ok(())
     }
 
-    /// A provisioner may be making a volume of the old size. A directory has no size that could be wrong.
+    /// A provisioner may be creating a volume of the old size. A directory has no size that could be wrong.
     fn validate(&self, old: Option<&Claim>, new: &Claim) -> Vec<Problem> {
         let is_unbound = |claim: &Claim| claim.status.as_ref().is_none_or(|status| status.phase != claims::BOUND);
         let old = old.filter(|old| !old.is_directory() && is_unbound(old) && claims::size(old) != claims::size(new));
@@ -101,8 +102,8 @@ impl Strategy for ClaimStrategy {
     }
 }
 
-/// No client moves a directory. In any other PVC, a client may set or remove the selected node, but that must not turn
-/// the PVC into a directory, nor give a pod a reservation on that node.
+/// Clients cannot change the node of a directory. In any other PVC, a client may set or remove the selected node, but
+/// that must not turn the PVC into a directory, nor give a pod a reservation on that node.
 fn keep_data_location(old: &Claim, new: &mut Claim) {
     let stored = &old.meta().annotations;
     let sent = &mut new.meta_mut().annotations;

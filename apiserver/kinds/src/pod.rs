@@ -87,7 +87,7 @@ impl Strategy for PodStrategy {
             // Validation rejects all changes except those to resources.
             Subresource::Resize => new.spec.clone_from(&write.sent.spec),
             _ => {
-                // Only the node reports on injected sidecars.
+                // Only the node reports the status of injected sidecars (`helpers`).
                 let sent = PodStatus { helpers: new.status().helpers.clone(), ..write.sent.status().clone() };
                 new.status = Some(merge_status(new, sent));
             }
@@ -121,7 +121,7 @@ pub fn as_new(pod: &Pod) -> Pod {
     new
 }
 
-/// Merges a node's report into the status of a pod. It works like [`merge_status`], but takes only those conditions
+/// Merges a node's report into the status of a pod. It works like [`merge_status`], but accepts only those conditions
 /// that the node owns. The node's copies of the other conditions, such as readiness gates, may be outdated.
 pub fn merge_report(pod: &Pod, mut reported: PodStatus) -> PodStatus {
     reported.conditions = minipod_proto::conditions::after_report(&pod.status().conditions, reported.conditions);

@@ -5,7 +5,7 @@ use minipod_proto::{Resource, problem::Problem, v1::PriorityClass};
 
 use crate::{Generation, KindProperties, strategy::Strategy};
 
-/// Kubernetes' priority classes and their values. No other name may begin with `system-`.
+/// Kubernetes' built-in priority classes and their values. No other name may begin with `system-`.
 pub const BUILT_IN_CLASSES: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 

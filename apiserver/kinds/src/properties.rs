@@ -11,9 +11,9 @@ pub struct KindProperties {
     /// The fields of a JSON-encoded object that no update can change, as paths such as `spec.selector`.
     /// [`crate::Strategy::refuse_change`] makes exceptions.
     pub immutable: &'static [&'static str],
-    /// The subresources besides those of the flags `Status` and `Scale` in minipod-proto's table of kinds.
+    /// The subresources in addition to those that the `Status` and `Scale` flags in minipod-proto's kind table imply.
     pub subresources: &'static [Subresource],
-    /// The metadata that a write of the status changes too.
+    /// The metadata fields that a status update can also change.
     pub status_metadata: &'static [MetadataField],
     /// The annotations that the server manages. Clients cannot write them.
     pub server_annotations: &'static [&'static str],
@@ -28,12 +28,13 @@ pub struct KindProperties {
     pub is_created_by_update: bool,
     /// The verbs in Kubernetes' HTTP API, separated by spaces.
     pub verbs: &'static str,
-    /// Whether a PUT must name the object's resourceVersion. gRPC has no such rule, because its clients of earlier
-    /// versions replace these objects without one.
+    /// Whether a PUT must specify the object's resourceVersion. gRPC has no such rule, because older gRPC clients
+    /// replace these objects without one.
     pub put_needs_version: bool,
-    /// Whether the HTTP API answers a finished deletion with the object, and not with a `Status`. gRPC always does.
+    /// Whether the HTTP API returns the object instead of a `Status` for a completed deletion. gRPC always does.
     pub returns_deleted_object: bool,
-    /// Whether a deletion by HTTP leaves the dependents alive, unless it names a policy. gRPC always deletes them.
+    /// Whether an HTTP deletion orphans the dependents unless it specifies a propagation policy. gRPC always deletes
+    /// them.
     pub orphans_by_default: bool,
 }
 
@@ -59,10 +60,11 @@ impl KindProperties {
 /// The changes of an object that `metadata.generation` counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Generation {
-    /// New objects have no generation. Earlier releases gave one to objects of all kinds, and these go on counting.
+    /// New objects have no generation. Earlier releases gave one to objects of all kinds, and these keep incrementing
+    /// it.
     Absent,
-    /// The changes outside of the metadata and the status.
+    /// Counts changes outside the metadata and the status.
     CountsSpec,
-    /// The changes of the annotations too.
+    /// Also counts annotation changes.
     CountsSpecAndAnnotations,
 }

@@ -27,9 +27,10 @@ pub const CLUSTER_ROLE_BINDING: RbacStrategy<ClusterRoleBinding> = RbacStrategy 
 /// The rules of a role or a binding of the type `T`.
 pub struct RbacStrategy<T> {
     set_defaults: fn(&mut T),
-    /// Gets the stored object of an update, and the new one.
+    /// Receives the stored object (for an update) and the new one.
     validate: fn(Option<&T>, &T) -> Vec<Problem>,
-    /// Whether the object has verbs that take effect only with a client's write.
+    /// Whether the object has verbs that an earlier release stored without effect. They stay inactive until a client
+    /// writes the object.
     is_dormant: fn(&T) -> bool,
 }
 

@@ -1,5 +1,5 @@
-//! The write rules (strategy) for Secrets. One that an earlier release stored without effect ([`dormant`]) is activated
-//! by a client's write.
+//! The write rules (strategy) for Secrets. One that an earlier release stored without effect stays [`inactive`] until a
+//! client writes it.
 
 use minipod_api_types::inactive;
 use minipod_proto::{Resource, v1::Secret};

@@ -1,7 +1,7 @@
-//! The write rules (strategy) for Services. The write chain chooses their addresses afterwards, because that needs the
-//! datastore.
+//! The write rules (strategy) for Services. An admission step allocates their addresses afterwards, because that needs
+//! the datastore.
 //!
-//! The changes are made in JSON, because a value of the wrong type must stay until validation refuses it.
+//! The changes are made in JSON, because a value of the wrong type must stay until validation rejects it.
 
 use minipod_api_types::{
     Service, ServiceType, inactive,
@@ -31,8 +31,8 @@ impl Strategy for ServiceStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// Sets the `ipMode` of the addresses that a client writes. A stored address without one stays so, because the
-    /// built-in LoadBalancer tells the lists of other controllers from its own by that.
+    /// Sets the `ipMode` of the addresses that a client writes. A stored address without one is left alone, because
+    /// that is how the built-in LoadBalancer distinguishes other controllers' address lists from its own.
     fn set_defaults(&self, service: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_none() || service.content().pointer("/status/loadBalancer/ingress").is_none() {
             return;
@@ -85,7 +85,7 @@ impl Strategy for ServiceStrategy {
     }
 }
 
-/// The problems of the annotation with source ranges, if a client's write changes it or the Service's type.
+/// Validates the source ranges annotation, if a client's write changes it or the Service's type.
 pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
     let ranges = service_traffic::annotated_ranges(new.meta());
     if ranges.is_empty() || new.kind_of() != Some(Kind::Service) {
@@ -108,18 +108,19 @@ pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) 
     wrong.map(|range| Problem::invalid(&field, range, rule)).collect()
 }
 
-/// Earlier releases stored a request to share an address without effect, and an upgrade must open no port.
+/// Activates a request to share an address. Earlier releases stored such requests without effect, and an upgrade must
+/// not open any port.
 fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_some() && sharing_key(new.meta()).is_some() {
         inactive::enforce(new.meta_mut());
     }
 }
 
-/// Sets or removes [`service_traffic::TRAFFIC_MARKER`].
+/// Sets or removes [`service_traffic::TRAFFIC_MARKER`], without which the Service's traffic settings have no effect.
 ///
 /// The API server itself writes the Service of a Gateway. Such a write counts if it changes the traffic settings,
-/// because then a user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's
-/// virtual IP pool.
+/// because then a user has changed the Gateway. The health check port is an exception: it comes and goes with the
+/// cluster's virtual IP pool.
 fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let content = new.typed_with_faults::<Service>();
     let settings = service_traffic::rules_needing_marker(new.meta(), &content);
@@ -141,8 +142,8 @@ fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &Writ
     }
 }
 
-/// A patch of the type keeps the other fields, and most of them are defaults that the user has never seen. A field that
-/// the same write changes stays, and validation refuses it.
+/// A patch that changes the type keeps the other fields, and most of them are defaults that the user has never seen. A
+/// field that the same write changes stays, and validation rejects it.
 fn drop_fields_of_old_type(old_spec: &Json, spec: &mut Map<String, Json>) {
     let kind = spec.get("type").map_or("", text);
     let is_balancer = kind == "LoadBalancer";
@@ -177,7 +178,7 @@ fn keep_cluster_ip(old_spec: &Json, spec: &mut Map<String, Json>) {
     }
 }
 
-/// With `allocateLoadBalancerNodePorts: false`, a port that the manifest leaves out is given up.
+/// With `allocateLoadBalancerNodePorts: false`, a port that the manifest leaves out is released.
 fn keep_node_ports(old_spec: &Json, spec: &mut Map<String, Json>) {
     let has_node_ports = matches!(spec.get("type").map(text), Some("NodePort" | "LoadBalancer"));
     let is_balancer = spec.get("type").map(text) == Some("LoadBalancer");

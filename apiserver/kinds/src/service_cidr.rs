@@ -10,7 +10,8 @@ impl Strategy for ServiceCidrStrategy {
     type Resource = ObjectDraft;
     const PROPERTIES: KindProperties = KindProperties { status_metadata: &[], ..KindProperties::DEFAULT };
 
-    /// Earlier releases stored ServiceCIDRs without effect, and the machines' network may use such a range.
+    /// Only a client's write activates a ServiceCIDR. Earlier releases stored them without effect, and the hosts'
+    /// network may use such a range.
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() {
             inactive::enforce(new.meta_mut());

@@ -34,10 +34,10 @@ impl Strategy for SidecarStrategy {
     type Resource = ObjectDraft;
     const PROPERTIES: KindProperties = KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT };
 
-    /// Notes a new revision in the status. An invalid spec gets none, so that its problems are not reported twice.
+    /// Records a new revision in the status. An invalid spec gets none, so that its errors are not reported twice.
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(old) = old {
-            // Another spelling of the same template is not a new revision.
+            // A different representation of the same template is not a new revision.
             new.keep_spelling(old);
         }
         if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
@@ -75,7 +75,7 @@ fn read(sidecar: &ObjectDraft) -> Option<Sidecar> {
     sidecar.read().ok()
 }
 
-/// Translates the field path of a problem in the sample pod to the corresponding path in the Sidecar.
+/// Translates the field path of a validation error in the sample pod to the corresponding path in the Sidecar.
 fn at_sidecar(problem: Problem) -> Problem {
     Problem::new(problem.path.replacen("spec.initContainers[0]", "spec.container", 1), problem.message)
 }
@@ -87,7 +87,7 @@ fn unsupported_fields(sidecar: &ObjectDraft) -> Option<Vec<Problem>> {
     Some(manifest::from_value(Kind::Pod, pod).err()?.list.into_iter().map(at_sidecar).collect())
 }
 
-/// The problems that the injected sidecar would have in any pod.
+/// The validation errors that the injected sidecar (a `helper` in the API types) would cause in any pod.
 fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
     let injected = Container { restart_policy: "Always".to_owned(), ..template.container.clone() };
     let mut of_pod: BTreeSet<&String> = used_volumes(&template.container).collect();
@@ -104,7 +104,7 @@ fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
     validate::create(&pod).into_iter().filter(is_of_sidecar).map(at_sidecar).collect()
 }
 
-/// Checks the fields that say which pods and namespaces the object reaches.
+/// Validates the fields that select pods and namespaces.
 fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
     let spec = &sidecar.spec;
     let own = &sidecar.metadata.namespace;
@@ -137,7 +137,7 @@ fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Refuses the settings by which an injected sidecar would affect the app.
+/// Rejects settings through which an injected sidecar would affect the app.
 fn check_container(template: &Template, problems: &mut Vec<Problem>) {
     let Container { restart_policy, restart_policy_rules, .. } = &template.container;
     let always = "want none: a helper always starts again, and alone";

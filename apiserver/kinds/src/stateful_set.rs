@@ -1,4 +1,5 @@
-//! The write rules (strategy) for StatefulSets.
+//! The write rules (strategy) for StatefulSets. A client's write also activates the `sleep` annotations, which pause an
+//! idle workload or scale it to zero.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{claim_class, problem::Problem};
@@ -24,7 +25,7 @@ impl Strategy for StatefulSetStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// These are not defaults of the schema, because a write of the status would then change a stored spec.
+    /// These are not schema defaults, because a status update would then change a stored spec.
     fn set_defaults(&self, set: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_none() {
             return;

@@ -20,7 +20,7 @@ use crate::{KindProperties, ObjectDraft, Subresource};
 pub struct WriteContext<'a> {
     /// The time of the write.
     pub now: Time,
-    /// The user, if a client has sent the write. `None` for the cluster's own writes.
+    /// The user, if a client has sent the write. `None` for the control plane's own writes.
     pub client: Option<&'a User>,
     /// For a custom resource: the version that the object has.
     pub custom_version: Option<&'a Version>,
@@ -32,7 +32,7 @@ pub struct SubresourceWrite<'a, Resource> {
     pub subresource: Subresource,
     /// The stored object.
     pub old: &'a Resource,
-    /// The object of the request.
+    /// The object in the request.
     pub sent: &'a Resource,
     /// The time of the write.
     pub now: Time,
@@ -61,7 +61,7 @@ pub trait Strategy: Sync {
     /// Keeps the fields that an update of the whole object cannot change, or need not repeat.
     fn prepare_update(&self, _old: &Self::Resource, _new: &mut Self::Resource, _context: &WriteContext) {}
 
-    /// Runs after each of the two methods above, for a rule that holds in both. `old` is `None` for a new object.
+    /// Runs after each of the two methods above, for a rule that applies to both. `old` is `None` for a new object.
     fn prepare_write(&self, _old: Option<&Self::Resource>, _new: &mut Self::Resource, _context: &WriteContext) {}
 
     /// Copies the fields of a subresource into `new`, a copy of the stored object. A JSON-encoded object of a kind with
@@ -74,13 +74,13 @@ pub trait Strategy: Sync {
         Ok(())
     }
 
-    /// The problem of an update that changes the field at `path`, which is one of [`KindProperties::immutable`]. `None`
-    /// allows the change. Both objects have their defaults.
+    /// The error for an update that changes the field at `path`, which is one of [`KindProperties::immutable`]. `None`
+    /// allows the change. Both objects are already defaulted.
     fn refuse_change(&self, path: &str, _old: &Json, new: &Json) -> Option<Problem> {
         Some(Problem::immutable(path, at(new, path)))
     }
 
-    /// The problems that the schema does not find. `old` is `None` for a new object.
+    /// Validation beyond the schema. `old` is `None` for a new object.
     fn validate(&self, _old: Option<&Self::Resource>, _new: &Self::Resource) -> Vec<Problem> {
         Vec::new()
     }

@@ -1,5 +1,5 @@
-//! Test wrappers that apply the write rules to an `Object` instead of a draft. Each call parses and serializes, so a
-//! test can inspect every intermediate state.
+//! Test wrappers that apply the write rules to an `Object` instead of an `ObjectDraft`, which caches the parsed JSON.
+//! Each call parses and serializes, so a test can inspect every intermediate state.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::v1::Object;

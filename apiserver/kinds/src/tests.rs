@@ -1,3 +1,7 @@
+//! Tests of the per-kind write rules. A *legacy* object or setting is one that an earlier version stored without
+//! effect; it stays inactive until a client writes it, which marks it as `enforced`. The `release` annotations
+//! configure rollouts with automatic rollback, and the `sleep` annotations pause an idle workload or scale it to zero.
+
 use minipod_api_types::inactive::{self, InactiveFeature};
 use minipod_identity::User;
 use minipod_proto::{manifest, v1::Document};
@@ -266,7 +270,7 @@ fn a_reservation_comes_from_no_template_and_follows_to_no_other_node() {
     assert_eq!([created, moved].map(|it| it.meta().annotations.contains_key(SELECTED_FOR)), [false; 2]);
 }
 
-/// A client's write on one draft, as the write chain makes it.
+/// Applies all steps of a client's write to one `ObjectDraft`, as the API server does, without serializing in between.
 fn written_on_one_draft(old: Option<&Object>, new: &Object, context: &WriteContext) -> Object {
     let old = old.cloned().map(ObjectDraft::from);
     let mut new = ObjectDraft::from(new.clone());

@@ -26,7 +26,7 @@ impl Strategy for ValidatingAdmissionPolicyStrategy {
         }
     }
 
-    /// An update may keep the problems of a stored object that is in effect.
+    /// An update may retain the validation errors of an active stored object.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let in_effect = old.filter(|old| is_enforced(old.meta()));
         policies::validate(in_effect.map(ObjectDraft::to_json).as_ref(), &new.to_json())

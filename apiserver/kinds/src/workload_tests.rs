@@ -1,4 +1,4 @@
-//! Tests of the writes of Services, workloads and Leases.
+//! Tests of the write rules for Services, workloads and Leases.
 
 use minipod_identity::User;
 use minipod_proto::{claims::PROVISIONER, manifest};

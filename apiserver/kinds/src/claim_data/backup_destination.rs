@@ -1,4 +1,5 @@
-//! The write rules (strategy) for BackupDestinations.
+//! The write rules (strategy) for BackupDestinations: the node directories or S3 buckets that store backups. The server
+//! keeps a destination's maintenance status in the `CARE` annotation.
 
 use std::net::Ipv4Addr;
 
@@ -12,7 +13,7 @@ use minipod_proto::{
 use super::{read, spec_problems};
 use crate::{KindProperties, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
-/// A longer name would not fit into that of the Secret with the password.
+/// A longer name would not fit into the name of the password Secret.
 const MAX_DESTINATION_CHARS: usize = 63;
 /// A lower limit or rate is a mistake, such as `10m` for `10Mi`.
 const MIN_LIMIT_BYTES: i64 = 64 << 10;
@@ -28,7 +29,7 @@ impl Strategy for BackupDestinationStrategy {
         default_verify(new, true);
     }
 
-    /// Reading from S3 can cost money, so a destination of an earlier release is verified only if the user enables
+    /// Reading from S3 can cost money, so a destination from an earlier release is verified only if the user enables
     /// that.
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         if let Some(verify) = read::<DestinationSpec>(old).ok().and_then(|spec| spec.verify) {

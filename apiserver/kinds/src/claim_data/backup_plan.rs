@@ -1,4 +1,4 @@
-//! The write rules (strategy) for BackupPlans and ClusterBackupPlans.
+//! The write rules (strategy) for BackupPlans and ClusterBackupPlans, which specify what to back up and when.
 
 use minipod_decisions::timetable;
 use minipod_proto::{
@@ -36,8 +36,8 @@ impl Strategy for BackupPlanStrategy {
     }
 }
 
-/// `stored` is the spec before an update, or an empty one. Earlier releases had no upper limits, so a number may stay
-/// as high as it is there.
+/// `stored` is the spec before an update, or an empty one. Earlier releases had no upper limits, so a stored value
+/// above the limit remains allowed.
 fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Problem> {
     let is_of_cluster = plan.meta().namespace.is_empty();
     let mut found = Vec::from_iter(name("metadata.name", &plan.meta().name, dns_label));

@@ -17,7 +17,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::{ObjectDraft, WriteContext, storage::name};
 
-/// The problems that `validate_spec` finds in a new or changed spec.
+/// Runs `validate_spec` on a new or changed spec.
 pub(crate) fn spec_problems<Spec: DeserializeOwned + Default>(
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
@@ -30,7 +30,7 @@ pub(crate) fn spec_problems<Spec: DeserializeOwned + Default>(
     found.unwrap_or_else(|error| vec![Problem::new("spec", format!("{error}: want no negative number"))])
 }
 
-/// Same as [`spec_problems`], for a spec that never changes.
+/// Same as [`spec_problems`], for an immutable spec.
 fn fixed_spec_problems<Spec: DeserializeOwned + Default>(
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
@@ -54,8 +54,8 @@ fn author_of(context: &WriteContext) -> Option<String> {
     serde_json::to_string(&Author { name: user.name.clone(), groups: user.groups.clone(), uid }).ok()
 }
 
-/// The author is the last user who has changed what the object does. A user who only suspends a plan does not lend it
-/// their permissions.
+/// Records the *author*, whose permissions a backup or restore runs with: the last user who changed what the object
+/// does. A user who only suspends a plan does not lend it their permissions.
 fn set_author(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let author = match old {
         Some(old) if has_same_work(old, new) => old.meta().annotations.get(AUTHOR).cloned(),

@@ -1,3 +1,6 @@
+//! Tests of the write rules for backup plans, backup destinations (where backups are stored) and restores. A backup or
+//! restore runs with the permissions of its *author*. The `care` annotation holds a destination's maintenance status.
+
 use minipod_identity::User;
 use minipod_proto::{
     Kind::{self, BackupDestination, BackupPlan, ClusterBackupPlan, VolumeRestore},

@@ -1,4 +1,4 @@
-//! The write rules (strategy) for VolumeMoves.
+//! The write rules (strategy) for VolumeMoves, which move a PersistentVolumeClaim's data to another node.
 
 use minipod_proto::{
     data_kinds::{CAUSE, MoveSpec},

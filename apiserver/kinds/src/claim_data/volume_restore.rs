@@ -1,4 +1,4 @@
-//! The write rules (strategy) for VolumeRestores.
+//! The write rules (strategy) for VolumeRestores, which restore volume data from a backup.
 
 use std::collections::BTreeSet;
 

@@ -15,8 +15,8 @@ const SUFFIX_LENGTH: usize = 5;
 /// Maximum number of characters of generateName that are kept, so that the name fits into a DNS label.
 const STEM_LIMIT: usize = 63 - SUFFIX_LENGTH;
 
-/// Sets the fields of a new object that belong to the server, such as a random uid and a generated name. The object
-/// must have its defaults.
+/// Sets the server-owned fields of a new object, such as a random uid and a generated name. Defaults must already be
+/// applied.
 ///
 /// # Errors
 /// When the object is of an unknown kind, or has a resourceVersion.

@@ -31,7 +31,7 @@ pub(crate) fn set_defaults(kind: Kind, new: &mut ObjectDraft) {
     }
 }
 
-/// Replaces the status of a JSON-encoded object outside of the write chain. Null removes the status.
+/// Replaces the status of a JSON-encoded object without running admission. Null removes the status.
 pub fn set_status(document: &mut Document, status: Json) {
     let mut draft = ObjectDraft::from(Object::from(std::mem::take(document)));
     draft.set_status(status);

@@ -3,7 +3,7 @@
 use minipod_decisions::{FOREGROUND, ORPHAN};
 use minipod_proto::{Kind, problem::Problem, v1::Object};
 
-/// The only finalizers that need no domain in the kinds of Kubernetes' oldest API groups.
+/// The only finalizers that need no domain prefix in the kinds of Kubernetes' oldest API groups.
 const STANDARD: [&str; 3] = ["kubernetes", ORPHAN, FOREGROUND];
 
 /// The rule that [`lacks_domain`] checks.
@@ -14,7 +14,7 @@ pub(crate) fn lacks_domain(name: &str) -> bool {
     !name.contains('/') && !STANDARD.contains(&name)
 }
 
-/// The problems of the finalizers that `new` has and `old` lacks.
+/// Validates the finalizers that `new` adds to `old`.
 pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
     let finalizers = &new.meta().finalizers;
     let needs_domain = |kind: Kind| kind != Kind::Custom && matches!(kind.group(), "" | "apps" | "batch");

@@ -44,7 +44,7 @@ pub fn keep_writable(json: &mut Json, kind: Kind, subresource: Subresource, cust
 }
 
 /// Records that a writer owns the fields that differ between `old` and `new`. `old` is `None` for a new object. `new`
-/// must have its defaults.
+/// must already be defaulted.
 pub fn record_update(
     old: Option<&ObjectDraft>,
     new: &mut ObjectDraft,
@@ -76,7 +76,7 @@ pub(crate) fn sent_or_stored<'a>(old: &'a ObjectMeta, new: &'a ObjectMeta) -> &'
     if new.managed_fields_json.is_empty() { &old.managed_fields_json } else { &new.managed_fields_json }
 }
 
-/// Removes a record without any owner. Until here such a record is needed to tell "no owners" from "not sent".
+/// Removes a record without any owner. Up to this point, such a record is needed to tell "no owners" from "not sent".
 pub(crate) fn remove_if_empty(meta: &mut ObjectMeta) {
     if meta.managed_fields_json == "[]" {
         meta.managed_fields_json.clear();

@@ -1,4 +1,5 @@
-//! The write rules that several kinds share. They call the kind's strategy for each step that differs between kinds.
+//! The write rules that several kinds share. They call the kind's own rules (its `Strategy`) for each step that differs
+//! between kinds.
 
 pub(crate) mod create;
 pub(crate) mod document;

@@ -22,8 +22,8 @@ const ACTIVATION_MARKERS: [&str; 6] = [
 ];
 
 /// Restores the server-managed metadata in a client's object. `stored` is empty for a new object. The entries for
-/// PersistentVolumeClaims (PVCs), backup authors and injected sidecars depend on the rest of the write, so their
-/// strategies and steps handle them.
+/// PersistentVolumeClaims (PVCs), backup authors (whose permissions a backup runs with) and injected sidecars depend on
+/// the rest of the write, so their per-kind rules and admission steps handle them.
 pub(crate) fn keep(kind: Kind, stored: &ObjectMeta, meta: &mut ObjectMeta, part: Subresource, context: &WriteContext) {
     if context.client.is_none() {
         return;

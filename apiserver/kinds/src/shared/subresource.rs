@@ -42,7 +42,7 @@ impl Subresource {
         parts.into_iter().find(|part| part.name() == name).unwrap_or(Self::Action(name))
     }
 
-    /// The name in URLs, roles and rules.
+    /// The name in URLs, RBAC roles and admission rules.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -92,7 +92,7 @@ impl Subresource {
     }
 }
 
-/// A field of the metadata that a write of the status may change.
+/// A metadata field that a status update may change.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "the names are those of the fields")]
 pub enum MetadataField {

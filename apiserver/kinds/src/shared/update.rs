@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Turns `new`, the object as it was sent, into the object that replaces `old`. The fields that a write of this
-/// subresource cannot change get their stored values. `new` must have its defaults.
+/// subresource cannot change get their stored values. `new` must already be defaulted.
 ///
 /// # Errors
 /// When the kind lacks the subresource, or the object's state does not allow the write.
@@ -69,7 +69,7 @@ fn next_generation(counted: Generation, old: &ObjectDraft, new: &ObjectDraft) ->
 }
 
 /// Gives an object the stored labels and finalizers, for a writer that sends a status without them. A JSON-encoded
-/// object keeps its own annotations, because the controller of Deployments writes the revision there together with the
+/// object keeps its own annotations, because the Deployment controller writes the revision there together with the
 /// status.
 #[must_use]
 pub fn with_stored_metadata(stored: &Object, mut sent: Object) -> Object {

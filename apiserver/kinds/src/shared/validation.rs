@@ -13,11 +13,11 @@ use super::{fill, finalizers, sleep};
 use crate::{ObjectDraft, Subresource, deployment, kind_of, properties_of, service, strategy_of};
 
 /// Validates a prepared object. `old` is the stored object, if the write is an update. The caller checks a custom
-/// resource against its definition too, on a thread that may block.
+/// resource against its CRD too, on a thread that may block.
 ///
 /// # Errors
-/// [`RuleError::Invalid`] with all problems of the first stage that finds any: the rules of minipod-proto, Kubernetes'
-/// schema, and the kind's strategy. Each stage relies on those before it.
+/// [`RuleError::Invalid`] with all errors from the first stage that finds any: the rules of minipod-proto, Kubernetes'
+/// schema, and the kind's own rules (its strategy). Each stage relies on those before it.
 pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subresource) -> Result<(), RuleError> {
     validate_with(Rules::All, old, new, subresource)?;
     RuleError::unless_valid(sleep::problems(old, new))?;
@@ -27,7 +27,7 @@ pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subre
     RuleError::unless_valid(finalizers::problems(old.map(ObjectDraft::maybe_without_text), new.maybe_without_text()))
 }
 
-/// Same as [`validate()`], for a write of the cluster itself. See [`Rules::Basic`].
+/// Same as [`validate()`], for the control plane's own writes. See [`Rules::Basic`].
 ///
 /// # Errors
 /// Same as [`validate()`].
@@ -42,7 +42,7 @@ fn validate_with(
     subresource: Subresource,
 ) -> Result<(), RuleError> {
     let kind = kind_of(new.maybe_without_text())?;
-    // minipod-proto parses the text of a JSON-encoded object. It needs the text only to report a problem of the
+    // minipod-proto parses the text of a JSON-encoded object (`Document`). It needs the text only to report invalid
     // content.
     let needs_text =
         kind.is_document() && (new.content().is_null() || !validate::content(kind, new.content()).is_empty());
@@ -61,15 +61,14 @@ fn validate_with(
     if kind.is_open() && kind != Kind::Custom {
         check_by_schema(rules, old, new)?;
     } else if properties_of(kind).has_rules_in_schema {
-        // Such a JSON-encoded object is stored with its unset fields, and the rules expect a JSON-encoded object
-        // without them.
+        // Objects of this kind are stored with their unset fields, but the rules expect those to be absent.
         check_by_schema(rules, old, &new.with_schema_defaults())?;
     }
 
     RuleError::unless_valid(strategy_of(kind).validate(old, new))
 }
 
-/// Checks a JSON-encoded object by its schema, its immutable fields, and the rules of minipod-kube-schema.
+/// Checks a JSON-encoded object against its schema, its immutable fields, and the rules of minipod-kube-schema.
 pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), RuleError> {
     let kind = kind_of(new.maybe_without_text())?;
     let old = old.map(|old| old.with_schema_defaults().to_json());
@@ -85,7 +84,7 @@ pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &Obj
     RuleError::unless_valid(problems)
 }
 
-/// The problems of an update by the rules of minipod-proto.
+/// Validates an update with minipod-proto's rules.
 fn update_problems(old: &Object, new: &Object, subresource: Subresource) -> Vec<Problem> {
     let mut problems = match (subresource, old.as_pod().zip(new.as_pod())) {
         (Subresource::EphemeralContainers, _) => validate::update_ephemeral(old, new),

@@ -1,4 +1,5 @@
-//! The rules of the kinds of resource.k8s.io. minipod allocates no devices, so it does not compile the selectors.
+//! Validation for the resource.k8s.io kinds (dynamic resource allocation). minipod allocates no devices, so it does not
+//! compile the selectors.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +14,7 @@ use minipod_proto::{
 use super::{drivers::driver_name, name};
 use crate::ObjectDraft;
 
-/// Kubernetes' limits for the requests of a ResourceClaim or the selectors of a request, and for the devices of a
-/// slice.
+/// Kubernetes' limits for requests per ResourceClaim or selectors per request, and for devices per ResourceSlice.
 const MAX_REQUESTS: usize = 32;
 const MAX_DEVICES: usize = 128;
 
@@ -61,7 +61,7 @@ fn too_many(path: &str, count: usize, max: usize) -> Option<Problem> {
     (count > max).then(|| Problem::with_reason(path, Reason::TooMany, rule()))
 }
 
-/// The problems of the names of a list's items.
+/// Validates the item names in a list.
 fn names(path: &str, names: Vec<&String>, max: usize) -> Vec<Problem> {
     let mut found: Vec<Problem> = too_many(path, names.len(), max).into_iter().collect();
     let mut seen = BTreeSet::new();

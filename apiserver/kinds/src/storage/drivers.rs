@@ -1,4 +1,4 @@
-//! The rules of the kinds of storage.k8s.io.
+//! Validation for the storage.k8s.io kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ use minipod_proto::{
 use super::name;
 use crate::ObjectDraft;
 
-/// The CSI specification's limit for the name of a driver.
+/// The CSI specification's maximum driver name length.
 const MAX_DRIVER_CHARS: usize = 63;
-/// Kubernetes' limit for the number of parameters of a class.
+/// Kubernetes' maximum number of parameters per class.
 const MAX_PARAMETERS: usize = 512;
 
 /// Checks the name of a driver, which may have upper case letters.
@@ -30,7 +30,7 @@ pub(super) fn driver_name(text: &str) -> Check {
     dns_subdomain(&text.to_ascii_lowercase())
 }
 
-/// Checks a field that has a default. It reads the JSON, because a generated enum takes an empty string for its
+/// Checks a field that has a default. It reads the JSON, because a generated enum treats an empty string as its
 /// default.
 fn unknown_word(draft: &ObjectDraft, path: &str, known: &[&str]) -> Option<Problem> {
     let word = at(draft.content(), path).as_str()?;

@@ -21,10 +21,10 @@ use minipod_proto::{names::Check, problem::Problem, v1::ObjectMeta, validate::ra
 
 use crate::{KindProperties, ObjectDraft, strategy::Strategy};
 
-/// Finds the problems of one JSON-encoded object.
+/// Validates one JSON-encoded object.
 type Validator = fn(&ObjectDraft) -> Vec<Problem>;
 
-/// The strategy of a kind whose only code is its validation by [`problems`].
+/// The write rules (strategy) of a kind that needs only validation, by [`problems`].
 pub struct CheckedStrategy {
     properties: KindProperties,
     validator: Validator,
@@ -43,7 +43,7 @@ impl Strategy for CheckedStrategy {
     }
 }
 
-/// The problems of `new` that `old` does not have, and the changes at the `immutable` paths.
+/// The validation errors that `new` has and `old` does not, plus any changes at the `immutable` paths.
 fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, validator: Validator, immutable: &[&str]) -> Vec<Problem> {
     let mut found = validator(new);
     let Some(old) = old.map(ObjectDraft::with_schema_defaults) else { return found };
@@ -55,7 +55,7 @@ fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, validator: Validator, 
     found
 }
 
-/// The problem of a name that is required.
+/// Validates a required name.
 pub(crate) fn name(path: impl Into<String>, value: &str, check: fn(&str) -> Check) -> Option<Problem> {
     let wanted = check(value).err()?;
     Some(if value.is_empty() { Problem::required(path, wanted) } else { Problem::invalid(path, value, wanted) })

@@ -13,7 +13,7 @@ pub struct VolumeStrategy;
 impl Strategy for VolumeStrategy {
     type Resource = ObjectDraft;
     const PROPERTIES: KindProperties = KindProperties {
-        // An annotation says whether a volume has an effect, and a finalizer protects it while it is bound.
+        // An annotation marks a volume as active, and a finalizer protects it while it is bound.
         status_metadata: &[MetadataField::Labels],
         returns_deleted_object: true,
         ..KindProperties::DEFAULT

@@ -17,8 +17,8 @@ impl Strategy for StorageClassStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// Earlier releases gave PersistentVolumeClaims (PVCs) a directory whatever the classes said. So a class takes such
-    /// PVCs only after a client has written it.
+    /// Earlier releases provisioned a node-local directory for PersistentVolumeClaims (PVCs) regardless of the classes.
+    /// So a class applies to such PVCs only after a client has written it.
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && takes_claims_of_directories(new) {
             inactive::enforce(new.meta_mut());

@@ -1,3 +1,6 @@
+//! Tests of the write rules for the storage kinds. A *directory* is a PersistentVolumeClaim that the built-in
+//! provisioner backs with a directory on a node.
+
 use minipod_proto::{Kind, manifest, v1::Object};
 
 use crate::{
