@@ -37,7 +37,7 @@ impl From<&CrossVersionObjectReference> for Reference {
 pub struct MetricQuery {
     /// The name of the metric.
     pub metric: String,
-    /// The selector for the labels of the metric; empty: all.
+    /// The metric's label selector; empty selects all.
     pub selector: String,
     /// The thing that the metric describes.
     pub subject: MetricSubject,
@@ -54,7 +54,7 @@ pub enum MetricSubject {
     External,
 }
 
-/// One value in the response of an adapter.
+/// One value in a metrics adapter's response.
 #[derive(Debug, Clone)]
 pub struct Sample {
     /// The name of the described object; empty for an external metric.
@@ -68,13 +68,14 @@ pub struct Sample {
 pub struct Scale {
     /// The state of the workload that was read.
     pub workload: ObjectRef,
-    /// The replicas that the workload should have.
+    /// The desired replica count.
     pub replicas: i64,
-    /// The replicas that the workload has.
+    /// The current replica count.
     pub status_replicas: i64,
     /// The selector of the workload's pods, or the reason why there is none.
     pub selector: Result<LabelSelector, String>,
-    /// Whether the workload sleeps. Its pods then have no load, or do not exist.
+    /// Whether the workload is asleep: paused or scaled to zero while idle. Its pods then have no load, or do not
+    /// exist.
     pub is_asleep: bool,
 }
 

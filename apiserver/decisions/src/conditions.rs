@@ -67,7 +67,7 @@ impl Conditions {
         }
     }
 
-    /// Sets a condition whose `lastTransitionTime` the caller keeps.
+    /// Sets a condition whose `lastTransitionTime` the caller tracks.
     pub fn set_since(&mut self, kind: &str, status: &str, reason: &str, message: &str, since: Time) {
         self.set(kind, status, reason, message);
         if let Some(condition) = self.list.iter_mut().find(|one| one["type"] == kind) {

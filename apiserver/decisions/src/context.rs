@@ -6,15 +6,15 @@ use minipod_proto::v1::Time;
 
 use crate::ControllerPlan;
 
-/// All that a controller knows when it makes a plan.
+/// Everything that a controller knows when it computes a plan.
 pub struct PlanContext<'a> {
     /// The cluster.
     pub view: &'a dyn ClusterView,
     /// The wall clock.
     pub now: Time,
-    /// See [`Timers::steady_since_ms`].
+    /// Since when the process has run without a wall clock jump; see [`Timers::steady_since_ms`].
     pub steady_since_ms: i64,
-    /// Why the previous plan of the same task could not create an object or scale a workload, if that happened.
+    /// Why the task's previous reconcile pass could not create an object or scale a workload, if that happened.
     pub last_refusal: Option<&'a str>,
 }
 
@@ -24,12 +24,12 @@ impl PlanContext<'_> {
         Timers { now_ms: self.now.unix_ms(), steady_since_ms: self.steady_since_ms }
     }
 
-    /// Whether this time has come.
+    /// Whether this time has been reached.
     pub fn is_past(&self, time: Time) -> bool {
         time.unix_ms() <= self.now.unix_ms()
     }
 
-    /// Same as [`Self::is_past`]. If the time has not come, this asks for a new plan at that time.
+    /// Same as [`Self::is_past`]. If the time is still in the future, this requeues the task for that time.
     pub fn has_come(&self, time: Time, plan: &mut ControllerPlan) -> bool {
         if !self.is_past(time) {
             plan.wake_at(time);

@@ -1,8 +1,9 @@
-//! The ports that a Service asks for outside of its cluster IP (its *exposure*), and since when. If two Services ask
-//! for the same port, the first one keeps it.
+//! The ports that a Service requests outside its cluster IP (its *exposure*), and when it first requested them. If two
+//! Services request the same port, the first one keeps it. The built-in LoadBalancer serves a Service on the nodes' own
+//! addresses, or on a virtual IP from the cluster's *pool*.
 //!
-//! A Service has asked for most of its ports since its creation. The API server records later additions in the
-//! annotation [`ADDED_AT`], so that an old Service cannot take the port of a younger one with an update.
+//! Most ports are requested when the Service is created. The API server records later additions in the annotation
+//! [`ADDED_AT`], so that an update to an old Service cannot steal the port of a newer one.
 
 use std::{
     collections::BTreeMap,
@@ -23,19 +24,20 @@ use minipod_routing::{
 use crate::{ClusterView, SharedObject, owner::created_ms};
 
 /// The annotation with the later additions: entries such as `TCP/80=TIME`, `192.0.2.1=TIME` and `LoadBalancer=TIME`,
-/// with commas between them. A time is in milliseconds since 1970.
+/// separated by commas. A time is in Unix milliseconds.
 pub const ADDED_AT: &str = "minipod.dev/ports-added-at";
 /// The namespace with the annotation [`BALANCER_SWITCH`].
 pub const SWITCH_NAMESPACE: &str = "kube-system";
 /// With the value `off`, the nodes do not serve LoadBalancers. The other value is `on`.
 pub const BALANCER_SWITCH: &str = "minipod.dev/load-balancer";
-/// The annotations that MetalLB and kube-vip have in place of `loadBalancerIP`. Each has a list with commas.
+/// The annotations that MetalLB and kube-vip use instead of `loadBalancerIP`. Each holds a comma-separated list.
 const ADDRESS_ANNOTATIONS: [&str; 3] =
     ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "kube-vip.io/loadbalancerIPs"];
-/// LoadBalancers of one namespace with the same value in one of these annotations may have one address.
+/// LoadBalancers of one namespace with the same value in one of these annotations may share an address.
 const SHARING_ANNOTATIONS: [&str; 3] =
     ["minipod.dev/shared-address", "metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
-/// The annotation of the pool's ConfigMap with [`Pool::older`], with commas between the keys.
+/// The annotation on the pool's ConfigMap that stores [`Pool::older`]: the comma-separated keys of the LoadBalancers
+/// that predate the pool.
 pub const OLDER_SERVICES: &str = "minipod.dev/older-services";
 const BALANCER: &str = "LoadBalancer";
 /// Nodes forward only the cluster IP of this Service.
@@ -47,7 +49,7 @@ pub fn is_balancer_on(view: &dyn ClusterView) -> bool {
     view.get(Kind::Namespace, SWITCH_NAMESPACE).is_none_or(|namespace| !switches_off(&namespace))
 }
 
-/// Whether this namespace has the switch that turns the built-in LoadBalancers off.
+/// Whether this namespace has the annotation that turns the built-in LoadBalancers off.
 pub fn switches_off(namespace: &Object) -> bool {
     let meta = namespace.meta();
     meta.name == SWITCH_NAMESPACE && meta.annotations.get(BALANCER_SWITCH).is_some_and(|value| value == "off")
@@ -82,7 +84,7 @@ pub fn pool_in(stored: &ConfigMap, view: &dyn ClusterView) -> Pool {
     Pool { gateway: pool.gateway, classes: pool.classes, api: pool.api, problems: pool.problems, ..Pool::default() }
 }
 
-/// A port with its protocol. Its text is like `TCP/80`.
+/// A port with its protocol, displayed as in `TCP/80`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Port {
     /// TCP, UDP or SCTP.
@@ -129,10 +131,10 @@ pub struct Exposure {
     /// After [`Exposure::with_pool`]: the address that a LoadBalancer has from the pool, instead of
     /// [`ExposedAt::Nodes`].
     pub virtual_ip: Option<Ipv4Addr>,
-    /// After [`Exposure::with_pool`]: the addresses that the Service does not get, each as a sentence.
+    /// After [`Exposure::with_pool`]: a message for each address that the Service is denied.
     pub denied: Vec<String>,
-    /// The address that it wants from the pool: its `loadBalancerIP`, or else that of an annotation. It may be empty or
-    /// invalid.
+    /// The address that it requests from the pool: its `loadBalancerIP`, or else that of an annotation. It may be empty
+    /// or invalid.
     pub named_address: String,
     /// Its [`sharing_key`], if that has an effect.
     pub sharing_key: Option<String>,
@@ -186,8 +188,8 @@ impl Exposure {
         }
     }
 
-    /// Whether this is a LoadBalancer for the pool. One that is older than the pool keeps the nodes' ports, until it
-    /// names an address of the pool.
+    /// Whether this LoadBalancer gets its address from the pool. One that predates the pool stays on the nodes'
+    /// addresses until it requests a pool address.
     pub fn uses_pool(&self, pool: &Pool) -> bool {
         let is_younger = match &pool.older {
             Some(older) => !older.contains(&self.key),
@@ -199,7 +201,7 @@ impl Exposure {
         self.places.contains(&ExposedAt::Nodes) && (has_one || (is_younger && !pool.addresses.is_empty()))
     }
 
-    /// Whether the Service may have this virtual IP, apart from other Services.
+    /// Whether the Service may have this virtual IP, ignoring conflicts with other Services.
     pub fn may_have(&self, ip: Ipv4Addr, pool: &Pool) -> bool {
         let is_for_web =
             |port: &Port| port.protocol == "TCP" && [HTTP_PORT, HTTPS_PORT].map(u64::from).contains(&port.number);
@@ -250,7 +252,7 @@ impl Exposure {
         })
     }
 
-    /// When the Service first requested this port or `ExposedAt`, in milliseconds since 1970.
+    /// When the Service first requested this port or `ExposedAt`, in Unix milliseconds.
     #[must_use]
     pub fn since_ms(&self, part: &dyn fmt::Display) -> i64 {
         self.added_ms.get(&part.to_string()).map_or(self.created_ms, |added_ms| self.created_ms.max(*added_ms))
@@ -262,7 +264,7 @@ impl Exposure {
         self.ports.contains(port) && self.places.contains(&exposed_at)
     }
 
-    /// Whether this Service has asked for a port before `other`. Nodes use the same order.
+    /// Whether this Service requested a port before `other`. Nodes use the same order.
     pub fn precedes(&self, other: &Exposure, exposed_at: ExposedAt, port: &Port) -> bool {
         let since_ms = |it: &Exposure| it.since_ms(&exposed_at).max(it.since_ms(port));
         self.wants(exposed_at, port) && (since_ms(self), &self.key) < (since_ms(other), &other.key)
@@ -286,7 +288,7 @@ impl Exposure {
     }
 }
 
-/// The value by which a LoadBalancer asks to share its address.
+/// The annotation value with which a LoadBalancer opts into sharing its address.
 #[must_use]
 pub fn sharing_key(service: &ObjectMeta) -> Option<&String> {
     SHARING_ANNOTATIONS.iter().find_map(|key| service.annotations.get(*key)).filter(|value| !value.is_empty())
@@ -298,7 +300,7 @@ fn named_address(service: &Object, spec: &ServiceSpec) -> String {
     of_ipv4.filter(|_| spec.load_balancer_ip.is_empty()).unwrap_or(&spec.load_balancer_ip).to_owned()
 }
 
-/// Whether a Service may be exposed on the nodes or at an external IP. This is much faster than making its
+/// Whether a Service may be exposed on the nodes or at an external IP. This is much faster than building its
 /// [`Exposure`].
 #[must_use]
 pub fn may_be_exposed(service: &Service) -> bool {

@@ -1,21 +1,21 @@
-//! The decisions that several parts of the API server share: admission, the APIs, the sessions of the nodes, and the
+//! The decisions that several parts of the API server share: admission, the APIs, the nodes' control streams, and the
 //! controllers. All functions are pure, and read the cluster through a [`ClusterView`].
 //!
-//! The controllers of workloads are in a crate above this one, so that editing them recompiles little else.
+//! The workload controllers are in a crate above this one, so that editing them recompiles little else.
 //!
 //! | module | what it decides |
 //! |---|---|
-//! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
-//! | [`service_ranges`] | which ServiceCIDRs give addresses to Services |
+//! | [`exposure`] | which Service first requested a port on the nodes or at an external IP |
+//! | [`service_ranges`] | which ServiceCIDRs allocate addresses to Services |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the injected sidecars of a pod |
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
 //! | [`sleep`] | the effects of a workload's sleep (pause or scale to zero), and which connection wakes it |
 //! | [`consumers`] | who uses a PersistentVolumeClaim (PVC) or an image, including workloads scaled to zero |
-//! | [`cluster_images`] | which nodes keep a loaded image, and which versions it has |
+//! | [`cluster_images`] | which nodes hold an image from `minictl image load`, and which versions it has |
 //! | [`volumes`] | which PersistentVolumes a PVC has or may get |
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |
-//! | [`timetable`] | the times of a schedule |
+//! | [`timetable`] | the run times of a cron schedule |
 //! | [`autoscaler`] | the scale of a workload, and the queries to metrics adapters |
 //! | [`pod_stage`], [`needed_config`], [`jobs`] | the progress of a pod or a Job, and why a pod does not start |
 //! | [`owner`], [`pods`] | the objects that a workload owns |

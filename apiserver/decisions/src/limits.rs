@@ -15,7 +15,7 @@ use crate::{SharedObject, sums::saturated};
 /// Quantities by resource.
 type Amounts = BTreeMap<String, String>;
 
-/// Most violations in one message. gRPC sends the message in a header, which clients limit.
+/// Maximum number of violations in one message. gRPC sends the message in a header, whose size clients limit.
 const MAX_VIOLATIONS: usize = 10;
 
 /// An amount that is out of bounds.
@@ -65,8 +65,8 @@ pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String>
     check_bounds(None, object, &items)
 }
 
-/// Checks the bounds for an update, such as a PVC that grows or a pod that is resized. An amount that stays as it is
-/// passes, because the LimitRange may be younger than the object.
+/// Checks the bounds for an update, such as a PVC that grows or a pod that is resized. An unchanged amount passes,
+/// because the LimitRange may be newer than the object.
 ///
 /// # Errors
 /// The message for the user when a changed amount is out of bounds.
@@ -169,7 +169,7 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
     violations
 }
 
-/// The end of Kubernetes' wording, if the limit is more than `ratio` times the request.
+/// The last part of Kubernetes' error message, if the limit is more than `ratio` times the request.
 fn excess_of_ratio(ratio: Quantity, request: Option<Quantity>, limit: Option<Quantity>) -> Option<String> {
     let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
     match (request.map(milli), limit.map(milli)) {

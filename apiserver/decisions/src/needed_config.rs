@@ -9,10 +9,10 @@ use minipod_proto::{
 
 use crate::ClusterView;
 
-/// The kind and the name of an object, the keys that the pod names, and the field `optional`.
+/// The kind and the name of an object, the keys that the pod references, and the field `optional`.
 type Need<'a> = (Kind, &'a String, Vec<&'a String>, Option<bool>);
 
-/// The message for the first missing one.
+/// Describes the first missing ConfigMap, Secret or key.
 pub fn missing(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
     let spec = pod.spec();
     let mounted: BTreeSet<&String> =

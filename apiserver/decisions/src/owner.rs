@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, SharedObject};
 
-/// The controller of a pod. For a ReplicaSet or a Job, it is the controller of that if there is one.
+/// A pod's top-level controller: its owner or, for a ReplicaSet or Job, that object's controller if it has one.
 pub fn top_workload(pod: &ObjectMeta, view: &dyn ClusterView) -> Option<OwnerReference> {
     let direct = pod.controller()?;
     let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
@@ -73,7 +73,7 @@ impl StoredDocument {
         &self.json()["status"]
     }
 
-    /// The template of the pods, exactly as it is stored.
+    /// The pod template, exactly as it is stored.
     pub fn template(&self) -> &Json {
         self.workload_fields().map_or(&Json::Null, |fields| fields.template)
     }
@@ -168,7 +168,7 @@ pub fn document(kind: Kind, meta: ObjectMeta, content: Json) -> Object {
     document.into()
 }
 
-/// Builds the entry of `ownerReferences` that names `owner` as the controller.
+/// Builds the `ownerReferences` entry that marks `owner` as the controller.
 pub fn reference_to(owner: &Object) -> OwnerReference {
     let kind = owner.kind_of().unwrap_or(Kind::Custom);
     OwnerReference {
@@ -215,7 +215,7 @@ pub fn time(value: &Json) -> Option<Time> {
     value.as_str()?.parse().ok()
 }
 
-/// The time of an object's creation, for sorting.
+/// An object's creation time, for sorting.
 pub fn created_ms(object: &Object) -> i64 {
     object.meta().creation_timestamp.map_or(0, |time| time.unix_ms())
 }
@@ -239,7 +239,8 @@ pub fn hash_for_name(text: &str, length: usize) -> String {
     (0..length).map(|_| next()).collect()
 }
 
-/// `STEM-END`, with the stem cut so that the name has at most `limit` bytes. Names of objects are ASCII.
+/// Joins `stem` and the suffix `end` with a dash, truncating the stem so that the name has at most `limit` bytes.
+/// Object names are ASCII.
 pub fn name_with_suffix(stem: &str, end: &str, limit: usize) -> String {
     let stem: String = stem.chars().take(limit.saturating_sub(end.len() + 1)).collect();
     format!("{}-{end}", stem.trim_end_matches('.'))

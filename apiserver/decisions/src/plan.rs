@@ -32,7 +32,7 @@ impl ObjectRef {
 
 /// The finalizer that keeps a deleted object until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer that keeps a deleted object until its dependents no longer name it as their owner.
+/// The finalizer that keeps a deleted object until its dependents no longer list it as their owner.
 pub const ORPHAN: &str = "orphan";
 
 /// The policy for the dependents of a deleted object.
@@ -63,7 +63,7 @@ pub enum MetadataChange {
 }
 
 impl MetadataChange {
-    /// Makes the change.
+    /// Applies the change.
     pub fn apply(&self, meta: &mut ObjectMeta) {
         match self {
             MetadataChange::AddOwner(new) => {
@@ -100,7 +100,7 @@ pub enum PlannedWrite {
     Delete(ObjectRef, Propagation),
 }
 
-/// The next step of a controller.
+/// The result of one reconcile pass.
 #[derive(Debug, Default)]
 pub struct ControllerPlan {
     /// The writes. They may happen in any order, except that deletions come last. Deletions are skipped if another
@@ -111,12 +111,12 @@ pub struct ControllerPlan {
     pub events: Vec<(&'static str, String)>,
     /// The reason and the message of a warning event, for a problem that the user has to solve.
     pub warning: Option<(&'static str, String)>,
-    /// The time at which the task needs a new plan, even if nothing changes.
+    /// When to reconcile again, even if nothing changes.
     pub again_at: Option<Time>,
 }
 
 impl ControllerPlan {
-    /// Asks for a new plan at this time at the latest.
+    /// Requests another reconcile pass no later than `time`.
     pub fn wake_at(&mut self, time: Time) {
         self.again_at = Some(self.again_at.filter(|known| known.unix_ms() < time.unix_ms()).unwrap_or(time));
     }

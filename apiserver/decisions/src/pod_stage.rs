@@ -1,5 +1,6 @@
-//! Classifies and describes a pod's startup progress, for rollout status and problem reports. No message here includes
-//! container output, because users who may not read logs can read Deployments and problems.
+//! Classifies and describes a pod's startup progress, for rollout status and problem reports (the cluster's diagnoses
+//! of persistent failures). No message here includes container output, because users who may not read logs can read
+//! Deployments and problems.
 
 use minipod_proto::{
     Phase,
@@ -25,7 +26,7 @@ pub enum PodStage {
     Starting,
     AwaitsUpload,
     LacksImage,
-    /// The pod names a ConfigMap, a Secret or a key that does not exist.
+    /// The pod references a ConfigMap, a Secret or a key that does not exist.
     Misconfigured,
     /// A container has exited more often than allowed.
     Crashed,
@@ -47,7 +48,7 @@ pub fn is_init(pod: &Pod, container: &Container) -> bool {
     !container.is_sidecar() && pod.spec().init_containers.iter().any(|init| init.name == container.name)
 }
 
-/// The start of a running container.
+/// The start time of a running container.
 pub fn started_at(status: &ContainerStatus) -> Option<Time> {
     Some(status.state.as_ref()?.running.as_ref()?.started_at.unwrap_or_default())
 }
@@ -62,8 +63,8 @@ pub fn terminations(status: &ContainerStatus) -> impl Iterator<Item = &Container
     status.state.iter().chain(&status.last_state).filter_map(|state| state.terminated.as_ref())
 }
 
-/// How often a container has exited, and the last termination that was its own fault. A reboot or a lost lease does not
-/// count.
+/// How often a container has exited, and the last termination that it caused itself. Reboots do not count, nor does a
+/// stop because the pod's lease (its permitted run time without API server contact) expired.
 pub fn crash<'a>(
     pod: &Pod,
     spec: &Container,
@@ -83,7 +84,7 @@ pub fn describe_termination(spec: &Container, end: &ContainerStateTerminated) ->
     let name = &spec.name;
     let code = end.exit_code;
 
-    // `minictl compose` makes startup probes that never give up.
+    // `minictl compose` generates startup probes that never give up.
     let has_deadly_probe =
         spec.liveness_probe.iter().chain(&spec.startup_probe).any(|probe| probe.failure_threshold < i32::MAX);
     match end.reason.as_str() {
@@ -126,7 +127,7 @@ pub fn stage_of(pod: &Pod, allowed_exits: i64) -> Option<(PodStage, &str, String
     let unready = containers(pod).filter(|(_, status)| !status.ready);
     let stages = unready.filter_map(|(spec, status)| stage_of_container(pod, spec, status));
 
-    // A later container may lack its image while an earlier one only starts.
+    // A later container may lack its image while an earlier one is merely starting.
     let worst = stages.min_by_key(|(stage, ..)| *stage == PodStage::Starting);
     Some(worst.unwrap_or((PodStage::Starting, first, "the pod does not become ready".to_owned())))
 }
@@ -139,7 +140,8 @@ pub fn stage_of_container<'a>(
 ) -> Option<(PodStage, &'a str, String)> {
     let name = spec.name.as_str();
     if let Some(started) = started_at(status) {
-        // All times are from the node's clock. Its first report may come after the start, and dates both conditions.
+        // All times are from the node's clock. Its first report may come after the container started, and then sets the
+        // time of both conditions.
         let changed_s = |condition: &str| Some(pod.condition(condition)?.last_transition_time?.seconds);
         let was_ready = changed_s("Ready") > changed_s("Initialized").max(Some(started.seconds));
         return Some(if is_init(pod, spec) {

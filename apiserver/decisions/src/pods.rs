@@ -15,7 +15,8 @@ use crate::{
     owner::{StoredDocument, created_ms},
 };
 
-/// Maximum number of pods that one plan creates or deletes. The next plan does the rest.
+/// Maximum number of pods that one plan (the writes of one reconcile pass) creates or deletes. The next plan does the
+/// rest.
 pub const BURST: usize = 500;
 
 /// The pods among these objects.
@@ -37,7 +38,8 @@ pub fn from_template(owner: &StoredDocument, template: &Json, plan: &mut Control
     (meta.labels, meta.annotations, meta.finalizers) =
         (template_meta.labels, template_meta.annotations, template_meta.finalizers);
 
-    // Only a workload's own sleep tells a node to freeze a pod.
+    // This annotation lets the node freeze an idle pod. It must come from the workload's own sleep settings, never from
+    // the template.
     meta.annotations.remove(minipod_proto::sleep::OF_POD);
     meta.generate_name = format!("{}-", owner.name());
     Some(pod)
@@ -51,7 +53,7 @@ pub fn normalized_template(template: &Json) -> Json {
     content
 }
 
-/// A port of a Service with the number that it has in this pod; `None` for a named port that the pod lacks.
+/// Resolves a Service port to its target port in this pod; `None` for a named port that the pod lacks.
 pub fn resolve_target_port(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
     let number = match port.target_port.as_ref()? {
         IntOrString::Int(number) => *number,
@@ -88,8 +90,8 @@ fn ready_since(pod: &Pod) -> Option<Time> {
     pod.condition("Ready").filter(|_| is_ready(pod)).map(|ready| ready.last_transition_time.unwrap_or_default())
 }
 
-/// Whether a pod has been ready for `min_ready_s`. If the pod is ready but not yet for long enough, this asks for a new
-/// plan at the time when it becomes available.
+/// Whether a pod has been ready for `min_ready_s`. If the pod is ready but not yet for long enough, this requests a new
+/// plan for the time when it becomes available.
 pub fn is_available(pod: &Pod, min_ready_s: i64, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let Some(ready) = ready_since(pod) else { return false };
     // That time is from the node's clock. If it is far ahead, the pod's creation is the last time that is known.

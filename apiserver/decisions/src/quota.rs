@@ -28,10 +28,11 @@ use crate::{
     sums::saturated,
 };
 
-/// The beginning of the message for an object that needs more than is left.
+/// The prefix of the message for an object that exceeds the remaining quota.
 pub const EXCEEDED: &str = "exceeded quota";
 
-/// Most containers that a message names for one resource. gRPC sends the message in a header, which clients limit.
+/// Maximum number of containers that a message lists for one resource. gRPC sends the message in a header, whose size
+/// clients limit.
 const MAX_NAMED_CONTAINERS: usize = 16;
 
 /// Amounts by their names in `spec.hard`.
@@ -42,8 +43,8 @@ pub fn is_counted(object: &Object) -> bool {
     object.as_pod().is_none_or(|pod| !pod.is_terminal()) && !is_finished_request(object)
 }
 
-/// Finished VolumeMoves and VolumeRestores do not count, so that they never block a restore. The API server limits
-/// their number.
+/// Finished VolumeMoves and VolumeRestores (requests to move or restore a PVC's data) do not count, so that they never
+/// block a restore. The API server limits their number.
 fn is_finished_request(object: &Object) -> bool {
     match object.kind_of() {
         // The API server could not remove such an object.
@@ -114,7 +115,7 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
     usage
 }
 
-/// The requests or the limits of a pod. During a resize, the larger of the wanted and the current amounts count.
+/// The requests or the limits of a pod. During a resize, the larger of the desired and the current amounts count.
 /// Otherwise a user could lower the spec of a pod that cannot shrink, and spend the quota a second time.
 fn pod_amounts(
     pod: &Pod,
@@ -157,7 +158,7 @@ fn is_in_scope(object: &Object, quota: &ResourceQuotaSpec) -> bool {
         && quota.scope_selector().match_expressions.iter().all(is_met)
 }
 
-/// Whether a term of a pod's affinity or anti-affinity names or selects namespaces.
+/// Whether a term of a pod's affinity or anti-affinity lists or selects namespaces.
 fn looks_at_other_namespaces(spec: &PodSpec) -> bool {
     let has_any = |required: &[PodAffinityTerm], preferred: &[WeightedPodAffinityTerm]| {
         let mut terms = required.iter().chain(preferred.iter().filter_map(|it| it.pod_affinity_term.as_ref()));
@@ -181,7 +182,7 @@ fn looks_at_other_namespaces(spec: &PodSpec) -> bool {
     attracts || repels
 }
 
-/// The amount that stands for a sum that overflows.
+/// The value at which an overflowing sum saturates.
 fn largest() -> Quantity {
     Quantity::from_units(i64::MAX)
 }

@@ -1,6 +1,6 @@
-//! Lists the ServiceCIDRs that give addresses to Services, and decides the status and the finalizer of each.
+//! Lists the ServiceCIDRs from which Services get addresses, and decides the status and the finalizer of each.
 //!
-//! The ServiceCIDR `kubernetes` only shows the cluster's setting. All others are *additional ranges*.
+//! The ServiceCIDR `kubernetes` only mirrors the cluster's setting. All others are *additional ranges*.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
@@ -20,14 +20,14 @@ use crate::{ClusterView, Conditions, owner::StoredDocument};
 /// Keeps a deleted ServiceCIDR while a Service needs it.
 const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";
 
-/// The IPv4 range of a ServiceCIDR that has an effect.
+/// The IPv4 range of an active ServiceCIDR.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdditionalRange {
     /// The name of the ServiceCIDR.
     pub name: String,
-    /// Its prefix has 8 to 30 bits, as that of `--service-cidr`.
+    /// The prefix length is 8 to 30, as for `--service-cidr`.
     pub network: Ipv4Net,
-    /// A deleted range gives no new addresses.
+    /// No new addresses are allocated from a terminating range.
     pub is_terminating: bool,
 }
 
@@ -40,7 +40,7 @@ pub enum RangeStep {
     Remove(Object),
 }
 
-/// The additional ranges in the order of their names. `pods` is the cluster's range of pods.
+/// The additional ranges, sorted by name. `pods` is the cluster's pod CIDR.
 #[must_use]
 pub fn additional_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<AdditionalRange> {
     let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_additional(stored.meta()));
@@ -67,8 +67,8 @@ fn cluster_ip(service: &SharedObject) -> Option<Ipv4Addr> {
     service.content::<Service>()?.spec.cluster_ip.parse().ok()
 }
 
-/// The next write of the ServiceCIDR with this name, if it needs one. `pods` and `services` are the ranges of the
-/// cluster's settings.
+/// The next write of the ServiceCIDR with this name, if it needs one. `pods` and `services` are the cluster's
+/// configured pod and Service CIDRs.
 #[must_use]
 pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ipv4Net, now: Time) -> Option<RangeStep> {
     let typed = view.get_typed::<ServiceCIDR>(name).filter(|stored| is_additional(stored.meta()))?;
@@ -188,7 +188,8 @@ mod tests {
     #[test]
     fn a_deleted_range_stays_while_a_service_has_no_other_one() {
         let own = format!("name: a, {MARK}, {DELETED}, finalizers: [{PROTECTION}");
-        // The deleted range, its additional finalizers, the Service's address, and the metadata of 192.0.2.0/25.
+        // Columns: the deleted range, its additional finalizers, the Service's address, and the metadata of
+        // 192.0.2.0/25.
         for (range, finalizers, address, other, want) in [
             ("192.0.2.0/24", "", "192.0.2.200", MARK, "1 False service n/s has an address"),
             ("192.0.2.0/24", "", "192.0.2.7", MARK, "removed"),

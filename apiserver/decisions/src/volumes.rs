@@ -17,27 +17,28 @@ use sha2::{Digest, Sha256};
 
 use crate::{ClusterView, SharedObject};
 
-/// The name of a volume that is reserved for this PVC. Such a PVC must not get an empty directory, even if its first
-/// pod comes before the binder, or the volume does not fit.
+/// The name of a volume that is reserved for this PVC. Such a PVC must not be provisioned with an empty local
+/// directory, even if its first pod arrives before the binding controller has run, or the volume does not fit.
 #[must_use]
 pub fn reserved_for(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Option<String> {
     reserved_volumes(claim, index, view).into_iter().next().map(|volume| volume.meta.name)
 }
 
-/// The volumes whose `claimRef` names the PVC, without the inactive ones that an earlier release stored without effect.
+/// The volumes whose `claimRef` refers to the PVC, without inactive legacy objects, which an earlier release stored
+/// without effect.
 pub fn reserved_volumes(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Vec<Volume> {
     let key = claim.key();
     let named = index.keys(StorageQuery::VolumesOfClaim, &key).filter_map(|name| volume_by_name(view, name));
     named.filter(|volume| volume.is_reserved_for(claim)).collect()
 }
 
-/// The storage of the cluster.
+/// The cluster's storage inventory.
 #[must_use]
 pub fn inventory(view: &dyn ClusterView) -> Inventory {
     inventory_with(view.list(Kind::PersistentVolume, ""), view)
 }
 
-/// The storage of the cluster, with only those volumes that these PVCs have or may get.
+/// The cluster's storage inventory, with only those volumes that these PVCs have or may get.
 #[must_use]
 pub fn inventory_for<'a>(
     claims: impl Iterator<Item = &'a PersistentVolumeClaim>,

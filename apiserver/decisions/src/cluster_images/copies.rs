@@ -22,9 +22,9 @@ pub enum HolderState {
     Cordoned,
     /// Ready, but cordoned for a long time. Its replicas move to a healthy node, if there is one.
     Leaving,
-    /// Not ready for a short time. Its copies still count, so that a reboot copies nothing.
+    /// Recently not ready. Its replicas still count, so that a reboot does not trigger re-replication.
     Unavailable,
-    /// Not ready for long, or its agent is of an earlier release.
+    /// Not ready for a long time, or its agent is from an earlier release.
     Lost,
 }
 
@@ -70,9 +70,9 @@ pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
     image.is_some_and(|image| image.false_condition(AVAILABLE).is_none() && !image.named_by(name).is_empty())
 }
 
-/// The versions for the image table that is sent to a node. While the image is unavailable, the node is told of no
-/// intact replica but its own. This keeps it from garbage-collecting its unpacked image, which may be the last usable
-/// form.
+/// The versions for the list of cluster images that is sent to a node. While the image is unavailable, the node learns
+/// of no intact replica except its own. This keeps it from garbage-collecting its unpacked image, which may be the last
+/// usable form.
 #[must_use]
 pub fn versions_for_node(node: &str, image: &ClusterImage) -> Vec<ImageVersion> {
     let mut versions = image.status.versions.clone();
@@ -131,7 +131,7 @@ pub fn reconcile_status(status: &mut ClusterImageStatus, states: &HolderStates, 
     }
 }
 
-/// A node that is released deletes its copy. So a lost node stays a holder until others have taken its place.
+/// A released node deletes its replica. So a lost node remains a holder until others have replaced it.
 fn release_surplus_holders(version: &mut ImageVersion, states: &HolderStates) {
     if count(&version.nodes, states, |state| state <= HolderState::Cordoned) >= WANTED_COPIES {
         let mut best = version.nodes.clone();
@@ -142,12 +142,12 @@ fn release_surplus_holders(version: &mut ImageVersion, states: &HolderStates) {
         version.nodes.retain(|node| states.contains_key(node));
         version.damaged_nodes.retain(|node| states.contains_key(node));
     } else {
-        // The copy of a deleted node must not count, but its machine may join again with the last blobs.
+        // A deleted node's replica must not count, but its machine may rejoin with the only remaining blobs.
         version.damaged_nodes.extend(version.nodes.extract_if(.., |node| !states.contains_key(node.as_str())));
     }
 }
 
-/// Says what has become of each copy of a version.
+/// Describes the state of each replica of a version.
 fn describe_copies(version: &ImageVersion, states: &HolderStates) -> String {
     let fates = version.replica_holders().map(|node| match states.get(node) {
         None => format!("node {node} is deleted"),

@@ -3,8 +3,8 @@
 //!
 //! | file | decides |
 //! |---|---|
-//! | `copies.rs` | which nodes keep a version, and the conditions that say how safe it is |
-//! | `timers.rs` | when a holder is overdue, and when an older version is removed |
+//! | `copies.rs` | which nodes hold a version, and the conditions that report its availability and redundancy |
+//! | `timers.rs` | when a holder has been unhealthy for too long, and when an older version is removed |
 //! | `versions.rs` | the versions after a load or a removal, and which older ones are still needed |
 
 mod copies;

@@ -1,3 +1,5 @@
+//! Tests of replica placement and version retention for cluster images, which the cluster stores without a registry.
+
 use std::{collections::HashSet, time::Duration};
 
 use minipod_cluster_images::{ClusterImage, ClusterImageStatus, ImageVersion};
@@ -33,7 +35,8 @@ fn states(letters: &str) -> HolderStates {
     ('a'..).zip(letters.chars()).filter_map(|(node, letter)| Some((node.to_string(), state(letter)?))).collect()
 }
 
-/// `ab/c`: a and b have intact copies, and c a damaged one.
+/// A version of a cluster image (one from `minictl image load`) with its replica holders. `ab/c`: nodes a and b have
+/// intact replicas, and c has a damaged one.
 fn kept_by(nodes: &str) -> ImageVersion {
     let (whole, damaged) = nodes.split_once('/').unwrap_or((nodes, ""));
     ImageVersion { nodes: names(whole), damaged_nodes: names(damaged), ..ImageVersion::default() }
@@ -41,7 +44,8 @@ fn kept_by(nodes: &str) -> ImageVersion {
 
 #[test]
 fn copies_follow_the_nodes() {
-    // The nodes, the holders, who may get a copy, the holders that stay, and the conditions Available and Redundant.
+    // Columns: the node states, the holders, the candidates for a replica, the remaining holders, and the conditions
+    // Available and Redundant.
     for (nodes, holders, next, staying, conditions) in [
         ("fff", "ab", "", "ab", "True True"),
         ("f", "a", "", "a", "True False"),
@@ -105,7 +109,7 @@ fn an_absent_holder_is_replaced_after_five_minutes_in_a_row() {
 fn a_node_does_not_rely_on_replicas_of_lost_holders() {
     let mut image = ClusterImage::new("web:1");
     image.status.versions.push(kept_by("ab"));
-    // The nodes, and the holders in the tables of a and of c. The last row is after a restart of the API server.
+    // Columns: the node states, and the holders reported to nodes a and c. The last row is after an API server restart.
     for (nodes, reported) in
         [("aaf", ["ab", "ab"]), ("xxf", ["a", ""]), ("fxf", ["ab", "ab"]), ("xxf", ["a", ""]), ("aaf", ["a", ""])]
     {
@@ -114,7 +118,7 @@ fn a_node_does_not_rely_on_replicas_of_lost_holders() {
     }
 }
 
-/// An image after these loads. `a:amd+b:arm` is one load of two versions.
+/// An image after these `minictl image load` runs. `a:amd+b:arm` is one load of two versions.
 fn loaded(loads: &str) -> ClusterImage {
     let mut image = ClusterImage::new("docker.io/library/web:1");
     for load in loads.split(' ') {
@@ -126,7 +130,7 @@ fn loaded(loads: &str) -> ClusterImage {
     image
 }
 
-/// Each version as its letter and its load, in upper case if it is current.
+/// Each version as its letter and its load number, in upper case if it is current.
 fn shown<'a>(versions: impl IntoIterator<Item = &'a ImageVersion>) -> String {
     let words = versions.into_iter().map(|version| (version.current, format!("{}{}", &version.id[70..], version.load)));
     words.map(|(is_current, word)| if is_current { word.to_uppercase() } else { word }).collect::<Vec<_>>().join(" ")

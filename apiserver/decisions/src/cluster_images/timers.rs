@@ -1,5 +1,6 @@
-//! Timers for cluster images: when a replica holder has been unhealthy for too long (*overdue*), and when an older
-//! version is removed. `now` is the monotonic time since the server started, so a restart only prolongs the wait.
+//! Timers for cluster images (those from `minictl image load`): when a replica holder has been unhealthy for too long
+//! (*overdue*), and when an older version is removed. `now` is the monotonic time since the server started, so a
+//! restart only prolongs the wait.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -19,7 +20,7 @@ pub const OLD_VERSION_GRACE: Duration = Duration::from_secs(600);
 /// A node that is unhealthy for this many grace periods is overdue: 5 minutes by default, which is enough for a reboot.
 const OVERDUE_GRACE_PERIODS: u32 = 20;
 
-/// The name of a ClusterImage, and the id and the load of one of its versions.
+/// A ClusterImage's name, with the id and load sequence number of one of its versions.
 pub type VersionKey = (String, String, u64);
 
 /// `name` is that of the ClusterImage.
@@ -28,7 +29,7 @@ pub fn version_key(name: &str, version: &ImageVersion) -> VersionKey {
     (name.to_owned(), version.id.clone(), version.load)
 }
 
-/// Since when nodes have been cordoned or not ready, and since when no object has referred to older versions.
+/// Tracks how long nodes have been cordoned or not ready, and how long older versions have been unreferenced.
 #[derive(Debug, Default)]
 pub struct ImageTimers {
     unhealthy_since: HashMap<String, Duration>,
@@ -54,7 +55,7 @@ impl ImageTimers {
         states
     }
 
-    /// The older versions that no call has found in `named` for [`OLD_VERSION_GRACE`].
+    /// The older versions that have been absent from `named`, the referenced digests, for [`OLD_VERSION_GRACE`].
     pub fn due_versions(
         &mut self,
         images: &[ClusterImage],

@@ -1,5 +1,5 @@
-//! Maintains the versions of a cluster image. A *load* is one `minictl image load`, which adds a version for each of
-//! its architectures.
+//! Maintains the versions of a cluster image (an image that the cluster replicates itself, without a registry). A
+//! *load* is one `minictl image load`, which adds a version for each of its architectures.
 
 use std::collections::HashSet;
 
@@ -12,8 +12,8 @@ const DIGEST_BYTES: usize = 71;
 /// digests.
 const MAX_MANIFESTS: usize = 32;
 
-/// Makes the versions of one load current. Each names the nodes that have its copy. A version replaces the current one
-/// of its architecture, and one without an architecture stands for all.
+/// Makes the versions of one load current. Each lists the nodes that hold a replica. A version replaces the current one
+/// of its architecture, and one without an architecture applies to all.
 pub fn add_load(status: &mut ClusterImageStatus, loaded: &[ImageVersion]) {
     let is_current = |new: &ImageVersion| status.versions.iter().any(|old| old.current && old.id == new.id);
     let is_change = !loaded.iter().all(is_current);
@@ -41,7 +41,7 @@ fn replaces(new: &ImageVersion, old: &ImageVersion) -> bool {
     new.architecture == old.architecture || new.architecture.is_empty() || old.architecture.is_empty()
 }
 
-/// The same content may come with other manifests, and with layers that are compressed in another way.
+/// The same content may come with other manifests, and with differently compressed layers.
 fn inherit(new: &mut ImageVersion, old: &ImageVersion) {
     if new.blobs() == old.blobs() {
         new.damaged_nodes = old.damaged_nodes.iter().filter(|node| !new.nodes.contains(node)).cloned().collect();
@@ -53,8 +53,8 @@ fn inherit(new: &mut ImageVersion, old: &ImageVersion) {
     new.manifests.drain(..new.manifests.len().saturating_sub(MAX_MANIFESTS));
 }
 
-/// Removes the versions that a user names: all of them by the image's name, and else those of one load by a digest.
-/// Returns the removed versions.
+/// Removes and returns the versions that `reference` selects: all of them for the image's name, or those of one load
+/// for a digest.
 pub fn remove_named(image: &mut ClusterImage, reference: &str) -> Vec<ImageVersion> {
     if images::key(reference) == images::key(&image.spec.image) {
         return std::mem::take(&mut image.status.versions);
@@ -65,7 +65,7 @@ pub fn remove_named(image: &mut ClusterImage, reference: &str) -> Vec<ImageVersi
 }
 
 /// The digests that a running pod or a JSON-encoded object refers to. The whole JSON text is searched, so that each
-/// earlier revision of a workload or a Sidecar keeps its image.
+/// earlier revision of a workload or a Sidecar (an object that injects a container into pods) keeps its image.
 #[must_use]
 pub fn digests_in(object: &Object) -> Vec<String> {
     let mut texts: Vec<&str> = object.meta().annotations.values().map(String::as_str).collect();
@@ -86,7 +86,7 @@ pub fn digests_in(object: &Object) -> Vec<String> {
     candidates.filter(|text| is_digest(text)).map(str::to_owned).collect()
 }
 
-/// The older versions that no digest in `named` leads to. A digest leads to all versions of its load.
+/// The older versions that no digest in `named` refers to. A digest covers all versions of its load.
 #[must_use]
 pub fn unneeded<'a>(status: &'a ClusterImageStatus, named: &HashSet<String>) -> Vec<&'a ImageVersion> {
     let needed = status.versions.iter().filter(|version| version.digests().any(|digest| named.contains(digest)));

@@ -1,5 +1,5 @@
-//! Finds the pods that use a PersistentVolumeClaim (PVC), including *placeholders*: the pods that a workload scaled to
-//! zero by sleep will create when it wakes.
+//! Finds the pods that use a PersistentVolumeClaim (PVC), including *placeholders*: the pods that a sleeping workload
+//! (scaled to zero while idle) will create when it wakes.
 
 use minipod_api_types::template;
 use minipod_proto::{
@@ -16,12 +16,12 @@ pub struct ClaimUsers<'a> {
     listed: Vec<SharedObject>,
     /// The consumers that `take` has not returned yet.
     rest: Vec<Pod>,
-    /// The workloads whose placeholders are not made yet.
+    /// The workloads whose placeholders have not been built yet.
     unread: Vec<SharedObject>,
 }
 
 impl<'a> ClaimUsers<'a> {
-    /// Reads no template yet.
+    /// Pod templates are parsed lazily.
     #[must_use]
     pub fn new(view: &'a dyn ClusterView, namespace: &str) -> Self {
         let listed = view.list(Kind::Pod, namespace);
@@ -42,8 +42,8 @@ impl<'a> ClaimUsers<'a> {
     }
 }
 
-/// The pod of each workload whose template names one of these PVCs of a namespace. Such a workload need not be a
-/// consumer: it may be scaled down, or wait for its schedule.
+/// The pod of each workload whose template uses one of these PVCs, which share a namespace. Such a workload need not be
+/// a consumer: it may be scaled down, or wait for its schedule.
 #[must_use]
 pub fn idle_templates(view: &dyn ClusterView, claims: &[Claim]) -> Vec<Pod> {
     let namespace = claims.first().map_or("", Resource::namespace);

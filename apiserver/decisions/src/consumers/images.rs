@@ -15,14 +15,16 @@ use super::{
 };
 use crate::ClusterView;
 
-/// The references that an object of the cluster names. Old ReplicaSets count, because a rollback needs their images.
+/// The image references that any object in the cluster uses. Old ReplicaSets count, because a rollback needs their
+/// images.
 #[must_use]
 pub fn named_among(view: &dyn ClusterView, references: Vec<String>) -> Vec<String> {
     let kinds = templates::KINDS.into_iter().chain(sidecars::KINDS).chain([Kind::Pod]);
     among(references, kinds.flat_map(|kind| view.list(kind, "")).flat_map(|object| images::keys_in(&object)))
 }
 
-/// The references that a workload needs to wake on this node, or that a Sidecar's rollout needs to roll back.
+/// The image references that a workload scaled to zero needs to wake on this node, or that a Sidecar (which injects a
+/// container into pods) needs to roll back its rollout.
 #[must_use]
 pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>) -> Vec<String> {
     let labels = view.get(Kind::Node, node).map(|node| node.meta().labels.clone()).unwrap_or_default();
@@ -31,7 +33,8 @@ pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>)
             && node_of(view, pod).is_none_or(|only| only == node || has_standby_on(view, pod, node))
     };
 
-    // A real pod replaces no placeholder here: after the next stop, its successor may get another node.
+    // Consider the workload's future pods even if it has running ones: after the next scale to zero, a successor may
+    // land on another node, such as one with a standby copy (replica) of its volume.
     let stopped = workloads_with_sleep(view, "").into_iter().filter(|workload| templates::may_stop(workload));
     let of_stopped = stopped.flat_map(|workload| {
         let pods = templates::pods_of(&workload).into_iter().filter(may_run_here).collect();

@@ -1,7 +1,7 @@
-//! Finds the consumers of PersistentVolumeClaims and images. These are real pods, and the *placeholders* of workloads
-//! that sleep has scaled to zero: the pods that these will get when they wake.
+//! Finds the consumers of PersistentVolumeClaims and images. These are real pods, and the *placeholders* of sleeping
+//! workloads (scaled to zero while idle): the pods that these will create when they wake.
 //!
-//! [`minipod_proto::templates`] makes a placeholder from its workload alone. This module adds the parts that come from
+//! [`minipod_proto::templates`] builds a placeholder from its workload alone. This module adds the parts that come from
 //! other objects: the injected sidecars, and the former template below a StatefulSet's partition.
 
 mod claims;

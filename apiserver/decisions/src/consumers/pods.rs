@@ -1,4 +1,4 @@
-//! Builds *placeholder* pods: the pods that a workload scaled to zero by sleep will create when it wakes.
+//! Builds *placeholder* pods: the pods that a sleeping workload (scaled to zero while idle) will create when it wakes.
 
 use minipod_api_types::{ControllerRevision, KindContent, StatefulSet};
 use minipod_proto::{
@@ -21,14 +21,15 @@ pub fn first_pod_of(workload: &Object, view: &dyn ClusterView) -> Option<Pod> {
     complete(Vec::from_iter(templates::first_pod_of(workload)), view).pop()
 }
 
-/// The workloads that have enabled sleep, in any state. The empty namespace stands for all.
+/// The workloads that have enabled sleep, in any state. An empty namespace means all namespaces.
 #[must_use]
 pub fn workloads_with_sleep(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
     let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, namespace));
     all.filter(|workload| templates::is_current(workload)).collect()
 }
 
-/// The pods that the stopped and waking workloads of a namespace lack. The empty namespace stands for all.
+/// The placeholders for the missing pods of a namespace's stopped and waking workloads. An empty namespace means all
+/// namespaces.
 #[must_use]
 pub fn placeholder_pods(view: &dyn ClusterView, namespace: &str) -> Vec<Pod> {
     let workloads = workloads_with_sleep(view, namespace);
@@ -37,7 +38,7 @@ pub fn placeholder_pods(view: &dyn ClusterView, namespace: &str) -> Vec<Pod> {
     complete(templates::stand_ins(workloads.iter().map(|workload| &**workload), &real), view)
 }
 
-/// Adds to placeholders the parts that come from other objects than their workloads.
+/// Adds to placeholders the parts that come from objects other than their workloads.
 pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
     for neighbours in pods.chunk_by_mut(|left, right| left.namespace() == right.namespace()) {
         for siblings in neighbours.chunk_by_mut(|left, right| left.meta().controller() == right.meta().controller()) {

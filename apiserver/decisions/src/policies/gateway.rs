@@ -7,7 +7,7 @@ use minipod_proto::v1::{Node, Object, ObjectMeta, Pod, PodStatus};
 pub(super) use minipod_routing::NAMESPACE;
 use minipod_routing::{POD_LABEL_KEY, POD_LABEL_VALUE};
 
-/// The address from which the node's gateway calls pods.
+/// The address from which the node's gateway connects to pods.
 #[must_use]
 pub fn address_of_gateway(node: &Node) -> Option<Ipv4Addr> {
     node.status().gateway.as_ref()?.address.parse().ok()

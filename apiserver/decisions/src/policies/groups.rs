@@ -1,5 +1,5 @@
 //! Maintains the *groups* of NetworkPolicies: the sets of pod addresses that the peers of a rule select. Equal rules
-//! share a group. A changed pod is compared only with the groups of its namespace, and with those that choose
+//! share a group. A changed pod is compared only with the groups of its namespace, and with those that select
 //! namespaces by labels.
 
 use std::{
@@ -40,7 +40,7 @@ impl Peer {
     }
 }
 
-/// The definition of a group: the pods that one of the peers selects, or their ports with certain names.
+/// The definition of a group: the pods that one of the peers selects, or certain named ports of those pods.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Query {
     peers: BTreeSet<Peer>,
@@ -98,7 +98,7 @@ impl Group {
         declared.iter().filter_map(|port| port.wanted_by(&self.ports, address)).map(Member::pack).collect()
     }
 
-    /// Sets the members of a pod, and notes in `changed` whether members have come or gone.
+    /// Sets the members of a pod, and records additions and removals in `changed`.
     fn set(&mut self, key: &str, new: Vec<u64>, changed: &mut BTreeMap<u64, bool>) {
         for member in &new {
             let count = self.counts.entry(*member).or_default();
@@ -119,7 +119,7 @@ impl Group {
         }
     }
 
-    /// Finds all members again.
+    /// Recomputes all members.
     fn fill(&mut self, view: &dyn ClusterView, changed: &mut BTreeMap<u64, bool>) {
         let mut found: HashMap<String, Vec<u64>> = self.by_pod.keys().map(|key| (key.clone(), Vec::new())).collect();
         for peer in &self.query.peers {
@@ -154,7 +154,7 @@ pub(super) struct Groups {
     /// The ids by [`Query::scope`].
     by_scope: HashMap<String, BTreeSet<u64>>,
     last_id: u64,
-    /// For each group, the members that have come (`true`) or gone since [`Groups::take_changes`].
+    /// For each group, the members that were added (`true`) or removed since [`Groups::take_changes`].
     changed: BTreeMap<u64, BTreeMap<u64, bool>>,
     removed: Vec<u64>,
     freed: BTreeSet<Ipv4Addr>,

@@ -1,6 +1,6 @@
-//! Maintains a named address group for each set of pods whose traffic does not count as activity for a workload's
-//! sleep. The addresses go only to the nodes, so a client's new address causes no write, and the workload's owners do
-//! not learn it.
+//! Maintains a named address group for each set of pods whose traffic does not count as activity for a workload's sleep
+//! (pausing or scaling to zero when idle). The addresses go only to the nodes, so a client's new address causes no
+//! write, and the workload's owners do not learn it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ pub(super) struct IgnoredClients {
     of_workloads: BTreeMap<(Kind, String), Vec<(String, u64)>>,
     /// The number of uses of each name.
     uses: BTreeMap<String, usize>,
-    /// The ids of the new names, and 0 for those that have gone.
+    /// The group ids of added names, and 0 for removed names.
     changed: BTreeMap<String, u64>,
 }
 

@@ -1,15 +1,15 @@
-//! Puts NetworkPolicies into the form that nodes need. A node gets the selector of each policy, and selects its own
+//! Compiles NetworkPolicies into the form that nodes need. A node gets the selector of each policy, and selects its own
 //! pods. It does not know the pods of other nodes, so the API server turns the peers of each rule into a *group* of
 //! addresses.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `spec.rs` | reads a NetworkPolicy |
-//! | `groups.rs` | keeps the members of the groups |
-//! | `gateway.rs` | lets the gateway of a node count as a pod |
-//! | `ignored_clients.rs` | keeps groups for the clients that sleeping workloads ignore |
-//! | `resolved.rs` | makes the form that agents of version 0.1.1 need |
-//! | `verdict.rs` | decides whether one connection passes, for `minictl why` |
+//! | `groups.rs` | maintains the members of the groups |
+//! | `gateway.rs` | represents a node's gateway (the built-in ingress proxy) as a pod |
+//! | `ignored_clients.rs` | maintains groups of the clients whose traffic does not keep an idle workload awake |
+//! | `resolved.rs` | builds the form that agents of version 0.1.1 need |
+//! | `verdict.rs` | decides whether one connection is allowed, for `minictl why` |
 
 mod gateway;
 mod groups;
@@ -34,7 +34,7 @@ pub use verdict::{Connection, ConnectionEnd, NamespacePolicies};
 
 use crate::ClusterView;
 
-/// The address by which policies know a pod. A pod has none if it has terminated or uses the network of its node.
+/// The address by which policies identify a pod. A pod has none if it has terminated or uses the host network.
 #[must_use]
 pub fn address_of(pod: &Pod) -> Option<Ipv4Addr> {
     pod.status().pod_ip.parse().ok().filter(|_| !pod.is_terminal() && !pod.spec().host_network)
@@ -47,12 +47,12 @@ pub struct Resolver {
     policies: BTreeMap<String, SelectingPolicy>,
     groups: Groups,
     ignored: IgnoredClients,
-    /// The policies that have changed since [`Resolver::take_changes`]; `None` for one that is gone.
+    /// The policies that have changed since [`Resolver::take_changes`]; `None` for a deleted one.
     changed: BTreeMap<String, Option<SelectingPolicy>>,
 }
 
 impl Resolver {
-    /// Reads an object again that may have changed.
+    /// Re-reads an object that may have changed.
     pub fn refresh(&mut self, kind: Kind, key: &str, view: &dyn ClusterView) {
         match kind {
             Kind::NetworkPolicy => self.refresh_policy(key, view),
@@ -96,7 +96,7 @@ impl Resolver {
 
     fn refresh_policy(&mut self, key: &str, view: &dyn ClusterView) {
         let stored = view.get(Kind::NetworkPolicy, key);
-        // The new state takes its groups before the old one gives them up, so that common groups stay.
+        // Acquire the new groups before releasing the old ones, so that shared groups survive.
         let new = stored.map(|stored| spec::read(stored, &mut |query| self.groups.acquire(query, view)));
         let old = match new.clone() {
             Some(new) => self.policies.insert(key.to_owned(), new),

@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use super::address_of;
 
-/// The most addresses in the rules of one policy. A rule that would exceed this allows nothing.
+/// Maximum number of addresses in the rules of one policy. A rule that would exceed this allows nothing.
 const MAX_ADDRESSES: usize = 1_000_000;
 
 /// The policies that select some of these pods, with only these pods.
@@ -54,7 +54,7 @@ pub fn resolved(set: &PolicySet, pods: &[&Pod]) -> Vec<PodPolicy> {
     all
 }
 
-/// The ports of these pods that the rule names.
+/// Resolves the rule's named ports in these pods.
 fn own_ports(rule: &Rule, pods: &[&Pod]) -> BTreeSet<u64> {
     let mut members = BTreeSet::new();
     for pod in pods {
@@ -65,7 +65,8 @@ fn own_ports(rule: &Rule, pods: &[&Pod]) -> BTreeSet<u64> {
     members
 }
 
-/// One permit for each block and port of a rule. `remaining` is the number of addresses that the policy may still have.
+/// One permit (allow entry) for each IP block and port of a rule. `remaining` is the number of addresses that the
+/// policy may still have.
 fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, remaining: &mut usize) -> Vec<Permit> {
     let mut peers: Vec<(Vec<String>, &[String])> =
         rule.blocks.iter().map(|block| (vec![block.cidr.clone()], block.except.as_slice())).collect();

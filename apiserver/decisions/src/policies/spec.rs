@@ -1,7 +1,7 @@
-//! Puts one NetworkPolicy into the form for the nodes.
+//! Compiles one NetworkPolicy into the form that is sent to nodes.
 //!
-//! A part that cannot be read never allows traffic. Such a rule or peer allows nothing. If the selector of the policy
-//! cannot be read, the policy isolates its whole namespace.
+//! Parsing fails closed: an invalid rule or peer allows nothing. If the policy's selector cannot be parsed, the policy
+//! isolates its whole namespace.
 
 use minipod_api_types::{
     IntOrString, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyType, ParsedContent,
@@ -17,7 +17,7 @@ use minipod_proto::{
 use super::groups::{Namespaces, Peer, Query};
 use crate::SharedObject;
 
-/// The policy for the nodes. `group` gives the id of the group for a query.
+/// Compiles a policy. `group` returns the id of the address group (the set of pod addresses) for a peer query.
 pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) -> SelectingPolicy {
     let mut message = SelectingPolicy {
         key: stored.key(),
@@ -53,7 +53,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
         let location = RuleLocation { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
         let Some((mut rule, peers)) = location.rule(&given.to, &given.ports) else { continue };
         if rule.ports.iter().any(|port| !port.name.is_empty()) {
-            // A block may contain any pod.
+            // An `ipBlock` may contain any pod.
             let receivers = if rule.blocks.is_empty() { peers.clone() } else { vec![Peer::all()] };
             rule.port_group = group(Query::new(receivers, &rule.ports));
         }
@@ -71,7 +71,7 @@ fn is_readable(policy: &ParsedContent<NetworkPolicy>, path: &str) -> bool {
     !policy.type_errors.iter().any(|fault| fault.is_within(path))
 }
 
-/// Whether the policy limits the traffic in a direction. Validation accepts the empty string, which names no direction.
+/// Whether the policy limits the traffic in a direction. Validation accepts the empty string, which means no direction.
 fn isolates(policy: &ParsedContent<NetworkPolicy>, direction: &NetworkPolicyType) -> bool {
     let spec = &policy.value.spec;
     let has_unknown_word = spec.policy_types.iter().any(|word| matches!(word, NetworkPolicyType::Unknown(_)));

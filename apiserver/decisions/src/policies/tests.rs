@@ -1,4 +1,5 @@
-//! Tests of NetworkPolicy address groups, and of the legacy form for agents of version 0.1.1.
+//! Tests of NetworkPolicy address groups (the pod addresses that a rule's peers select), and of the legacy form for
+//! agents of version 0.1.1.
 
 use minipod_proto::{
     policies::{Member, PolicySet},

@@ -26,7 +26,7 @@ pub struct ConnectionEnd {
     pub namespace_labels: BTreeMap<String, String>,
     /// The labels of its pod.
     pub labels: BTreeMap<String, String>,
-    /// The ports of its pod that have names.
+    /// Its pod's named ports.
     pub named_ports: Vec<NamedPort>,
 }
 
@@ -44,14 +44,14 @@ impl ConnectionEnd {
         }
     }
 
-    /// A pod that has this address, or stands for one that will get an address like it.
+    /// A pod with this address, or a placeholder for a future pod that will get a similar address.
     pub fn of_pod(view: &dyn ClusterView, pod: &Pod, address: Ipv4Addr) -> ConnectionEnd {
         let labels = pod.meta().labels.clone();
         let named_ports = NamedPort::all_of(pod.spec());
         ConnectionEnd { labels, named_ports, ..ConnectionEnd::in_namespace(view, pod.namespace(), address) }
     }
 
-    /// The gateway that has this address.
+    /// The gateway (a node's built-in ingress proxy) with this address.
     #[must_use]
     pub fn of_gateway(view: &dyn ClusterView, address: Ipv4Addr) -> ConnectionEnd {
         ConnectionEnd { labels: gateway::labels(), ..ConnectionEnd::in_namespace(view, gateway::NAMESPACE, address) }
@@ -72,7 +72,7 @@ pub struct Connection<'a> {
 /// The policies of one namespace.
 pub struct NamespacePolicies {
     policies: Vec<(SelectingPolicy, LabelSelector)>,
-    /// The query of the group with the id N is at the position N - 1.
+    /// The peer selectors of each address group. Group id N is at index N - 1.
     groups: Vec<Query>,
 }
 

@@ -1,15 +1,16 @@
-//! Evaluates what a single updated pod shows about the new version in a guarded rollout.
+//! Evaluates what a single updated pod shows about the new version in a guarded rollout, which rolls back unless
+//! updated pods stay healthy for an observation period.
 
 use minipod_proto::v1::{Container, Pod, Probe, Time};
 
 /// The waiting reasons that fail a rollout before its deadline. One failed pull may be the registry's fault.
 pub const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
-/// An app may exit this often at its start, for example until its database is there.
+/// An app may exit this often during startup, for example until its database is up.
 pub const ALLOWED_STARTUP_EXITS: i64 = 2;
-/// A container without a probe is ready as soon as it runs, even if it crashes in the next moment.
+/// A container without a probe is ready as soon as it runs, even if it crashes a moment later.
 const MIN_OBSERVATION_S: i64 = 1;
-/// A longer observation period applies to the step as a whole. It would be multiplied if each batch of a workload
-/// waited for it.
+/// The maximum observation period for a single pod. A longer one applies to the rollout step as a whole: it would be
+/// multiplied if each batch of a workload waited for it.
 const MAX_PAUSE_OF_POD_S: i64 = 10;
 
 /// The settings of a rollout.
@@ -65,7 +66,7 @@ pub enum UpdatedPodState {
     Changing { since: Time },
     /// The new version is not ready.
     Unready { since: Time, why: String },
-    /// The new version shows no fault of its own, but the pod does not serve.
+    /// The new version shows no failure of its own, but the pod does not serve.
     AppDown { since: Time, what: String },
     /// The pod is ready with the new version alone.
     Up { since: Time, probes: ProbeResults },
@@ -140,8 +141,8 @@ impl PodEvidence<'_> {
     }
 }
 
-/// The longest time from a fault until a readiness or liveness probe of these containers has failed for good. It is 0
-/// without such probes.
+/// The longest time that a readiness or liveness probe of these containers needs to reach its failure threshold once
+/// the app breaks. It is 0 without such probes.
 pub fn seconds_to_fail<'a>(containers: impl IntoIterator<Item = &'a Container>) -> i64 {
     let needs = |probe: &Probe| {
         let or = |value: i32, default: i64| if value > 0 { i64::from(value) } else { default };

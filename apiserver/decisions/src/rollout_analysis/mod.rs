@@ -1,6 +1,6 @@
 //! The analysis behind guarded rollouts, which observe each updated pod and roll back on failure. Evaluates a new
 //! version by its pods, and decides how many may be updated at a time. The caller knows what is being rolled out (a
-//! Deployment or a Sidecar), and turns each changed pod into [`PodEvidence`].
+//! Deployment or an injected sidecar), and turns each changed pod into [`PodEvidence`].
 //!
 //! | file | what it decides |
 //! |---|---|

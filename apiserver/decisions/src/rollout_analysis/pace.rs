@@ -1,6 +1,7 @@
 //! Paces a rollout: decides whether one more serving pod may get an update that can make it unready.
 //!
-//! The view may lag behind the datastore, so the write of the update checks the disruption budgets again.
+//! The cached cluster view may lag behind the datastore, so the write of the update checks the disruption budgets
+//! again.
 
 use std::collections::HashMap;
 
@@ -47,17 +48,17 @@ struct Budget {
     standing: Standing,
 }
 
-/// Tracks how many more pods one plan may update.
+/// Tracks how many more pods one reconcile pass may update.
 pub struct RolloutPacer<'a> {
     view: &'a dyn ClusterView,
     limit: Amount,
     workloads: HashMap<&'a str, SlotUsage>,
-    /// By namespace, read at the first use.
+    /// Keyed by namespace, and loaded on first use.
     budgets: HashMap<&'a str, Vec<Budget>>,
 }
 
 impl<'a> RolloutPacer<'a> {
-    /// `limit` is for each workload, and is a quarter by default. `pods` has the workload and the slot of each pod.
+    /// `limit` applies per workload, and defaults to 25%. `pods` has the workload and the slot of each pod.
     pub fn new(
         view: &'a dyn ClusterView,
         limit: Option<Amount>,

@@ -1,4 +1,5 @@
-//! Table tests of rollout verdicts and pacing. The Sidecar controller's tests cover whole rollouts.
+//! Table tests of the verdicts and pacing of guarded rollouts, which roll back automatically on failure. The Sidecar
+//! controller's tests cover whole rollouts.
 
 use minipod_proto::{
     disruption::Amount,
@@ -17,7 +18,7 @@ fn ready_pod() -> Pod {
     serde_json::from_value(pod).expect("a pod")
 }
 
-/// Reads `WORKLOAD:STATE`. The workloads `sick` and `new` were not healthy before. Each state has begun at second 0.
+/// Parses `WORKLOAD:STATE`. The workloads `sick` and `new` were not healthy before. Each state began at second 0.
 fn evidence<'a>(pod: &'a Pod, word: &str) -> PodEvidence<'a> {
     let ((workload, state), since) = (word.split_once(':').expect("a colon"), Time::default());
     let before = match workload {

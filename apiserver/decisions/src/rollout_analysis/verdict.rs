@@ -1,4 +1,5 @@
-//! Combines the findings of all updated pods into the verdict on a guarded rollout.
+//! Combines the findings of all updated pods into the verdict on a guarded rollout, which rolls back unless updated
+//! pods stay healthy for an observation period.
 
 use std::collections::HashMap;
 
@@ -21,7 +22,7 @@ pub enum RolloutVerdict {
     Wait(PendingVerdict),
     /// The version works.
     Verified,
-    /// The version has failed, for this cause.
+    /// The version has failed, for this reason.
     Failed(String),
     /// None of the pods can show whether the version works.
     Inconclusive,
@@ -30,7 +31,7 @@ pub enum RolloutVerdict {
 /// An undecided result.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PendingVerdict {
-    /// The next time at which the result may change without a report.
+    /// The next time at which the result may change without a status report from a node.
     pub until: Option<Time>,
     /// Whether a pod is not ready with the new version yet. Otherwise all are in their observation period.
     pub is_changing: bool,
@@ -120,7 +121,8 @@ fn fault<'a>(all: &[EvaluatedPod<'a>], has_candidates: bool, rules: &RolloutRule
     })
 }
 
-/// Finds a version that makes whole pods fail. Each such pod leaves its step, and the next one would follow it.
+/// Detects a version that makes whole pods fail. Each such pod drops out of its rollout step, and the next pod would
+/// then fail too.
 fn failed_pods<'a>(all: &[EvaluatedPod<'a>]) -> Option<(&'a Pod, String)> {
     // A Job that always fails must not outvote the pods that allow a comparison.
     let has_healthy_baseline = all.iter().any(|(it, _)| stayed_healthy(it));

@@ -1,5 +1,5 @@
-//! Keeps the revisions in a Sidecar's status. A revision is made in the write that changes the spec, so the next new
-//! pod and the controller agree on it.
+//! Maintains the revision history in the status of a Sidecar, an object that injects a container into pods. A revision
+//! is created in the write that changes the spec, so the next new pod and the controller agree on it.
 
 use minipod_proto::{
     sidecars::{Attach, Phase, Revision, Sidecar, Spec, Status},
@@ -9,13 +9,14 @@ use minipod_proto::{
 const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
 const MAX_CAUSE_CHARS: usize = 256;
 const MAX_REVISIONS: usize = 10;
-/// With the spec and the annotation of `apply`, the object stays well below the datastore's limit.
+/// Together with the spec and the last-applied annotation, this keeps the object well below the datastore's size limit.
 const MAX_HISTORY_BYTES: usize = 512 << 10;
 
-/// Starts a rollout if the spec has another template than `old`, which is `None` for a new object.
+/// Starts a rollout if the spec has a different template from `old`, which is `None` for a new object.
 pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
     let Sidecar { metadata, spec, status, .. } = sidecar;
-    // These two settings may be the cause of a failure.
+    // A failure may be due to the deadline or to `handover` (whether old and new versions overlap), so changing either
+    // retries the rollout.
     let settings = |spec: &Spec| (spec.handover, spec.rollout.deadline_seconds);
     let tries_again = |old: &Spec| failure(status).is_some() && settings(old) != settings(spec);
     if old.is_some_and(|old| old.template == spec.template && !tries_again(old))
@@ -35,7 +36,7 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
             number: status.revisions.last().map_or(0, |last| last.number).saturating_add(1),
             created_at: Some(now),
             change_cause: cause.chars().take(MAX_CAUSE_CHARS).collect(),
-            // A return to an earlier template is a return to its image, even if the tag has moved.
+            // Reverting to an earlier template also reverts to its pinned image, even if the tag has moved.
             image: same.and_then(|same| same.image.clone()),
             released: false,
             failure: String::new(),
@@ -43,7 +44,7 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
         };
         status.revision = revision.number;
 
-        // No pod is there to change.
+        // There are no existing pods to update.
         if is_first && spec.attach == Attach::NewPods {
             status.stable_revision = revision.number;
         }
@@ -85,7 +86,7 @@ pub fn unverified(status: &Status) -> Option<&Revision> {
     status.find(status.revision).filter(|revision| !revision.released && revision.failure.is_empty())
 }
 
-/// The revision that all pods shall have in the end. `None` if the first rollout is rolled back.
+/// The revision that all pods should eventually run. `None` if the first rollout is rolled back.
 pub fn wanted(sidecar: &Sidecar) -> Option<&Revision> {
     let status = &sidecar.status;
     let goes_back = failure(status).is_some() && sidecar.spec.rollout.auto_rollback;

@@ -43,12 +43,12 @@ pub struct TemplateTrial {
     pub subject: TrialSubject,
 }
 
-/// A state of a workload, or a pod that stands for later ones of its kind.
+/// The subject of a dry run: a workload at one resourceVersion, or a pod that represents future pods like it.
 #[derive(Debug)]
 pub struct TrialSubject {
     /// The uid of the workload or the pod.
     pub uid: String,
-    /// A wake changes the workload's status, so the trial is repeated when it matters.
+    /// Waking a scaled-to-zero workload changes its status, so the dry run is repeated when it matters.
     pub resource_version: String,
     /// The name for messages.
     pub name: String,

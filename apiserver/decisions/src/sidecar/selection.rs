@@ -1,4 +1,4 @@
-//! Finds the pods that a Sidecar object selects, and injects its container into new pods.
+//! Finds the pods that a Sidecar object selects, and injects its container (a `helper` in the API types) into new pods.
 
 use minipod_proto::{
     Kind, Resource,
@@ -71,11 +71,11 @@ pub struct Injector {
 }
 
 impl Injector {
-    /// New pods get the stable revision, so that a broken rollout does not keep apps from starting. In the last step
-    /// they get the new one. Otherwise a stream of new pods would keep the rollout from finishing.
+    /// New pods get the stable revision, so that a broken rollout does not keep apps from starting. In the last rollout
+    /// step they get the new one. Otherwise a stream of new pods would keep the rollout from finishing.
     pub fn of(sidecar: &Sidecar) -> Injector {
         let Sidecar { spec, status, metadata, .. } = sidecar;
-        // A revision that no node has taken yet may fit on none.
+        // A revision that no node has accepted yet may fit on none.
         let has_begun =
             status.phase == Phase::Complete || status.find(status.revision).is_some_and(|it| it.image.is_some());
         let is_last_step = status.step >= steps::of(&spec.rollout).len() && has_begun;
@@ -98,7 +98,7 @@ impl Injector {
     }
 }
 
-/// The Sidecars that reach one namespace, for pods that do not exist yet.
+/// The Sidecars that apply to one namespace, for pods that do not exist yet.
 #[derive(Debug)]
 pub struct Injectors(Vec<Injector>);
 
@@ -126,7 +126,7 @@ impl Injectors {
     }
 }
 
-/// Sorts Sidecars so that the first one gets a name that several want: ClusterSidecars, and then the older object.
+/// Sorts Sidecars by precedence in name conflicts: ClusterSidecars first, then oldest first.
 pub fn sort_by_precedence(sidecars: &mut [SharedObject]) {
     sidecars.sort_by_key(|object| (!object.meta().namespace.is_empty(), crate::owner::created_ms(object)));
 }

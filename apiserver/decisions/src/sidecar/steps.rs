@@ -1,4 +1,4 @@
-//! Parses a Sidecar's `spec.rollout` into rollout steps and settings.
+//! Parses `spec.rollout` of a Sidecar (an object that injects a container into pods) into rollout steps and settings.
 
 use minipod_proto::{
     sidecars::{Rollout, Sidecar},

@@ -1,6 +1,6 @@
 //! Edits `spec.helpers`, the list of a pod's injected sidecars and their versions. An outgoing version stays in the
-//! list until the node reports that it has terminated, so that the node's resource ledger counts it and the node keeps
-//! its Secrets.
+//! list until the node reports that it has terminated, so that the node's resource ledger (the record of its pods'
+//! requests) counts it and the node keeps its Secrets.
 //!
 //! A version is *on trial* during its observation period, in which the pod does not count as healthy.
 
@@ -16,7 +16,7 @@ use minipod_proto::{
 use super::steps;
 use crate::owner::{hash_for_name, name_with_suffix};
 
-/// The longest name of a container or a volume.
+/// Maximum length of a container or volume name.
 const MAX_NAME_CHARS: usize = 63;
 /// The length of the suffix that tells the versions of an injected sidecar apart.
 const SUFFIX_CHARS: usize = 6;
@@ -65,7 +65,7 @@ pub struct InjectionBlocker {
     pub message: String,
 }
 
-/// A change of one injected sidecar of a pod. `source` names its Sidecar.
+/// A change to one of a pod's injected sidecars. `source` identifies the Sidecar object that injects it.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(missing_docs, reason = "the fields are described above")]
 pub enum SidecarChange {
@@ -92,18 +92,18 @@ impl SidecarChange {
         }
     }
 
-    /// Whether the change needs the consent of the pod's disruption budgets.
+    /// Whether the pod's disruption budgets must allow the change.
     pub fn begins_trial(&self) -> bool {
         matches!(self, SidecarChange::RollBack { on_trial: true, .. })
             || matches!(self, SidecarChange::Install(version) if version.on_trial)
     }
 
-    /// The versions of a pod that the change is about.
+    /// The sidecar versions in a pod that the change affects.
     pub fn source_versions<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
         pod.spec().helpers.iter().filter(|version| version.source == self.source())
     }
 
-    /// The revision that the change gives to a pod; 0 if it gives none.
+    /// The revision that the change installs or rolls back to; 0 for other changes.
     pub fn revision(&self, pod: &Pod) -> i64 {
         let version = match self {
             SidecarChange::Install(version) => Some(&**version),
@@ -157,7 +157,7 @@ impl SidecarChange {
     }
 }
 
-/// A revision as the injected sidecar of a pod.
+/// Converts a revision into a `spec.helpers` entry.
 pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelper {
     let template = &revision.template;
     let key_of = |secret: &PullSecret| match sidecar.metadata.namespace.as_str() {
@@ -252,8 +252,8 @@ pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, InjectionBlock
     defaults::apply(&mut new);
     let mut problems = validate::create(&new);
     if !problems.is_empty() {
-        // The paths and messages of the pod's own problems change with the injected sidecar, so only the counts are
-        // compared.
+        // The paths and messages of the pod's own validation errors change with the injected sidecar, so only the
+        // counts are compared.
         let own = validate::create(&pod.clone().into());
         if problems.len() > own.len() {
             problems.retain(|problem| !own.contains(problem));
@@ -269,7 +269,7 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
     let current = pod.spec().helper_from(&version.source, Role::Current);
     let is_ready = |version: &&PodHelper| pod.status().of_helper(version).is_some_and(|status| status.ready);
 
-    // If the last change has not got far, the version before it still does the work.
+    // If the previous update has not progressed far, the version before it is still serving.
     let serving = pod.spec().helper_from(&version.source, Role::Predecessor).filter(is_ready);
     let predecessor = current.filter(is_ready).or(serving).or(current);
 
@@ -290,7 +290,7 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
     }
 
     if let Some(old) = predecessor {
-        // A limit of the whole pod does not grow, so a second version would take the app's memory.
+        // A pod-level limit does not grow, so a second version would use up the app's memory.
         let is_capped = pod.spec().resources.as_ref().is_some_and(|of_pod| of_pod.limits.contains_key(MEMORY));
         version.overlaps &= !is_capped && host_ports(old).eq(host_ports(&version));
         inherit(&mut version, old, pod);
@@ -307,7 +307,7 @@ fn host_ports(version: &PodHelper) -> impl Iterator<Item = &ContainerPort> {
     version.container.iter().flat_map(|container| &container.ports).filter(|port| port.host_port > 0)
 }
 
-/// Passes the count of restarts and the log of `old` on to the version that follows it.
+/// Carries the restart count and the log of `old` over to its successor.
 fn inherit(version: &mut PodHelper, old: &PodHelper, pod: &Pod) {
     let restarts = |version: &PodHelper| pod.status().of_helper(version).map_or(0, |status| status.restarts);
     let total = old.earlier_restarts.saturating_add(restarts(old));
@@ -327,7 +327,7 @@ fn roll_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
             Role::Current => version.set_role(Role::Predecessor),
             Role::Predecessor => {
                 version.set_role(Role::Current);
-                // With the same handover mode, the rollback needs no extra resources.
+                // With the same overlap mode, the rollback needs no extra resources.
                 version.overlaps = failed.overlaps;
                 version.replaces_unready = failed.replaces_unready;
                 version.on_trial = on_trial;

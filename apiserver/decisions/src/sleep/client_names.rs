@@ -1,5 +1,5 @@
-//! Resolves the addresses of the clients that keep a pod awake to display names. Users who can read a workload must not
-//! learn the pod names of other namespaces.
+//! Finds display names for the client addresses whose traffic keeps a pod from sleeping (being paused or scaled to
+//! zero). Users who can read a workload must not learn the pod names of other namespaces.
 
 use std::net::Ipv4Addr;
 
@@ -16,7 +16,7 @@ pub fn name_client(client: &mut PodClient, namespace: &str, view: &dyn ClusterVi
     (client.name, client.is_gateway) = named.unwrap_or_else(|| (client.address.clone(), false));
 }
 
-/// The pod, the gateway or the node with this address.
+/// The pod, the gateway (built-in ingress proxy) or the node with this address.
 pub fn name_of(address: Ipv4Addr, namespace: &str, view: &dyn ClusterView) -> Option<String> {
     find(address, namespace, view).map(|(name, _)| name)
 }

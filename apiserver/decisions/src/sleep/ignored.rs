@@ -1,5 +1,6 @@
-//! Decides which connections to a Service do not count as activity for sleep, so that they neither wake its workloads
-//! nor keep them awake. Also computes what the gateway needs to know about that.
+//! Decides which connections to a Service do not count as activity for sleep (pausing or scaling to zero when idle), so
+//! that they neither wake its workloads nor keep them awake. Also computes what the gateway (the built-in ingress
+//! proxy) needs to know about that.
 
 use std::net::Ipv4Addr;
 
@@ -14,7 +15,7 @@ use minipod_proto::{
 use super::services::ScaleToZeroWorkload;
 use crate::{ClusterView, SharedObject, consumers, owner::StoredDocument, pods};
 
-/// Whether a connection that a node is holding does not count as activity.
+/// Whether to ignore a connection that a node is holding until the workload wakes.
 pub(super) fn is_ignored(
     request: &WakeRequest,
     workload: &StoredDocument,
@@ -64,7 +65,7 @@ pub fn is_asleep(stopping: &[ScaleToZeroWorkload], selected: &[SharedObject]) ->
     stopping.iter().any(ScaleToZeroWorkload::is_asleep)
 }
 
-/// The TCP ports of a Service that lead to ignored ports of the workload or of its injected sidecars.
+/// The TCP ports of a Service that target ignored ports of the workload or of its injected sidecars.
 fn service_ports(ignored: &Ignored, workload: &StoredDocument, service: &Service, view: &dyn ClusterView) -> Vec<u16> {
     if ignored.ports.is_empty() {
         return Vec::new();

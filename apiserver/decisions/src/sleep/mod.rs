@@ -1,5 +1,5 @@
 //! *Sleep* pauses an idle Deployment or StatefulSet (depth `Freeze`) or scales it to zero (depth `Stop`). This module
-//! decides what that means for its pods and Services, and what wakes it. `docs/design/sleep.md` has the reasons.
+//! decides what that means for its pods and Services, and what wakes it. `docs/design/sleep.md` has the rationale.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | `services.rs` | finds the Services of a workload, and the workloads of a Service |
 //! | `wake.rs` | decides whether a waiting connection wakes a workload |
 //! | `ignored.rs` | decides which connections and requests do not count as activity |
-//! | `client_names.rs` | names the clients of a pod |
+//! | `client_names.rs` | finds display names for a pod's clients |
 
 mod client_names;
 pub mod ignored;
@@ -52,7 +52,7 @@ pub fn is_down_for_sleep(workload: &StoredDocument) -> bool {
     matches!(state, Some(State::Frozen | State::FallingAsleep | State::Stopped | State::Waking))
 }
 
-/// Whether new pods must wait for one that sleep has deleted. A StatefulSet always does, because of the names.
+/// Whether new pods must wait for one that sleep has deleted. A StatefulSet always does, because it reuses pod names.
 pub fn awaits_predecessor(owned: &[SharedObject]) -> bool {
     pods::pods(owned).any(|(_, pod)| pods::is_stopping(pod) && pod.meta().annotations.contains_key(SUCCESSOR_WAITS))
 }
@@ -71,7 +71,7 @@ pub struct SleepEffect {
     pub is_stopped: bool,
     /// Whether the next pods could not run, so that a stopped workload must not count as ready.
     pub cannot_wake: bool,
-    /// The value of [`OF_POD`].
+    /// The value of the pod annotation [`OF_POD`], which passes the sleep settings to the node.
     annotation: Option<String>,
     /// Whether old and new pods must not run together: they share a PersistentVolumeClaim (PVC), or the strategy is
     /// Recreate.
@@ -88,8 +88,8 @@ impl SleepEffect {
         }
 
         let ports = services::target_ports(workload, view);
-        // With `Stop`, the controller itself honors a keep-awake request, and the node speeds up only the start of a
-        // pod whose `after_seconds` is set.
+        // With `Stop`, the controller itself honors a keep-awake request (`Hold`), and the node speeds up only the
+        // start of a pod whose `after_seconds` is set.
         let may_sleep =
             state != State::RollingOut && (depth == Depth::Stop || Hold::of(workload.status_json()).is_none());
         let ignored = Ignored::of(workload.meta());
@@ -106,7 +106,7 @@ impl SleepEffect {
         }
     }
 
-    /// A ReplicaSet follows its Deployment without a write between them, so that a wake takes less time.
+    /// A ReplicaSet reads its Deployment's sleep state directly. This saves a write, so waking is faster.
     pub fn of_replica_set(set: &StoredDocument, view: &dyn ClusterView) -> SleepEffect {
         let deployment = set.meta().controller().and_then(|owner| {
             let found = view.get(Kind::Deployment, &set.key_of(&owner.name))?;

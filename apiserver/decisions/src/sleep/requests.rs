@@ -1,5 +1,6 @@
-//! The changes of a workload's sleep status, such as a wake-up, that an API server writes without the controller. Each
-//! function returns `None` if the workload needs no change.
+//! The changes of a workload's sleep status, such as a wake-up, that an API server writes without the controller. Sleep
+//! pauses an idle workload (`Freeze`) or scales it to zero (`Stop`). Each function returns `None` if the workload needs
+//! no change.
 
 use minipod_proto::{
     sleep::{DeniedWake, Hold, Sleeping, State, WOKEN_BY},
@@ -9,10 +10,10 @@ use minipod_proto::{
 use super::{settings_of, status::set_hold};
 use crate::{conditions::Conditions, owner::StoredDocument};
 
-/// A client that the policies keep out causes at most one write in this time.
+/// A client that NetworkPolicies block causes at most one write per interval.
 const DENIAL_INTERVAL_S: i64 = 60;
 
-/// A workload in the state `Waking`.
+/// Returns the workload with its state set to `Waking`.
 #[must_use]
 pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
     let workload = StoredDocument::of(workload.clone().into())?;
@@ -20,7 +21,8 @@ pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
     Some(workload.edited_copy(|json| json["status"]["conditions"] = conditions))
 }
 
-/// A workload that wakes from `Freeze` or `Stop`, and then stays awake for at least `seconds`.
+/// Returns the workload with a keep-awake request (`Hold`): it wakes from `Freeze` or `Stop`, and then stays awake for
+/// at least `seconds`.
 #[must_use]
 pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Option<Object> {
     settings_of(workload.meta())?;
@@ -40,7 +42,7 @@ pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Optio
     Some(with_conditions(&workload, now, |conditions| set_hold(conditions, Some(&new))))
 }
 
-/// A stopped workload with a record of a connection that was not allowed to wake it.
+/// Returns the stopped workload with a record of a connection that was not allowed to wake it.
 #[must_use]
 pub fn with_denial(workload: &Object, message: &str, now: Time) -> Option<Object> {
     let workload =

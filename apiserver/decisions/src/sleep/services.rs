@@ -1,5 +1,5 @@
-//! Maps between Services and the workloads that sleep scales to zero. Such a workload may have no pods, so selectors
-//! are matched against the pods that it would create.
+//! Maps between Services and workloads that sleep (scale to zero) when idle. Such a workload may have no pods, so
+//! selectors are matched against the pods that it would create.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use minipod_proto::{
 use super::{KINDS, settings_of};
 use crate::{ClusterView, consumers, owner::StoredDocument, pods};
 
-/// A workload with the depth `Stop` that a connection can wake.
+/// A workload with the sleep mode (`depth`) `Stop`, which a connection can wake.
 pub struct ScaleToZeroWorkload {
     /// The Deployment or the StatefulSet.
     pub workload: StoredDocument,
@@ -72,7 +72,7 @@ pub fn services_of(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<Typ
     services
 }
 
-/// The TCP ports of a workload's pods that its Services lead to.
+/// The TCP ports of a workload's pods that its Services target.
 pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<u16> {
     let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
     let services = services_of(workload, view);
@@ -89,7 +89,7 @@ pub fn has_labels(pod: &Pod, service: &Service) -> bool {
     service.spec.selected_labels().is_some_and(|labels| labels.iter().all(has))
 }
 
-/// Whether a Service selects the pods that a workload would make.
+/// Whether a Service selects the pods that a workload would create.
 pub fn selects(service: &Service, workload: &StoredDocument) -> bool {
     let fits = |labels| selection::selects(labels, workload.kind, workload.name(), workload.template());
     service.spec.selected_labels().is_some_and(fits)

@@ -9,7 +9,7 @@ use crate::conditions::Conditions;
 pub struct SleepStatus {
     /// The state, and since when.
     pub sleeping: Option<Sleeping>,
-    /// The request to stay awake.
+    /// A request to keep the workload awake for some time.
     pub hold: Option<Hold>,
     /// The reason why the next pods could not run.
     pub cannot_wake: Option<CannotWake>,
@@ -21,7 +21,7 @@ impl SleepStatus {
         self.sleeping.as_ref().map(|it| it.state)
     }
 
-    /// Sets the conditions, and removes those that no longer hold.
+    /// Sets the conditions, and removes those that no longer apply.
     pub fn write(&self, conditions: &mut Conditions) {
         match &self.sleeping {
             Some(Sleeping { state, since, message }) => {

@@ -28,21 +28,22 @@ pub enum WakeDecision {
     Denied {
         /// The kind and the key of each workload.
         keys: Vec<(Kind, String)>,
-        /// The message that names the client.
+        /// A message that identifies the client.
         message: String,
     },
     /// The API server writes [`super::woken`] for these workloads.
     Workloads {
         /// The kind and the key of each.
         keys: Vec<(Kind, String)>,
-        /// The message that names the client.
+        /// A message that identifies the client.
         message: String,
     },
 }
 
 /// The client of a connection.
 struct Client {
-    /// The forms in which a pod may see it. Empty for a node, which reaches its own pods whatever the policies say.
+    /// The source identities under which a pod may see it. Empty for a node, which reaches its own pods whatever the
+    /// policies say.
     ends: Vec<ConnectionEnd>,
     name: String,
 }
@@ -101,10 +102,10 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     if denied.is_empty() { WakeDecision::Nothing } else { WakeDecision::Denied { keys: denied, message } }
 }
 
-/// Whether NetworkPolicies keep all gateways from waking the workloads of a Service, at all ports that count as
-/// activity.
+/// Whether NetworkPolicies keep all gateways (the nodes' built-in ingress proxies) from waking the workloads of a
+/// Service, at all ports that count as activity.
 pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -> bool {
-    /// Few policies tell the gateways apart, so these stand for all.
+    /// Few policies distinguish between gateways, so a sample of this size represents all.
     const MAX_GATEWAYS: usize = 4;
     let key = service.object().key();
     let ports = &service.spec.ports;

@@ -1,4 +1,5 @@
-//! Computes the run times of a cron `schedule` in a `timeZone`. CronJobs and BackupPlans have these fields.
+//! Computes the run times of a cron `schedule` in a `timeZone`. CronJobs and BackupPlans (scheduled backups) have these
+//! fields.
 
 mod schedule;
 
@@ -18,7 +19,7 @@ pub const FORMER_TIME: &str = "minipod.dev/former-schedule-time";
 /// Maximum length of a schedule. It is enough to list all minutes, hours and days.
 const SCHEDULE_BYTES: usize = 1_000;
 
-/// The times of a CronJob.
+/// A parsed schedule with its time zone.
 pub struct Timetable {
     rule: Rule,
     zone: TimeZone,
@@ -31,7 +32,7 @@ enum Rule {
 }
 
 impl Timetable {
-    /// Reads the two fields of a spec.
+    /// Parses `schedule` and `timeZone` from a spec.
     ///
     /// # Errors
     /// When one of them is invalid.
@@ -73,15 +74,15 @@ impl Timetable {
     }
 }
 
-/// Checks the schedule and the time zone in the spec of a CronJob, and returns the first problem. An extended
-/// schedule is a problem too, although a stored CronJob runs by it.
+/// Checks the schedule and the time zone in the spec of a CronJob, and returns the first validation error. An extended
+/// schedule is an error too, although it keeps working in a stored CronJob.
 #[must_use]
 pub fn problem(spec: &Json) -> Option<Problem> {
     let schedule = text(&spec["schedule"]);
     Timetable::of(spec).err().or_else(|| Schedule::parse(schedule).err().map(|why| wrong_schedule(schedule, &why)))
 }
 
-/// The first time after `now` of the `schedule` and the `timeZone` in a spec. `None` if there is none.
+/// The first run time after `now` for a spec's `schedule` and `timeZone`. `None` if there is none.
 #[must_use]
 pub fn next_time(spec: &Json, now: Time) -> Option<Time> {
     Timetable::of(spec).ok()?.around(now, None).1

@@ -1,7 +1,7 @@
-//! Parses the schedule of a CronJob, and finds its times.
+//! Parses a CronJob's schedule, and computes its run times.
 //!
-//! A schedule means what it means to robfig/cron v3, the library of Kubernetes. No Rust library agrees with that on
-//! steps, on the rule for the two fields of days, and on daylight saving time.
+//! The semantics are those of robfig/cron v3, the library that Kubernetes uses. No Rust library agrees with it on
+//! steps, on how day of month and day of week combine, and on daylight saving time.
 
 use std::ops::RangeInclusive;
 
@@ -11,9 +11,9 @@ use jiff::{
     tz::{AmbiguousOffset, TimeZone},
 };
 
-/// Number of days in which a time is searched. The 29th of February may be eight years away.
+/// How many days to search for a run time. The 29th of February may be eight years away.
 const SEARCHED_DAYS: usize = 8 * 366;
-/// The shortest interval of `@every`. The names of Jobs count minutes.
+/// The shortest interval of `@every`. The timestamp in a Job's name has minute resolution.
 const SHORTEST_INTERVAL_S: i64 = 60;
 
 /// The values that one of the five fields may have.
@@ -104,7 +104,7 @@ struct Calendar {
 }
 
 impl Calendar {
-    /// If both fields of days are restricted, one of them is enough.
+    /// If both day of month and day of week are restricted, a match of either is enough.
     fn has_date(&self, date: Date) -> bool {
         let by_day = self.days.has(date.day());
         let by_weekday = self.weekdays.has(date.weekday().to_sunday_zero_offset());
@@ -112,8 +112,8 @@ impl Calendar {
         self.months.has(date.month()) && if needs_both { by_day && by_weekday } else { by_day || by_weekday }
     }
 
-    /// The moments of a date at which the zone's clocks show a selected time. When the clocks are changed, they skip
-    /// some times, or show them twice.
+    /// The instants on a date whose local time matches the schedule. A daylight saving transition skips or repeats some
+    /// local times.
     fn times_of(&self, date: Date, zone: &TimeZone) -> Vec<i64> {
         let midnight_s = regular_midnight_s(date, zone);
         let mut times = Vec::new();
@@ -143,7 +143,7 @@ impl Calendar {
     }
 }
 
-/// The moments at which the zone's clocks show a time: none, one or two.
+/// The instants that correspond to a local time: none, one or two.
 fn moments_s(shown: DateTime, zone: &TimeZone) -> [Option<i64>; 2] {
     let offsets = match zone.to_ambiguous_timestamp(shown).offset() {
         AmbiguousOffset::Unambiguous { offset } => [Some(offset), None],
@@ -153,7 +153,7 @@ fn moments_s(shown: DateTime, zone: &TimeZone) -> [Option<i64>; 2] {
     offsets.map(|offset| Some(offset?.to_timestamp(shown).ok()?.as_second()))
 }
 
-/// The beginning of a date; `None` if the zone's clocks are changed on that date.
+/// The start of a date; `None` if the zone's UTC offset changes on that date.
 fn regular_midnight_s(date: Date, zone: &TimeZone) -> Option<i64> {
     let [Some(first_s), None] = moments_s(date.at(0, 0, 0, 0), zone) else { return None };
     let last_minute_s = first_s + 23 * 3_600 + 59 * 60;
