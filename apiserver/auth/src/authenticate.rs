@@ -28,7 +28,7 @@ const NO_CREDENTIALS: &str =
 
 impl AccessControl {
     /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
-    /// or the token's objects in `recheck_inputs`, so that a long-running call can check them again.
+    /// or the objects that the token is bound to in `recheck_inputs`, so that a long-running call can check them again.
     pub(super) async fn authenticate(
         &self,
         credentials: &PeerCredentials,
@@ -90,16 +90,15 @@ impl AccessControl {
         (refusal.code() == Code::Unauthenticated).then(|| HttpError::from(refusal).respond())
     }
 
-    /// The user of a token of the OpenID Connect provider; `None` if no provider is configured, or the token does not
-    /// name the provider as its issuer.
+    /// Authenticates an OpenID Connect token. `None` if no provider is configured, or the token has another issuer.
     pub(super) async fn user_of_provider(&self, token: &str) -> Option<Result<User, Status>> {
         // Boxed, because this future is large and most requests do not need it.
         Box::pin(self.provider.as_ref()?.user(token)).await
     }
 }
 
-/// The token in the value of the header `authorization`. The name of the scheme is case-insensitive (RFC 9110, section
-/// 11.1), and Kubernetes' client for Python writes it in lower case.
+/// Extracts the token from an `authorization` header. The scheme is case-insensitive (RFC 9110, section 11.1), and the
+/// Kubernetes Python client writes it in lower case.
 fn bearer_token(header: &str) -> Option<&str> {
     let (scheme, token) = header.trim().split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start())

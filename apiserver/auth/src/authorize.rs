@@ -13,7 +13,7 @@ impl AccessControl {
     /// Checks that a user has all these permissions.
     ///
     /// # Errors
-    /// PERMISSION_DENIED for the first missing permission; the message names a role that would grant it. An empty
+    /// PERMISSION_DENIED for the first missing permission; the message suggests a role that would grant it. An empty
     /// `permissions` is refused too.
     pub fn check(&self, user: &User, permissions: &[Permission]) -> Result<(), Status> {
         if permissions.is_empty() {

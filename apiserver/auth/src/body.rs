@@ -28,7 +28,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 /// the original one, including the message. For an empty body, the message is empty.
 ///
 /// # Errors
-/// When the message is compressed, too large or incomplete, or the request breaks off.
+/// When the message is compressed, too large or incomplete, or the request is aborted.
 pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
     let mut read = BytesMut::new();
     let mut wanted = PREFIX_BYTES;
@@ -64,7 +64,7 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
     Ok((message, Body::new(Replay { read, rest: body })))
 }
 
-/// A body whose beginning was read already.
+/// A body that replays the bytes that were already read, followed by the rest.
 struct Replay {
     read: Bytes,
     rest: Body,

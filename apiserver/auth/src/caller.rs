@@ -19,7 +19,7 @@ pub enum PeerCredentials {
     Root,
     /// The client presented a valid certificate.
     Certificate(Arc<Certificate>),
-    /// The client presented a certificate of the cluster's CA that has expired or is not valid yet. At most, the client
+    /// The client presented a certificate from the cluster CA that has expired or is not valid yet. At most, the client
     /// may renew it.
     Outdated(Arc<Certificate>, ClientCertificateError),
     /// The client presented no certificate.
@@ -31,7 +31,8 @@ pub enum PeerCredentials {
 }
 
 impl PeerCredentials {
-    /// The credentials of a client that has proved in the TLS handshake that it has the key of the first certificate.
+    /// The credentials of a client that presented the chain `shown`. The TLS handshake has proved that it has the
+    /// private key of the first certificate.
     pub(crate) fn of(clients: &ClientCertificates, shown: &[CertificateDer<'_>], now: SystemTime) -> PeerCredentials {
         let Some(own) = shown.first() else { return PeerCredentials::None };
         let refusal = match clients.check(shown, now) {
@@ -39,7 +40,7 @@ impl PeerCredentials {
             Err(refusal) => refusal,
         };
 
-        // webpki stops at wrong dates before it looks at the signature. So check again, at a time within the validity.
+        // webpki checks the validity period before the signature. So verify again, at a time within that period.
         let outdated = Certificate::from_der(own).ok().filter(|unchecked| !unchecked.is_valid_at(now));
         match outdated.map(|unchecked| clients.check(shown, unchecked.not_after)) {
             Some(Ok(certificate)) => PeerCredentials::Outdated(Arc::new(certificate), refusal),
@@ -48,7 +49,7 @@ impl PeerCredentials {
         }
     }
 
-    /// The client's certificate if the cluster's CA has signed it, whatever its dates.
+    /// The client certificate if the cluster CA signed it, regardless of its validity period.
     #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
         match self {
@@ -67,7 +68,7 @@ pub struct Peer {
     pub credentials: PeerCredentials,
 }
 
-/// The caller of a request. The middleware in [`super::guard`] adds it to each request that it lets through.
+/// The caller of a request. The auth middleware adds it to each request that it lets through.
 #[derive(Debug, Clone)]
 pub struct Caller {
     /// The user.
@@ -75,8 +76,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A caller with all permissions. It stands for clients of the port without TLS, and for requests from this
-    /// process.
+    /// A caller with all permissions. It represents clients of the plaintext port, and requests from this process.
     #[must_use]
     pub fn root() -> Caller {
         Caller { user: Arc::new(User::new("system:admin", [MASTERS.to_owned()])) }

@@ -30,7 +30,7 @@ pub(super) struct AuthCheck {
     pub user: Option<Arc<User>>,
     /// The user that the caller wants to act as.
     pub impersonated: Option<Arc<User>>,
-    /// The mode that has allowed a constrained impersonation.
+    /// The mode that allowed a constrained impersonation (KEP-5284).
     pub impersonation_mode: Option<Mode>,
     /// The permissions that the request needs.
     pub permissions: Vec<Permission>,
@@ -102,8 +102,8 @@ impl AuthCheck {
     }
 
     /// The checks to repeat while an admitted call runs. `None` for a short call, and if neither permissions nor a
-    /// token were checked, as for an administrator or a node's session. The service itself closes the session of a
-    /// deleted node.
+    /// token were checked, as for an administrator or a node's session (its control stream). The service itself closes
+    /// the session of a deleted node.
     pub fn recheck(&mut self, access: &Arc<AccessControl>, head: &Parts, caller: &Caller) -> Option<Recheck> {
         if !self.call.as_ref().map_or_else(|| is_long_running(head.uri.path()), ResourceRequest::is_long) {
             return None;
@@ -165,7 +165,7 @@ impl AuthCheck {
         }
 
         if let Err(wide) = access.check(&user, &permissions) {
-            // If the user has some of the constrained permissions, the error names the missing one rather than the
+            // If the user has some of the constrained permissions, the error reports the missing one rather than the
             // broad `impersonate` permission.
             if refusal.is_none() && !denied.is_empty() {
                 let action = self.action(head, body).await.ok().flatten();

@@ -1,4 +1,4 @@
-//! Constrained impersonation (KEP-5284): a user may act as somebody else in chosen requests only.
+//! Constrained impersonation (KEP-5284): a user may act as somebody else for specific requests only.
 //!
 //! The user needs two permissions of one [`Mode`]: one for the identity, and one for the request. The other identity
 //! must have the permission for the request too, which `check.rs` checks as for any caller.
@@ -36,8 +36,8 @@ pub(super) struct AssumedIdentity {
     pub permissions: Vec<Permission>,
 }
 
-/// The modes that fit an impersonation, the narrowest first. `permissions` are those that the verb `impersonate` would
-/// need for `wanted`: one for the name, and then one for each additional header.
+/// The modes that could allow an impersonation, narrowest first. `permissions` are those that the verb `impersonate`
+/// would need for `wanted`: one for the name, and then one for each additional header.
 pub(super) fn candidate_identities(
     requester: &User,
     wanted: &Arc<User>,
@@ -70,7 +70,7 @@ pub(super) fn candidate_identities(
         let is_associated = requester.name.starts_with(SERVICE_ACCOUNT)
             && requester.extra.get(NODE_NAME).is_some_and(|names| *names == [node]);
 
-        // As in Kubernetes, a rule for the associated node cannot name nodes.
+        // As in Kubernetes, a rule for the associated node cannot specify node names.
         let associated = is_associated.then(|| of_node(Mode::AssociatedNode, "*"));
         return associated.into_iter().chain([of_node(Mode::ArbitraryNode, node)]).collect();
     }
@@ -95,7 +95,7 @@ fn is_key_of_a_domain(key: &str) -> bool {
 pub(super) enum Action {
     /// The request needs these permissions. It needs none if every caller gets the same response.
     Objects(Vec<Permission>),
-    /// The request is for a path that names no object.
+    /// The request is for a non-resource URL.
     Path { verb: String, path: String },
 }
 
@@ -140,7 +140,7 @@ impl Constraint {
 }
 
 impl AssumedIdentity {
-    /// Whether a user has one of this mode's permissions: the one for the user name, or the one for the action.
+    /// Whether a user has either of this mode's permissions: the one for the user name, or the one for the action.
     pub fn is_partly_allowed(&self, access: &AccessControl, user: &User, action: Option<&Action>) -> bool {
         self.permissions.first().is_some_and(|name| access.check(user, std::slice::from_ref(name)).is_ok())
             || action.is_some_and(|action| action.has_permissions() && action.check(access, user, self.mode).is_ok())
@@ -152,7 +152,7 @@ impl Action {
         !matches!(self, Action::Objects(permissions) if permissions.is_empty())
     }
 
-    /// Checks that a user may do this under an identity of a mode.
+    /// Checks that a user may perform this action while impersonating in `mode`.
     fn check(&self, access: &AccessControl, user: &User, mode: Mode) -> Result<(), Status> {
         let result = |decision| match decision {
             Decision::Allowed => Ok(()),

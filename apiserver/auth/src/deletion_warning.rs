@@ -1,4 +1,4 @@
-//! Warns a user who deletes a role, a binding or a node that a finalizer keeps.
+//! Warns a user who deletes a role, a binding or a node whose removal a finalizer blocks.
 //!
 //! As in Kubernetes, such a role or binding grants its permissions until it is gone: operators put finalizers on their
 //! own bindings, so that they can clean up. A node keeps its credentials, so that a controller can drain it first.

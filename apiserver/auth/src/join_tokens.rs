@@ -11,13 +11,13 @@ pub const USED: &str = "the join token was used already; make one for each machi
 /// The daemon that a token is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Daemon {
-    /// The agent of a node.
+    /// A node agent.
     Node,
     /// A scheduler.
     Scheduler,
     /// Another API server.
     ApiServer,
-    /// Another API server, whose machine then becomes a node too. That server makes the token for its node.
+    /// Another API server, whose machine then becomes a node too. That server creates the token for its node.
     Machine,
 }
 
@@ -61,7 +61,7 @@ pub struct TokenRecord {
     /// The name of the daemon that the token is for.
     #[prost(string, tag = "2")]
     pub daemon: String,
-    /// When the token expires, in seconds since 1970.
+    /// When the token expires, in Unix seconds.
     #[prost(int64, tag = "3")]
     pub expires_s: i64,
     /// The number of machines that may use the token.
@@ -70,7 +70,7 @@ pub struct TokenRecord {
     /// The ids of the machines that have used it.
     #[prost(string, repeated, tag = "5")]
     pub machines: Vec<String>,
-    /// When the token was made, in seconds since 1970; 0 in the tokens of earlier releases.
+    /// When the token was created, in Unix seconds; 0 in tokens from earlier releases.
     #[prost(int64, tag = "6")]
     pub created_s: i64,
 }
@@ -89,8 +89,7 @@ impl TokenRecord {
     /// The reason why the token is invalid.
     pub fn check(&self, token: &BootstrapToken, now_s: i64) -> Result<Daemon, &'static str> {
         const UNKNOWN: &str = "the join token is not known here; make a new one: minictl token create";
-        // The comparison takes the same time no matter at which byte the hashes differ, so its duration reveals
-        // nothing.
+        // Compare in constant time, to prevent timing attacks.
         let differ = self.secret_hash.iter().zip(hash(token)).fold(0, |seen, (own, given)| seen | (own ^ given));
         if differ != 0 || self.secret_hash.len() != 32 {
             return Err(UNKNOWN);
@@ -107,7 +106,7 @@ impl TokenRecord {
     }
 
     /// Checks that a machine may use the token now, and records the use. Returns the daemon that the token is for, and
-    /// whether the record has changed. A repeated request of the same machine does not change it.
+    /// whether the record has changed. A repeated request from the same machine does not change it.
     ///
     /// # Errors
     /// The reason why the machine may not use it.

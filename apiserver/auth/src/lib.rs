@@ -73,7 +73,7 @@ pub struct AccessControl {
 }
 
 impl AccessControl {
-    /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new `Access` admits only administrators.
+    /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new instance admits only administrators.
     #[must_use]
     pub fn new(cache: Arc<Cache>, pki: SharedPki, provider: Option<oidc::Provider>) -> Arc<AccessControl> {
         let roles = roles::Roles::new(Arc::clone(&cache));

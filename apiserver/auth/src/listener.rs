@@ -32,7 +32,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const OUTDATED_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// Delay after a failed `accept`. The usual cause is that the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum number of accepted connections that wait for the server to take them.
+/// Maximum number of accepted connections that are queued for the server.
 const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -40,7 +40,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// The clients that the plaintext port accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlaintextAccess {
-    /// Processes of this machine that run as root and are not in a pod. This is the rule for the default address.
+    /// Local processes that run as root and are not in a pod. This is the rule for the default address.
     LocalRoot,
     /// Everybody who can reach the port. This is the rule for an address that the operator set explicitly.
     Everybody,
@@ -53,7 +53,7 @@ pub enum ListenerKind {
     Plaintext(PlaintextAccess),
     /// A port with TLS.
     Secure {
-        /// The server's certificate, and the versions of TLS.
+        /// The server certificate and the allowed TLS versions.
         config: Arc<ServerConfig>,
         /// Checks the clients' certificates.
         clients: Arc<ClientCertificates>,
@@ -128,7 +128,7 @@ impl ListenerKind {
     /// A port with TLS.
     ///
     /// # Errors
-    /// When the versions of TLS cannot be used.
+    /// When the TLS versions are unsupported.
     pub fn secure(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<ListenerKind, TlsError> {
         Ok(ListenerKind::Secure { config: tls::server(own, clients.clone())?, clients })
     }
@@ -176,13 +176,14 @@ impl ListenerKind {
 }
 
 impl Connection {
-    /// Whether the client speaks TLS and has not asked for HTTP/2. Only such a client can switch to WebSocket or SPDY.
+    /// Whether the client speaks TLS and has not requested HTTP/2. Only such a client can upgrade to WebSocket or SPDY.
     #[must_use]
     pub fn may_upgrade(&self) -> bool {
         self.may_upgrade
     }
 
-    /// Whether the client must connect again. By then it may have a renewed certificate, or the clock may be right.
+    /// Whether the client must reconnect. By then it may have a renewed certificate, or the clock may have been
+    /// corrected.
     fn needs_new_handshake(&self) -> bool {
         match &self.peer.credentials {
             PeerCredentials::Certificate(shown) => shown.not_after < minipod_clock::now(),

@@ -92,12 +92,12 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // Only the instance on which `poll_ready` was called is ready. So it takes the request, and its clone stays in
-        // `self`.
+        // Only the instance on which `poll_ready` was called is ready. So it handles the request, and its clone stays
+        // in `self`.
         let clone = self.clone();
         let is_head = request.method() == Method::HEAD;
         let response = std::mem::replace(self, clone).handle(request);
-        // hyper would send the body over HTTP/2, which clients take for an error of the protocol.
+        // Over HTTP/2, hyper would send the body of a HEAD response, which clients treat as a protocol error.
         Box::pin(response.map_ok(move |response| if is_head { response.map(|_| Body::empty()) } else { response }))
     }
 }
@@ -202,7 +202,7 @@ fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: boo
     for warning in warnings.iter().take(MAX_WARNINGS) {
         let text: String =
             warning.chars().take(MAX_WARNING_CHARS).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
-        // Kubernetes' clients print the text of the standard header with the code 299.
+        // Kubernetes clients print the text of a standard `Warning` header with code 299.
         let quoted = || format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
         let (name, text) = if is_grpc { (WARNING, text.clone()) } else { ("warning", quoted()) };
         if let Ok(value) = HeaderValue::try_from(text) {

@@ -48,8 +48,8 @@ impl AccessControl {
         why: &ClientCertificateError,
     ) -> Result<(), Status> {
         let Some(node) = certificate.user.node_name() else {
-            // Nobody can revoke a scheduler, so its expiry is final. A certificate that is not yet valid would become
-            // valid anyway.
+            // A scheduler's certificate cannot be revoked, so its expiry is final. A certificate that is not yet valid
+            // would become valid anyway.
             let is_renewable = certificate.user.name == SCHEDULER && *why == ClientCertificateError::NotYetValid;
             return if is_renewable { Ok(()) } else { Err(Status::unauthenticated(why.to_string())) };
         };

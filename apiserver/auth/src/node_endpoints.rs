@@ -1,5 +1,5 @@
-//! Decides who may use the HTTP endpoints on a node's own port. The node agent forwards its client's credentials to the
-//! API server for this check.
+//! Decides who may use the HTTP endpoints on a node's own port (*pages* in `ReviewPageRequest`). The node agent
+//! forwards its client's credentials to the API server for this check.
 
 use std::sync::Arc;
 

@@ -31,13 +31,13 @@ use crate::{join_tokens::Daemon, public_endpoints, reviews::Review};
 pub struct Permission {
     /// The verb, such as `get`.
     pub verb: &'static str,
-    /// The API group; empty for Kubernetes' core.
+    /// The API group; empty for the core group.
     pub group: String,
     /// The plural name, such as `pods`.
     pub resource: String,
     /// The subresource, such as `log`; empty for the whole object.
     pub subresource: &'static str,
-    /// The namespace; empty for all namespaces, and for resources without one.
+    /// The namespace; empty for all namespaces, and for cluster-scoped resources.
     pub namespace: String,
     /// The object's name; empty if the call is not about one object.
     pub name: String,
@@ -73,15 +73,15 @@ pub enum AccessRequirement {
     /// The certificate of any node. The service checks that the call belongs to the node.
     AnyNode,
     /// The group `system:masters`, which the certificates of API servers have. The service also checks a secret that
-    /// API servers share through the datastore. That secret alone is not enough, because every backup of the datastore
-    /// has it.
+    /// API servers share through the datastore. That secret alone is not enough, because every datastore backup
+    /// contains it.
     ApiServer,
 }
 
 /// minipod's own API group, for resources that Kubernetes does not have.
 const MINIPOD_GROUP: &str = "minipod.dev";
 
-/// The API group that reports the usage of CPU and memory.
+/// The API group that reports CPU and memory usage.
 pub const METRICS: &str = "metrics.k8s.io";
 
 /// Whether the call at this path can last as long as its caller likes.
@@ -239,7 +239,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
 
-            // The service checks the permission for each other object that its response names.
+            // The service checks the permission for each other object that its response mentions.
             "Gateway/Explain" => Permissions(|bytes| {
                 let ExplainRouteRequest { namespace, name, kind, .. } = ExplainRouteRequest::decode(bytes)?;
                 Ok(vec![of_route(&kind, namespace, name)])
@@ -256,9 +256,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Permissions(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
             "Versions/Get" => Authentication,
-            // The service checks the permission for each problem, and refuses a caller who may see none.
+            // The service checks the permission for each problem (a failure that the cluster has diagnosed), and
+            // rejects a caller who may see none.
             "Problems/List" => Authentication,
-            // An alert target that is not stored can have any URL, just like a newly created one with its Secret.
+            // This tests an alert receiver (`AlarmTarget`). One that is passed inline can have any URL, so it is
+            // equivalent to creating one with its Secret.
             "Alarms/Test" => Permissions(|bytes| {
                 let AlarmTestRequest { name, target, .. } = AlarmTestRequest::decode(bytes)?;
                 let test = of_kind("create", Kind::AlarmTarget.name(), "test", String::new(), name);
@@ -284,7 +286,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "BackupCare/Destinations" | "BackupCare/Usage" => {
                 Permissions(|bytes| Ok(of_repository("list", BackupName::decode(bytes)?)))
             }
-            // A check removes damaged blocks from the repository.
+            // `BackupCare` is backup maintenance. Verification removes damaged blocks from the repository.
             "BackupCare/Verify" => Permissions(|bytes| {
                 Ok(of_repository("delete", VerifyBackupsRequest::decode(bytes)?.repository.unwrap_or_default()))
             }),
@@ -359,7 +361,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "ClusterKeys/Rotate" => Permissions(|_| Ok(vec![of_minipod_group("update", "clusterkeys")])),
             // These calls return the CA's private key. The verb is not `get`, so that a role that may read everything
             // does not allow them. API servers need the permission too: the secret in their requests is no proof,
-            // because every backup of the datastore has it.
+            // because every datastore backup contains it.
             "ClusterKeys/Export" | "KeyPeers/SharedFiles" => {
                 Permissions(|_| Ok(vec![of_minipod_group("export", "clusterkeys")]))
             }
@@ -383,7 +385,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
         .then_some(Authentication)
 }
 
-/// The permission that a call of Kubernetes' HTTP API needs. It is the same as that of the matching call of gRPC.
+/// The permission that a Kubernetes HTTP API call needs. It is the same as for the equivalent gRPC call.
 #[must_use]
 pub fn of_call(call: &ResourceRequest) -> Permission {
     let ResourceRequest { verb, subresource, namespace, name, .. } = call.clone();
@@ -452,7 +454,7 @@ pub(super) fn of_object(verb: &'static str, subresource: &'static str, object: &
     of_kind(verb, object.kind_of().map_or("", Kind::name), subresource, or_default(&object.meta().namespace), name)
 }
 
-/// The namespace into which the registry writes an object.
+/// The namespace in which an object will be stored.
 fn or_default(namespace: &str) -> String {
     if namespace.is_empty() { defaults::NAMESPACE } else { namespace }.to_owned()
 }
@@ -463,7 +465,7 @@ fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace:
         // As in Kubernetes, a role in a namespace can grant the permission to read that Namespace object.
         Some(Kind::Namespace) if verb == "get" => name.clone(),
         Some(kind) if kind.namespaced() => namespace,
-        // A role in a namespace grants nothing for cluster-scoped objects, even if the request names a namespace.
+        // A role in a namespace grants nothing for cluster-scoped objects, even if the request specifies a namespace.
         _ => String::new(),
     };
 
@@ -472,7 +474,7 @@ fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace:
     Permission { subresource, namespace, name, ..Permission::new(verb, group, resource) }
 }
 
-/// The permission to read an Ingress, or the object of the Gateway API with this kind.
+/// The permission to read an Ingress, or a Gateway API object of this kind.
 fn of_route(kind: &str, namespace: String, name: String) -> Permission {
     match gateway_api::ApiKind::parse(kind) {
         Some(kind) => Permission { namespace, name, ..Permission::new("get", gateway_api::GROUP, kind.plural()) },
@@ -490,8 +492,8 @@ fn of_minipod_group(verb: &'static str, resource: &str) -> Permission {
     Permission::new(verb, MINIPOD_GROUP, resource)
 }
 
-/// The permission for a call about backups. The cluster's repository is a resource of its own, because a role for all
-/// namespaces must not give access to the datastore and the keys.
+/// The permission for a call about backups. The cluster's backup repository is a separate resource, because a role for
+/// all namespaces must not give access to the datastore and the keys.
 fn of_backup(bytes: &[u8], verb: &'static str, resource: &str) -> Result<Vec<Permission>, DecodeError> {
     let BackupName { namespace, name, .. } = BackupName::decode(bytes)?;
     let scope = if namespace.is_empty() { "cluster" } else { "" };
@@ -533,7 +535,7 @@ mod tests {
                     let path =
                         format!("/{}.{}/{}", file.package.as_deref().unwrap_or(""), service.name(), method.name());
 
-                    // The services of tunnels and relays check their callers themselves.
+                    // The tunnel and relay services check their callers themselves.
                     if (method.client_streaming() || method.server_streaming())
                         && matches!(requirement_of(&path), Some(AccessRequirement::Permissions(_)))
                     {

@@ -97,15 +97,15 @@ pub fn checks(endpoint: &str, store_error: Option<String>) -> Vec<(&'static str,
     }
 }
 
-/// Clients that are generated from Kubernetes' OpenAPI document, such as the one for Python, end some paths with a
-/// slash.
+/// Strips a trailing slash. Clients generated from Kubernetes' OpenAPI document, such as the Python client, add one to
+/// some paths.
 #[must_use]
 pub fn without_final_slash(path: &str) -> &str {
     path.strip_suffix('/').unwrap_or(path)
 }
 
-/// The server's version in the form that Kubernetes' clients read. The schema requires all these fields, also those
-/// that minipod has no value for.
+/// The server's version in the form that Kubernetes' clients read. The schema requires all these fields, including
+/// those that minipod has no value for.
 #[must_use]
 pub fn version() -> serde_json::Value {
     let commit = version::full().split_once('+').map_or("unknown", |(_, commit)| commit);

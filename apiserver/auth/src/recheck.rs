@@ -104,7 +104,7 @@ impl Recheck {
     }
 
     /// Wraps a body, so that reading it fails once the caller has lost the permission. A request's body needs this too,
-    /// because the end of the response has no effect while the caller does not read the response.
+    /// because closing the response has no effect on a caller that is not reading it.
     #[must_use]
     pub fn wrap_body(&self, body: Body) -> Body {
         self.follow(body, Err)
@@ -131,7 +131,7 @@ fn shutdown_error(_: oneshot::error::RecvError) -> Status {
 struct CheckedBody {
     body: Body,
     refusal: oneshot::Receiver<Status>,
-    /// Turns a rejection into the end of the body.
+    /// Turns a rejection into the body's final frame.
     last_frame: fn(Status) -> Result<Frame<Bytes>, Status>,
 }
 

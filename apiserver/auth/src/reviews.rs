@@ -101,7 +101,7 @@ impl Review {
         Permission::new("create", group, resource)
     }
 
-    /// Answers a review. `namespace` is the namespace in the URL; empty if the URL has none.
+    /// Handles a review. `namespace` is the namespace in the URL; empty if the URL has none.
     pub async fn respond(
         self,
         access: &AccessControl,

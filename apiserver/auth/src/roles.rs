@@ -25,7 +25,7 @@ pub(super) const FIRST_READ_TIMEOUT_OF_NODES: Duration = Duration::from_secs(8);
 /// The roles and bindings of the cluster.
 pub struct Roles {
     cache: Arc<Cache>,
-    /// `None` until the cache has the content of the datastore.
+    /// `None` until the cache is synced with the datastore.
     policy: watch::Sender<Option<Arc<Policy>>>,
     /// Locked during a whole [`Roles::refresh`], so that a slow call cannot replace a newer policy with an older one.
     source: Mutex<Source>,
@@ -84,7 +84,7 @@ impl Roles {
         source.revisions = revisions;
         let mut objects = objects(cache);
 
-        // The server writes the default roles and bindings at its start. The policy includes them before that, so that
+        // The server writes the default roles and bindings at startup. The policy includes them before that, so that
         // requests need not wait for the write.
         if !source.are_defaults_stored {
             let missing = reconcile(&objects.cluster, &applicable_defaults(&objects).0).create;

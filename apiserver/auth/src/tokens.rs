@@ -17,8 +17,8 @@ use tonic::Status;
 
 use crate::AccessControl;
 
-/// How long a request waits for the objects of its token to appear in the cache. Another API server may have created
-/// them a moment ago.
+/// How long a request waits for the objects that its token is bound to to appear in the cache. Another API server may
+/// have created them a moment ago.
 const CACHE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parameters of a new token.
@@ -50,7 +50,7 @@ impl AccessControl {
         self.sign(wanted.objects, wanted.audiences, Some(seconds))
     }
 
-    /// Creates the token of a token Secret, which `objects` must name. It is valid as long as the Secret holds it.
+    /// Creates the token of a token Secret, which `objects` must include. It is valid as long as the Secret holds it.
     ///
     /// # Errors
     /// When this server lacks the signing key.
@@ -116,7 +116,7 @@ impl AccessControl {
         }
     }
 
-    /// Whether a token without an expiry is missing in its Secret.
+    /// Whether a non-expiring token has been removed from its Secret.
     fn has_left_secret(&self, objects: &BoundObjects) -> bool {
         let stored = || {
             let key = format!("{}/{}", objects.namespace, objects.secret.as_ref()?.name);
@@ -135,7 +135,7 @@ impl AccessControl {
             (Kind::ServiceAccount, Some(&objects.serviceaccount)),
             (Kind::Pod, objects.pod.as_ref()),
             (Kind::Secret, objects.secret.as_ref()),
-            // A pod's token also names the pod's node, but stays valid if only the node is deleted.
+            // A pod's token also refers to the pod's node, but stays valid if only the node is deleted.
             (Kind::Node, objects.node.as_ref().filter(|_| objects.pod.is_none())),
         ];
 
@@ -153,7 +153,7 @@ impl AccessControl {
     }
 }
 
-/// An object of a token that counts as deleted.
+/// A deleted object that a token is bound to.
 struct Deleted<'a> {
     kind: Kind,
     name: &'a str,
@@ -163,8 +163,8 @@ struct Deleted<'a> {
 
 /// Whether the deletion of an object has invalidated the tokens that are bound to it.
 ///
-/// Finalizers do not count, because the holder of a token may be able to add one. A pod keeps its tokens while its
-/// containers have time to stop.
+/// Finalizers do not count, because the holder of a token may be able to add one. A pod keeps its tokens during its
+/// termination grace period.
 #[must_use]
 pub fn invalidates_tokens(object: &Object, now: Time) -> bool {
     let meta = object.meta();

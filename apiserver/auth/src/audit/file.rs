@@ -1,4 +1,4 @@
-//! A log file that is rotated at a size limit. Rotated files get a number after their name; `NAME.1` is the newest.
+//! A log file that is rotated at a size limit. Rotated files get a numeric suffix; `NAME.1` is the newest.
 
 use std::{
     fs::{self, File},

@@ -3,7 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `targets.rs` | finds the objects of a request, and keeps the content of Secrets out |
-//! | `policy.rs` | decides how much the log says about each object |
+//! | `policy.rs` | decides how much is logged about each object |
 //! | `record.rs` | tracks a request until it completes, and builds the events |
 //! | `file.rs` | appends to the file, and rotates it |
 
@@ -48,7 +48,7 @@ pub struct AuditArgs {
 pub struct AuditLog {
     policy: Policy,
     out: Mutex<Box<dyn Write + Send>>,
-    /// Whether the last write has failed. The server reports only the first failure of a series.
+    /// Whether the last write failed. The server reports only the first failure of a series.
     is_failing: AtomicBool,
 }
 

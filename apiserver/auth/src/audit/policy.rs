@@ -1,4 +1,5 @@
-//! The Policy of `audit.k8s.io/v1`. The first rule that matches a request says how much the audit log records. No I/O.
+//! The Policy of `audit.k8s.io/v1`. The first rule that matches a request determines how much the audit log records. No
+//! I/O.
 
 use minipod_identity::User;
 use minipod_proto::manifest;
@@ -21,7 +22,7 @@ pub enum Stage {
     RequestReceived,
     ResponseStarted,
     ResponseComplete,
-    /// Policies may name this stage. It has no events, because a panic aborts the server.
+    /// Policies may list this stage. It has no events, because a panic aborts the server.
     Panic,
 }
 

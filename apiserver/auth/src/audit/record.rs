@@ -1,4 +1,4 @@
-//! Writes the audit events of one request, from its authorization (by [`crate::guard`]) to the end of its response.
+//! Writes the audit events of one request, from its authorization (by the auth middleware) to the end of its response.
 //! Each *target*, an object that the request is about, gets its own events.
 
 use std::{
@@ -54,7 +54,7 @@ pub struct AuditRecord {
     pub details: SharedAuditDetails,
 }
 
-/// A target that the policy wants in the log.
+/// A target that the audit policy selects for logging.
 struct Entry {
     /// The target's position in the request. In the response to `CreateMany`, the target's result has the same
     /// position.
@@ -128,7 +128,7 @@ impl AuditLog {
 }
 
 impl ResponseType {
-    /// `call` is the name of a method of the service `Objects`, such as `Get`.
+    /// `call` is a method name of the `Objects` gRPC service, such as `Get`.
     fn of(call: &str) -> ResponseType {
         match call {
             "Create" | "Get" | "Update" | "UpdateStatus" | "UpdateEphemeralContainers" | "Patch" | "Resize" => {
@@ -148,7 +148,7 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
         "kind": "Event",
         "apiVersion": "audit.k8s.io/v1",
         "auditID": uuid::Uuid::new_v4().to_string(),
-        // The query stays out, because some clients put tokens there.
+        // The query string is omitted, because some clients put tokens there.
         "requestURI": truncate(head.uri.path()),
         "verb": truncate(head.method.as_str()).to_ascii_lowercase(),
         "user": shown(user),
@@ -256,8 +256,8 @@ impl AuditRecord {
             event["annotations"][key] = value.as_str().into();
         }
 
-        // Only `CreateMany` has several objects. In the other calls, a refused object with `generateName` has no name
-        // by which its violation could be found.
+        // Only `CreateMany` has several objects. In the other calls, a rejected object with `generateName` has no name
+        // by which its policy violation could be found.
         let is_about_target = |one: &&Violation| {
             self.response_type != ResponseType::CreateResults
                 || (one.kind.plural() == permission.resource

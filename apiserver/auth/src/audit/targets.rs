@@ -13,8 +13,8 @@ use crate::permissions::{Permission, of_object};
 /// An object that a request is about.
 #[derive(Default)]
 pub struct Target {
-    /// The permission that the request needs, which names the verb and the object. `None`: the request is not about
-    /// objects.
+    /// The permission that the request needs, which identifies the verb and the object. `None`: the request is not
+    /// about objects.
     pub permission: Option<Permission>,
     pub is_dry_run: bool,
     object: Option<Object>,
@@ -22,8 +22,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// Whether the bodies of a call of Kubernetes' HTTP API may be logged. Such a call reads its body only if the
-    /// resource exists.
+    /// Whether the request and response bodies of a Kubernetes HTTP API call may be logged. Such a call reads its body
+    /// only if the resource exists.
     pub fn may_show_content(&self) -> bool {
         self.permission.as_ref().is_some_and(|permission| permission.resource != Kind::Secret.plural())
     }
@@ -34,7 +34,7 @@ impl Target {
     }
 }
 
-/// Creates one target for each permission that a request needs. Without permissions, it makes one empty target.
+/// Creates one target for each permission that a request needs. Without permissions, it returns one empty target.
 pub fn of_permissions(permissions: Vec<Permission>) -> Vec<Target> {
     if permissions.is_empty() {
         return vec![Target::default()];
@@ -42,7 +42,7 @@ pub fn of_permissions(permissions: Vec<Permission>) -> Vec<Target> {
     permissions.into_iter().map(|permission| Target { permission: Some(permission), ..Target::default() }).collect()
 }
 
-/// Reads the targets from the message of a call of the service Objects. `permission` is the first one that the call
+/// Reads the targets from a request message of the `Objects` gRPC service. `permission` is the first one that the call
 /// needs. `None` if the message adds nothing to [`of_permissions`].
 pub fn of_message(call: &str, message: &[u8], permission: &Permission) -> Option<Vec<Target>> {
     let target_with_object = |object: Object, is_dry_run| {

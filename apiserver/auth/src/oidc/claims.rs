@@ -23,14 +23,14 @@ pub fn user(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<User, String> 
     Ok(User::new(name(args, claims)?, groups.filter(|group| !group.starts_with(RESERVED))))
 }
 
-/// Whether the token names this issuer. Google also writes its address without the scheme.
+/// Whether the token has this issuer. Google may omit the scheme from its issuer URL.
 pub fn has_issuer(claims: &Json, issuer: &str) -> bool {
     claims["iss"] == issuer || (issuer == "https://accounts.google.com" && claims["iss"] == "accounts.google.com")
 }
 
 fn groups<'a>(claims: &'a Json, claim: &str) -> Result<Vec<&'a str>, String> {
-    // A distributed claim (OpenID Connect Core, section 5.6.2) is only the address of the groups. A user authenticated
-    // without them would get denials that nobody can explain.
+    // A distributed claim (OpenID Connect Core, section 5.6.2) contains only a URL for fetching the groups. A user
+    // authenticated without them would get confusing denials.
     if claims[claim].is_null() && !claims["_claim_names"][claim].is_null() {
         return Err(format!(
             "the token's claim {claim}: found only a reference in _claim_names: want the groups in the token; let the \
@@ -87,7 +87,7 @@ fn texts(claim: &Json) -> Option<Vec<&str>> {
 }
 
 fn claim_error(claims: &Json, claim: &str, wanted: &str) -> String {
-    // The value is cut, because gRPC sends errors in a header.
+    // The value is truncated, because gRPC sends errors in a header.
     format!("the token's claim {claim}: found {:.200}: want {wanted}", claims[claim].to_string())
 }
 

@@ -1,10 +1,10 @@
-//! Signed JSON Web Tokens (RFC 7515), and the public keys that check them (RFC 7517). Pure.
+//! Signed JSON Web Tokens (RFC 7515), and the public keys that verify them (RFC 7517). No I/O.
 
 use minipod_identity::token::decode;
 use ring::signature::{ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value as Json;
 
-/// A token whose signature is not checked yet.
+/// A token whose signature has not been verified yet.
 pub struct Jwt<'a> {
     head: Json,
     pub claims: Json,

@@ -1,5 +1,5 @@
-//! Checks the signatures of tokens with the provider's public keys. Fetches the keys by OpenID Connect Discovery, and
-//! fetches them again when they may have changed.
+//! Verifies token signatures with the OpenID Connect provider's public keys. Fetches the keys through OpenID Connect
+//! Discovery, and refreshes them when they may have changed.
 
 use std::{
     path::Path,
@@ -22,16 +22,16 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// The age at which the server fetches the keys again, so that it stops accepting a key that the provider has
 /// withdrawn.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// Time limit for each response of the provider.
+/// Timeout for each request to the provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of a response of the provider. One key takes about 2 KiB.
+/// Maximum size of a response from the provider. One key takes about 2 KiB.
 const LIMIT_BYTES: usize = 1 << 20;
 
 /// The keys of a provider.
 pub struct Keys {
     pub issuer: String,
     client: Client,
-    /// The keys of the last fetch that succeeded. They stay in use while the provider is down.
+    /// The keys from the last successful fetch. They stay in use while the provider is down.
     known: RwLock<Vec<Key>>,
     /// The last attempt to fetch the keys. Locked during a fetch, so that only one runs at a time.
     last_fetch: Mutex<Fetch>,
@@ -128,7 +128,7 @@ fn client(issuer: &Url, ca_file: Option<&Path>) -> Result<Client, Box<dyn std::e
     let mut tls = Arc::unwrap_or_clone(tls::client(&trust, None)?);
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
     let client = Client::builder().tls_backend_preconfigured(tls).https_only(true).timeout(REQUEST_TIMEOUT);
-    // The proxy of HTTPS_PROXY cannot reach a provider on this machine's loopback.
+    // The proxy in HTTPS_PROXY cannot reach a provider on this machine's loopback.
     let is_local = matches!(issuer.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
     Ok(if is_local { client.no_proxy() } else { client }.build()?)
 }

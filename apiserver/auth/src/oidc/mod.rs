@@ -67,17 +67,17 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// The provider that the flags name, if any. The server does not contact the provider before the first of its
+    /// The provider that the flags configure, if any. The server does not contact the provider before the first of its
     /// tokens arrives.
     ///
     /// # Errors
-    /// When the address or the file with the CA is invalid.
+    /// When the issuer URL or the CA file is invalid.
     pub fn new(args: &OidcArgs) -> Result<Option<Provider>, FlagError> {
         let Some(issuer) = &args.oidc_issuer else { return Ok(None) };
         Ok(Some(Provider { args: args.clone(), keys: Keys::new(issuer, args.oidc_ca_file.as_deref())? }))
     }
 
-    /// The user of a token; `None` if the token does not name this provider as its issuer.
+    /// Authenticates a token; `None` if it has another issuer.
     pub(super) async fn user(&self, token: &str) -> Option<Result<User, Status>> {
         let token = Jwt::parse(token).filter(|token| claims::has_issuer(&token.claims, &self.keys.issuer))?;
         let verified = self.keys.verify(&token).await;

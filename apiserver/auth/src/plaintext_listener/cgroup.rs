@@ -1,11 +1,11 @@
-//! Finds out whether the process of a socket is outside of all pods, by its cgroups.
+//! Uses cgroups to determine whether the process that owns a socket is outside all pods.
 //!
-//! The agent puts the processes of a pod into cgroups below `ROOT/UID`, where UID is the pod's uid and ROOT can be
+//! The node agent places a pod's processes in cgroups below `ROOT/UID`, where UID is the pod's uid and ROOT can be
 //! anything. So a cgroup with a UUID in its path counts as a pod's cgroup.
 //!
-//! On machines with cgroup version 2 alone, the kernel tells the id of the socket's cgroup. The id is the inode of the
-//! cgroup's directory, and a search finds the directory. Where version 1 is in use, the id says nothing about the
-//! cgroups of pods. There, a search in /proc finds the processes that have the socket open.
+//! On machines with only cgroup v2, the kernel reports the socket's cgroup id. The id is the inode of the cgroup
+//! directory, which this module searches for. Where cgroup v1 is in use, the id says nothing about pod cgroups, so this
+//! module searches /proc for the processes that have the socket open.
 
 use std::{
     collections::BTreeSet,
@@ -22,13 +22,13 @@ use minipod_fs::mountinfo;
 use minipod_socket_owner::ClientSocket;
 
 /// Id of the root cgroup. Kernels before 5.15 can give this id to sockets of all cgroups, once something has used the
-/// controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.
+/// cgroup v1 controllers net_cls or net_prio. So for this id, the search in /proc decides.
 const ROOT_CGROUP_ID: u64 = 1;
 
-/// Caches the ids of cgroups that are outside of pods. An entry never becomes wrong: the kernel does not reuse an id,
-/// and cgroups of version 2 cannot be renamed or moved.
+/// Caches the ids of cgroups that are outside of pods. An entry never becomes stale: the kernel does not reuse an id,
+/// and v2 cgroups cannot be renamed or moved.
 static OUTSIDE: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
-/// Maximum number of ids in [`OUTSIDE`]. It needs a limit, because each login and each start of a service makes a
+/// Maximum number of ids in [`OUTSIDE`]. It needs a limit, because each login session and each service start creates a
 /// cgroup.
 const MAX_OUTSIDE: usize = 1000;
 
@@ -44,8 +44,8 @@ pub(super) fn is_outside_of_pods(socket: &ClientSocket) -> io::Result<bool> {
     }
 }
 
-/// Whether a machine uses cgroup version 2 alone. `cgroups` is the file `cgroup` of one of its processes. Version 2 has
-/// the line `0::PATH` there, and each hierarchy of version 1 has a line with another number.
+/// Whether the machine uses only cgroup v2. `cgroups` is the content of `/proc/PID/cgroup`, where v2 has the line
+/// `0::PATH` and each v1 hierarchy has a line with another number.
 fn has_only_version_2(cgroups: &str) -> bool {
     cgroups.lines().all(|line| line.starts_with("0::"))
 }
@@ -141,7 +141,7 @@ fn is_in_pod(cgroups: &str) -> bool {
     cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(has_pod_uid)
 }
 
-/// The file `cgroup` of a process, if the process has the socket open. `process` is its directory in /proc.
+/// The content of a process's `cgroup` file, if the process has the socket open. `process` is its directory in /proc.
 fn cgroups_of_holder(process: &Path, socket: &OsStr) -> io::Result<Option<String>> {
     // This fails for a process that has exited and, without root privileges, for the processes of other users.
     let Ok(files) = fs::read_dir(process.join("fd")) else { return Ok(None) };

@@ -1,12 +1,12 @@
-//! Decides who may use the plaintext port, the API server's loopback port without TLS or authentication: only processes
-//! of root that are not in a pod.
+//! Decides who may use the plaintext port, the API server's loopback port without TLS or authentication: only root
+//! processes that are not in a pod.
 //!
-//! Call [`admits`] once, right after `accept`, and keep the result for the lifetime of the connection. The kernel names
-//! the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and `decide` is the
-//! rule.
+//! Call [`admits`] once, right after `accept`, and keep the result for the lifetime of the connection. The kernel
+//! reports the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and `decide`
+//! is the rule.
 //!
 //! Checking the owner alone is not enough, for two reasons. When a client has already closed its socket, the kernel
-//! names user 0 as the owner. And root in a pod that uses the machine's network is user 0 too.
+//! reports user 0 as the owner. And root in a pod that uses the host network is user 0 too.
 
 mod cgroup;
 #[cfg(test)]
@@ -17,7 +17,7 @@ use std::{io, net::IpAddr};
 use minipod_socket_owner::{ClientSocket, client_socket};
 use tokio::{net::TcpStream, task};
 
-/// The plaintext port does not serve this client. The text is for the client.
+/// The plaintext port does not serve this client. The message is sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the plain port serves only processes of root outside of pods, and {0}; use the secure port (https://…:6443) with \
@@ -43,7 +43,7 @@ enum Reason {
 /// reads the open files of all processes, which takes milliseconds. So do not let other clients wait for it.
 ///
 /// # Errors
-/// When the client is not a process of root outside of pods, and whenever that is uncertain.
+/// When the client is not a root process outside of pods, and whenever that is uncertain.
 pub async fn admits(stream: &TcpStream) -> Result<(), PlaintextAccessError> {
     let unknown = |error: &dyn ToString| PlaintextAccessError(Reason::Unknown(error.to_string()));
     let client = stream.peer_addr().map_err(|error| unknown(&error))?;

@@ -86,7 +86,7 @@ async fn root_in_a_pod_is_refused() {
         let _client = connect(&listener, 0, Some(&group));
         let accepted = accept(&listener).await;
         assert_eq!(admits(&accepted).await, wanted, "{name}");
-        // Both ways to find the process agree, whichever of them this machine uses.
+        // Both lookup methods agree, whichever of them this machine uses.
         let socket = socket_of(&accepted);
         assert_eq!(cgroup::is_outside_by_process(socket.inode).expect("read /proc"), wanted.is_ok(), "{name}");
     }
@@ -152,7 +152,7 @@ fn mounted(kind: &str, controller: &str) -> Option<PathBuf> {
     mounts.find(is_it)?.0.split(' ').nth(4).map(PathBuf::from)
 }
 
-/// A cgroup in a cgroup of this test, and its directory. Dropping the value removes both.
+/// A nested cgroup with its per-test parent cgroup. Dropping the value removes both.
 struct Group {
     dir: PathBuf,
 }

@@ -1,12 +1,12 @@
-//! Gives a request the labels that Kubernetes' API server would give it.
+//! Gives a request the metric labels that kube-apiserver would give it.
 
 use minipod_apiserver_http::ResourceRequest;
 use tonic::codegen::http::{Method, header::CONTENT_TYPE, request::Parts};
 
-/// The paths without objects that appear in the label `subresource`.
+/// The non-resource paths that appear in the `subresource` label.
 const PATHS: [&str; 6] = ["/api", "/apis", "/healthz", "/livez", "/readyz", "/version"];
 
-/// The labels of a request, without the code of its response.
+/// The labels of a request, without the response code.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Labels {
     pub verb: &'static str,
@@ -20,7 +20,7 @@ pub(super) struct Labels {
 }
 
 impl Labels {
-    /// The labels of a request of Kubernetes' HTTP API.
+    /// The labels of a Kubernetes HTTP API request.
     pub fn of_http(head: &Parts, call: Option<&ResourceRequest>) -> Labels {
         let Some(call) = call else {
             let known = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|verb| head.method == *verb);
@@ -47,7 +47,7 @@ impl Labels {
         };
 
         let version = call.api_version.rsplit('/').next().unwrap_or_default();
-        // The server of an APIService may have any number of subresources, such as one for each metric.
+        // An aggregated API server may have any number of subresources, such as one for each metric.
         let resource = call.resource.split('/').next().unwrap_or_default();
         Labels {
             verb,
@@ -59,8 +59,9 @@ impl Labels {
         }
     }
 
-    /// The labels of a gRPC call. The service stands for the resource, because the kind is in the encoded message.
-    /// `None` for the services that wait for nodes or repair the datastore, whose time says nothing about this server.
+    /// The labels of a gRPC call. The service name is used as the resource, because the kind is in the encoded message.
+    /// `None` for the services that wait for nodes or repair the datastore, whose latency says nothing about this
+    /// server.
     pub fn of_grpc(path: &str) -> Option<Labels> {
         let call = path.strip_prefix("/minipod.v1.")?;
         let (_, method) = call.split_once('/').filter(|(service, _)| matches!(*service, "Objects" | "Scheduling"))?;
@@ -83,7 +84,7 @@ impl Labels {
         [(); 4].map(|()| parts.next().unwrap_or_default())
     }
 
-    /// The names and values of the labels that all metrics of requests have, and `more`, sorted by name.
+    /// The label pairs common to all request metrics, plus `more`, sorted by name.
     pub fn pairs<'a>(&'a self, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
         let mut all = vec![("component", self.component), ("scope", self.scope), ("verb", self.verb)];
         all.extend(["group", "version", "resource", "subresource"].into_iter().zip(self.parts()));

@@ -1,4 +1,4 @@
-//! Counts and times the requests, with the names, labels and buckets of Kubernetes' API server.
+//! Counts and times API requests, with the metric names, labels and buckets of Kubernetes' API server.
 //!
 //! A caller can write any resource into a URL. So a name becomes a label only if it is that of a built-in kind, or
 //! after a request for it has succeeded.
@@ -20,7 +20,7 @@ use tonic::{Code, body::Body, codegen::http::request::Parts};
 
 use crate::{Peer, PeerCredentials, is_grpc};
 
-/// The usual alerts read the buckets of 1, 5 and 30 s.
+/// Common alerting rules rely on the 1, 5 and 30 s buckets.
 const DURATIONS_S: &[f64] = &[
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
     45.0, 60.0,
@@ -30,11 +30,12 @@ const LIFETIMES_S: &[f64] = &[
     0.0, 1800.0, 3600.0, 7200.0, 21600.0, 43200.0, 86400.0, 172800.0, 345600.0, 604800.0, 2592000.0, 7776000.0,
     15552000.0, 31104000.0,
 ];
-/// With this many sets of labels, new ones lose their resource. A set takes about 1 KiB, and up to 51 lines.
+/// Once there are this many label sets, new ones omit the resource. A set uses about 1 KiB, and up to 51 lines of
+/// output.
 const MAX_SERIES: usize = 2_000;
-/// Longer than the group, the version and the resource of any valid definition together.
+/// Longer than the combined group, version and resource of any valid CRD.
 const MAX_TARGET_BYTES: usize = 400;
-/// Kubernetes' code for a request that has ended without a response.
+/// Kubernetes' status code for a request that was aborted without a response.
 const TERMINATED: u16 = 504;
 
 pub(super) struct RequestMetrics {
@@ -47,7 +48,7 @@ pub(super) struct RequestMetrics {
 
 #[derive(Default)]
 struct KnownSeries {
-    /// By the labels and the HTTP code.
+    /// Keyed by labels and HTTP status code.
     series: HashMap<(Labels, u16), Arc<Series>>,
     targets: HashSet<String>,
 }
@@ -64,11 +65,11 @@ impl KnownSeries {
     }
 }
 
-/// The metrics of one set of labels. Each optional one appears with its first value.
+/// The metrics of one label set. The optional ones are registered on their first observation.
 struct Series {
     labels: Labels,
     total: Arc<Counter>,
-    /// With and without the time of webhooks.
+    /// With and without the time spent in webhooks.
     durations: OnceLock<[Arc<Histogram>; 2]>,
 }
 
@@ -143,7 +144,7 @@ fn dry_run(labels: &Labels) -> (&'static str, &'static str) {
     ("dry_run", if labels.is_dry_run { "All" } else { "" })
 }
 
-/// Counts in a gauge until it is dropped.
+/// Keeps a gauge incremented until dropped.
 struct GaugeGuard(Arc<Gauge>);
 
 impl GaugeGuard {
@@ -159,10 +160,10 @@ impl Drop for GaugeGuard {
     }
 }
 
-/// A request that waits for its response. It is dropped without one if the caller gives up.
+/// An in-flight request. It is dropped without a response if the caller gives up.
 pub(super) struct Observation<'a> {
     metrics: &'a RequestMetrics,
-    /// `None` if the request is recorded already, or not at all.
+    /// `None` if the request has already been recorded, or is exempt from metrics.
     labels: Option<Labels>,
     begun: Instant,
     pub webhook_time: Duration,
