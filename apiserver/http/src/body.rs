@@ -15,7 +15,7 @@ use crate::{HttpError, accept::YAML, json, notes, response::JSON};
 
 /// Time limit for a whole body.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for the rest of a body that is too large.
+/// Time limit for draining the rest of an oversized body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The media type of a server-side apply.
 pub const APPLY: &str = "application/apply-patch+yaml";
@@ -31,12 +31,12 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 /// The bytes of a body.
 ///
 /// # Errors
-/// When the body is too large, too slow, or breaks off.
+/// When the body is too large, too slow, or is aborted.
 pub async fn bytes(mut body: Body) -> Result<Bytes, HttpError> {
     match tokio::time::timeout(TIMEOUT, Limited::new(&mut body, MAX_BYTES).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            // A client of HTTP/1.1 reads the response only after it has sent everything.
+            // An HTTP/1.1 client reads the response only after it has sent everything.
             let mut rest = Limited::new(body, 4 * MAX_BYTES);
             let discard = async { while let Some(Ok(_)) = rest.frame().await {} };
             let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
@@ -52,7 +52,7 @@ pub async fn bytes(mut body: Body) -> Result<Bytes, HttpError> {
 pub struct ParsedBody {
     /// The object or the patch.
     pub json: Json,
-    /// The keys that the text has twice.
+    /// The duplicate keys in the body.
     pub duplicates: Vec<DuplicateKey>,
     /// Whether the body was protobuf, in which no value can have the wrong type.
     pub is_typed: bool,
@@ -68,7 +68,7 @@ impl From<manifest::Body> for ParsedBody {
 /// is an empty object.
 ///
 /// # Errors
-/// Same as [`bytes()`], and when the body is no such object.
+/// Same as [`bytes()`], and when the body is not such an object.
 pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, HttpError> {
     Ok(sent_object(request, kind).await?.json)
 }
@@ -110,7 +110,7 @@ pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<ParsedBod
     }
 }
 
-/// Parses a body of JSON that is a patch.
+/// Parses a JSON-encoded patch.
 ///
 /// # Errors
 /// Same as [`bytes()`], and when the body is not JSON.

@@ -4,7 +4,7 @@
 use minipod_proto::problem::Reason;
 use serde::Serialize;
 
-/// One problem of one field.
+/// One validation error of one field.
 #[derive(Debug, Serialize)]
 pub struct Cause<'a> {
     reason: &'static str,
@@ -13,7 +13,7 @@ pub struct Cause<'a> {
 }
 
 impl<'a> Cause<'a> {
-    /// Reads a line of the form `FIELD: PROBLEM`, or a problem without a field.
+    /// Parses a line of the form `FIELD: MESSAGE`, or a message without a field.
     pub fn of_line(line: &'a str) -> Cause<'a> {
         // Only a key in brackets, such as `data["a b"]`, can bring a space into a path.
         let is_path = |path: &str| !path.split('[').next().unwrap_or_default().contains(' ');
@@ -34,13 +34,13 @@ impl<'a> Cause<'a> {
     }
 }
 
-/// All causes in one text, as Kubernetes joins them.
+/// All causes in one string, as Kubernetes joins them.
 pub fn joined(causes: &[Cause]) -> String {
     let texts: Vec<String> = causes.iter().map(Cause::text).collect();
     if texts.len() == 1 { texts.concat() } else { format!("[{}]", texts.join(", ")) }
 }
 
-/// The reason of a problem that names none, and the text that follows the reason's phrase.
+/// Infers the reason of an error that does not state one. Also returns the text that follows the reason's phrase.
 fn classify(problem: &str) -> (Reason, String) {
     let after = |start: &str| problem.strip_prefix(start).map(|rest| rest.trim_start_matches([':', ';', ',', ' ']));
     if let Some(advice) = after("missing").or_else(|| after("is missing")) {

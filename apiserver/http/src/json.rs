@@ -9,7 +9,7 @@ use minipod_proto::{
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value as Json};
 
-/// Parses JSON. Bytes that are not UTF-8 and halves of surrogate pairs become the replacement character.
+/// Parses JSON. Invalid UTF-8 and lone surrogates become the replacement character.
 pub fn parse(bytes: &[u8]) -> Result<Body, serde_json::Error> {
     parse_exactly(bytes).or_else(|_| parse_exactly(without_lone_surrogates(&String::from_utf8_lossy(bytes)).as_bytes()))
 }

@@ -33,11 +33,11 @@ pub struct AuditDetails {
     pub name: String,
     /// Kubernetes' HTTP API: whether the write is a dry run.
     pub is_dry_run: bool,
-    /// Whether the log wants [`AuditDetails::sent`].
+    /// Whether the audit log needs [`AuditDetails::sent`].
     pub wants_sent: bool,
     /// Kubernetes' HTTP API: the object or patch in the request.
     pub sent: Option<Json>,
-    /// Whether the log wants [`AuditDetails::response_object`].
+    /// Whether the audit log needs [`AuditDetails::response_object`].
     pub wants_response_object: bool,
     /// Kubernetes' HTTP API: the object in the response.
     pub response_object: Option<Json>,

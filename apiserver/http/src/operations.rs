@@ -99,7 +99,8 @@ impl Patched {
         }
     }
 
-    /// In a list, the value comes before the element at the path if `inserts`, and else replaces that element.
+    /// Writes a value at a path. In a list, it is inserted before the element there if `inserts` is set, and otherwise
+    /// replaces it.
     fn place(&mut self, path: &str, value: Json, inserts: bool) -> Result<(), &'static str> {
         self.placed_bytes += value.to_string().len();
         if self.placed_bytes > MAX_BYTES || path.matches('/').count() + depth(&value) > MAX_DEPTH {
@@ -133,7 +134,7 @@ impl Patched {
     }
 }
 
-/// The path of the parent, and the last name of a path.
+/// Splits a path into the parent path and the last segment.
 fn split(path: &str) -> (&str, String) {
     let (parent, name) = path.rsplit_once('/').unwrap_or_default();
     (parent, unescaped(name))

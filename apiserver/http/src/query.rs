@@ -1,4 +1,4 @@
-//! The parameters in the query of a URL.
+//! URL query parameters.
 
 use std::str::FromStr;
 

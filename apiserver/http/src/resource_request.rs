@@ -1,4 +1,5 @@
-//! Parses the method and the URL of a request into a `Call`: what the request wants to do, and to which objects.
+//! Parses the method and the URL of a request into a `ResourceRequest`: what the request wants to do, and to which
+//! objects.
 
 use minipod_proto::Kind;
 use percent_encoding::percent_decode_str;
@@ -12,7 +13,7 @@ const SUBRESOURCES: &str = "approval attach binding ephemeralcontainers eviction
 /// A request about objects.
 #[derive(Debug, Clone)]
 pub struct ResourceRequest {
-    /// The verb as roles name it, such as `list`.
+    /// The RBAC verb, such as `list`.
     pub verb: &'static str,
     /// The API group and its version, such as `v1` or `policy/v1`.
     pub api_version: String,
@@ -65,7 +66,7 @@ impl ResourceRequest {
             [resource] => (resource.to_owned(), "", ""),
             [resource, name] => (resource.to_owned(), name, ""),
             [resource, name, part] if known(part).is_some() => (resource.to_owned(), name, known(part)?),
-            // The server of an APIService may have any subresource. Roles name it as `resource/part`.
+            // An aggregated API server may have any subresource. Roles refer to it as `resource/part`.
             [resource, name, part, ..] if is_custom() => (format!("{resource}/{part}"), name, ""),
             _ => return None,
         };
@@ -91,7 +92,7 @@ impl ResourceRequest {
         Some(ResourceRequest { verb, api_version, resource, subresource, namespace, name, rest, query })
     }
 
-    /// The API group; empty for Kubernetes' core.
+    /// The API group; empty for the core group.
     #[must_use]
     pub fn group(&self) -> &str {
         self.api_version.split_once('/').map_or("", |(group, _)| group)
@@ -114,8 +115,8 @@ impl ResourceRequest {
         }
     }
 
-    /// Whether the call can last as long as its caller likes. The server of an APIService may make any call in its
-    /// group long-running.
+    /// Whether the call can last as long as its caller likes. An aggregated API server may make any call in its group
+    /// long-running.
     #[must_use]
     pub fn is_long(&self) -> bool {
         self.verb == "watch"

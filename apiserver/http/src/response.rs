@@ -21,13 +21,13 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 /// The response to an HTTP request.
 pub type HttpResponse = http::Response<Body>;
 
-/// A response with this HTTP code and a body of JSON.
+/// A response with this status code and a JSON body.
 #[must_use]
 pub fn json(code: u16, value: &Json) -> HttpResponse {
     buffered(code, JSON, format!("{value}\n"))
 }
 
-/// A response with this HTTP code and a body of text.
+/// A response with this status code and a plain text body.
 #[must_use]
 pub fn text(code: u16, text: &str) -> HttpResponse {
     buffered(code, TEXT, text.to_owned())
@@ -57,7 +57,7 @@ fn with_body(code: u16, media_type: &'static str, body: Body) -> HttpResponse {
     response
 }
 
-/// The `Status` of a request that has succeeded and has no object to show.
+/// The `Status` of a successful request that returns no object.
 #[must_use]
 pub fn success() -> Json {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
@@ -81,12 +81,12 @@ pub fn details(group: &str, kind: &str, name: &str) -> Json {
     }
 }
 
-/// A kind or a resource as Kubernetes' messages name it, such as `deployments.apps`.
+/// A group-qualified kind or resource as in Kubernetes' messages, such as `deployments.apps`.
 fn with_group(name: &str, group: &str) -> String {
     if group.is_empty() { name.to_owned() } else { format!("{name}.{group}") }
 }
 
-/// The HTTP code and Kubernetes' reason for a code of gRPC.
+/// Maps a gRPC code to the HTTP status code and Kubernetes' `reason`.
 #[must_use]
 pub fn code_and_reason(code: Code) -> (u16, &'static str) {
     match code {
@@ -113,7 +113,7 @@ pub struct HttpError {
     pub code: u16,
     /// Kubernetes' `reason`. A webhook may choose its own, or none.
     reason: std::borrow::Cow<'static, str>,
-    /// The text for the user.
+    /// The message for the user.
     pub message: String,
     /// Kubernetes' `details`: the object that the request is about, and the causes.
     details: Option<Box<Json>>,
@@ -138,7 +138,7 @@ impl HttpError {
         ))
     }
 
-    /// The body has a media type that this server does not read.
+    /// The body has an unsupported media type.
     pub fn media_type(found: &str, wanted: &str) -> HttpError {
         HttpError {
             code: 415,
@@ -147,14 +147,14 @@ impl HttpError {
         }
     }
 
-    /// This server has nothing at a path.
+    /// The path does not exist on this server.
     #[must_use]
     pub fn nothing_at(path: &str) -> HttpError {
         HttpError::new(404, "NotFound", format!("this server has nothing at {path}"))
     }
 
-    /// The failure of a write of an object. For `ApiError::Invalid`, each line of the error has the form
-    /// `FIELD: PROBLEM` and becomes one entry of `causes`.
+    /// Converts the error of a failed write. For `ApiError::Invalid`, each line of the error has the form `FIELD:
+    /// PROBLEM` and becomes one entry of `causes`.
     #[must_use]
     pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> HttpError {
         let ApiError::Invalid(message) = error else { return error.into() };
@@ -165,20 +165,20 @@ impl HttpError {
         HttpError { code: 422, reason: "Invalid".into(), message, details: Some(Box::new(details)) }
     }
 
-    /// The options of a request do not go together. `kind` is their kind in Kubernetes, such as `ListOptions`.
+    /// The request's options are incompatible. `kind` is their kind in Kubernetes, such as `ListOptions`.
     #[must_use]
     pub fn of_options(kind: &str, problem: &Problem) -> HttpError {
         HttpError::of_write(ApiError::Invalid(problem.to_string()), ("meta.k8s.io", kind), "")
     }
 
-    /// Adds Kubernetes' wording and details to an error that does not name its object yet.
+    /// Adds Kubernetes' wording and details to an error that does not identify its object yet.
     #[must_use]
     pub fn with_object(mut self, group: &str, plural: &str, name: &str) -> HttpError {
         let resource = with_group(plural, group);
         let object = if name.is_empty() { resource } else { format!("{resource} {name:?}") };
         self.message = match self.code {
             _ if self.details.is_some() || self.message.contains(" is forbidden: ") => return self,
-            // A webhook words its rejection itself.
+            // A webhook's rejection keeps its own wording.
             _ if self.message.starts_with("admission webhook ") => return self,
             403 => format!("{object} is forbidden: {}", self.message),
             409 => format!("Operation cannot be fulfilled on {object}: {}", self.message),
@@ -225,7 +225,7 @@ impl HttpError {
         }
     }
 
-    /// The object of the kind `Status`.
+    /// The error as a `Status` object.
     #[must_use]
     pub fn status(&self) -> Json {
         let HttpError { code, reason, message, details } = self;
