@@ -26,7 +26,7 @@ pub struct ProvidedFiles {
     pub authority_key: PathBuf,
     /// `--secrets-key`
     pub secrets_keys: PathBuf,
-    /// `--token-key`. Without it, the server takes the cluster's key from the datastore.
+    /// `--token-key`. Without it, the server reads the cluster's key from the datastore.
     pub token_key: Option<PathBuf>,
 }
 
@@ -197,7 +197,7 @@ impl PkiDirectory {
 /// Creates the files of a new cluster.
 ///
 /// # Errors
-/// When the system has no randomness.
+/// When the system's random number generator fails.
 pub fn create(now: SystemTime) -> Result<SharedFiles, PkiError> {
     Ok(cluster_keys::generate(now)?)
 }

@@ -20,7 +20,7 @@ use crate::PkiDirectory;
 /// For each kubeconfig: the file's name, the user, and the user's group (empty: none).
 const KUBECONFIGS: [(&str, &str, &str); 2] = [("admin.conf", "admin", MASTERS), ("scheduler.conf", SCHEDULER, "")];
 
-/// Two tasks read the files and write them again. Neither may undo the change of the other.
+/// Serializes the two tasks that rewrite the files, so that neither undoes the other's change.
 static UPDATE_LOCK: Mutex<()> = Mutex::new(());
 
 /// Writes the files that are missing or outdated. `server` is the URL of this API server. A file keeps its other
@@ -50,8 +50,8 @@ pub fn renew(
     Ok(())
 }
 
-/// Makes the existing files list the cluster's API servers, which have these URLs. The server of this machine stays the
-/// first one, and the certificates stay too.
+/// Updates the existing files to list these API server URLs. The local server stays first, and the certificates are
+/// preserved.
 ///
 /// # Errors
 /// When a file cannot be written.

@@ -50,9 +50,9 @@ pub struct Pki {
     pub shared: SharedFiles,
     /// The certificate that this server presents to clients.
     pub own: Arc<OwnCertificate>,
-    /// Checks the certificates of clients.
+    /// Verifies client certificates.
     pub clients: Arc<ClientCertificates>,
-    /// Signs and checks the service account tokens.
+    /// Signs and verifies service account tokens.
     pub tokens: TokenKey,
     /// The last result of [`Pki::front_proxy`], and when it was issued.
     front_proxy: Mutex<Option<(Arc<OwnCertificate>, SystemTime)>>,
@@ -70,10 +70,10 @@ pub enum PkiError {
     /// The certificates cannot be used for TLS.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The token signing key cannot be made or used.
+    /// The token signing key cannot be generated or used.
     #[error(transparent)]
     Tokens(#[from] TokenKeyError),
-    /// A Secret encryption key cannot be made or read.
+    /// A Secret encryption key cannot be generated or read.
     #[error("secrets.key: {0}")]
     Secrets(#[from] KeyError),
 }
@@ -117,7 +117,7 @@ impl Pki {
     }
 }
 
-/// Issues this server's certificate for `hosts`. Returns it, and the checker of the clients' certificates.
+/// Issues this server's certificate for `hosts`. Returns it, and the client certificate verifier.
 ///
 /// # Errors
 /// When a host is invalid, or the CA cannot be used.
@@ -157,7 +157,7 @@ impl SharedPki {
         self.pki.borrow().clone()
     }
 
-    /// Gives the PKI to all parts of the server.
+    /// Publishes the PKI to all of the server's components.
     pub fn set(&self, pki: Pki) {
         self.pki.send_replace(Some(Arc::new(pki)));
     }
@@ -187,7 +187,7 @@ pub struct PkiSettings {
 }
 
 impl PkiSettings {
-    /// Reads the shared files: those in `provided`, or else those in `dir`. `None` if `dir` is read and has no CA.
+    /// Reads the shared files: those in `given`, or else those in `dir`. `None` if `dir` is read and has no CA.
     ///
     /// # Errors
     /// When a file cannot be read.

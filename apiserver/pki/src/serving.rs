@@ -21,7 +21,7 @@ pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<Strin
     hosts.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     hosts.insert(listen.ip().to_canonical().to_string());
     if listen.ip().is_unspecified() {
-        // `::` takes IPv4 too.
+        // `::` accepts IPv4 too.
         hosts.insert("0.0.0.0".to_owned());
     }
     if let Some((host, _)) = advertise.rsplit_once(':') {

@@ -31,13 +31,12 @@ pub type SharedKeyring = watch::Sender<Keyring>;
 /// Why a key cannot be read or used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The line of the file with this number is invalid. The message does not quote the line, because it may contain
-    /// most of a key.
+    /// This line of the key file is invalid. The message does not quote the line, because it may contain most of a key.
     #[error(
         "line {0} is no key: want a number, a space, and 32 bytes in base64, as from: echo 1 $(head -c 32 /dev/urandom | base64)"
     )]
     Line(usize),
-    /// The operating system gives no random bytes.
+    /// The system's random number generator failed.
     #[error("the system has no randomness")]
     Random,
 }
@@ -60,7 +59,7 @@ impl Key {
     /// Generates a random key.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// When the system's random number generator fails.
     pub fn generate() -> Result<Key, KeyError> {
         random().map(Key::new)
     }
@@ -78,7 +77,7 @@ impl Key {
     /// value that is copied to another object is unreadable.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// When the system's random number generator fails.
     pub fn encrypt(&self, store_key: &[u8], plain: &[u8]) -> Result<Vec<u8>, KeyError> {
         let nonce = random::<NONCE_LEN>()?;
         let mut body = plain.to_vec();
@@ -143,7 +142,7 @@ impl Keyring {
         self.0.len() > before
     }
 
-    /// Same as [`Key::decrypt`], with the key that the value names.
+    /// Same as [`Key::decrypt`], with the key whose id is in the value.
     pub fn decrypt(&self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         self.0.iter().rev().find_map(|key| key.decrypt(store_key, value))
     }

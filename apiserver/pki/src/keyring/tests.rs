@@ -1,3 +1,5 @@
+//! Tests of Secret encryption at rest, and of the key file format.
+
 use minipod_proto::{Kind, v1::Object};
 
 use super::*;
