@@ -13,7 +13,7 @@ pub struct AccessRequest {
     pub path: Option<String>,
     /// The API group.
     pub group: String,
-    /// The resource, in plural.
+    /// The plural resource name.
     pub resource: String,
     /// The subresource, or empty.
     pub subresource: String,

@@ -7,17 +7,17 @@ use std::{
 
 use nix::time::{ClockId, clock_gettime};
 
-/// Limit of CPU time for all expressions of one [`Run`](crate::Run). Waiting does not count, because a busy machine
-/// must not make a valid object invalid.
+/// CPU time limit for all expressions of one evaluation [`Run`](crate::Run). Waiting does not count, because a busy
+/// machine must not make a valid object invalid.
 pub const TIME_LIMIT: Duration = Duration::from_secs(1);
-/// The bytes that a run may copy in all: far more than the rules of the largest object need.
+/// Total bytes that a run may copy: far more than the validation rules of the largest object need.
 const MAX_BYTES: usize = 256 << 20;
-/// Both phrases that Kubernetes has for this failure.
+/// Contains both phrases that Kubernetes uses for this error.
 const EXCEEDED: &str = "cost limit exceeded: call cost exceeds limit";
-/// The bytes that one element of a list or a map counts for.
+/// The bytes charged for one list or map element.
 pub(crate) const ELEMENT_BYTES: usize = 32;
 
-/// The time and the bytes that a run has left. It belongs to the thread that has made it.
+/// The time and the bytes that a run has left. It belongs to the thread that created it.
 pub(crate) struct Budget {
     /// The thread's CPU time at which the budget is used up.
     cpu_deadline: Duration,

@@ -16,7 +16,7 @@ use crate::{
     types::{BOOL, INT, STRING, Scalar, Type},
 };
 
-/// The first words of the names of types such as `google.protobuf.Duration` and `net.IP`.
+/// The first segments of type names such as `google.protobuf.Duration` and `net.IP`.
 const TYPE_PREFIXES: [&str; 4] = ["dyn", "google", "kubernetes", "net"];
 
 /// A variable that an expression may read.
@@ -42,10 +42,10 @@ impl<'a> Declaration<'a> {
 
 impl Expression {
     /// Checks the names, fields and types. Call it within [`on_large_stack`](crate::on_large_stack). Returns the type
-    /// of the result, such as `bool` or `string`; `None` if only a run can tell it.
+    /// of the result, such as `bool` or `string`; `None` if it is known only at run time.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first error found.
     pub fn check(&self, declarations: &[Declaration]) -> Result<Option<&'static str>, String> {
         let scope = declarations.iter().map(|declared| {
             let own = Type::of(declared.schema, declared.is_resource);

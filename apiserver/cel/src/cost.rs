@@ -1,5 +1,5 @@
 //! Estimates the cost of a CEL validation rule for the largest object that its schema allows. Only the loops over
-//! fields of the object count, so the result is never above the estimate of Kubernetes.
+//! fields of the object count, so the result never exceeds Kubernetes' estimate.
 
 use kube_cel::cel::{
     IdedExpr,
@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use crate::{Expression, expression::children, json::field_schema};
 
-/// The size of the largest request. It limits the lists and maps whose schemas have no limit.
+/// The maximum request size. It bounds the lists and maps whose schemas set no limit.
 const REQUEST_BYTES: u64 = 3 << 20;
 /// The minimum cost of one loop iteration, in Kubernetes' units.
 const ROUND_COST: u64 = 2;
@@ -18,8 +18,8 @@ const ROUND_COST: u64 = 2;
 type Scope<'a> = Vec<(&'a str, &'a Json)>;
 
 impl Expression {
-    /// The cost of a rule for all values of `schema` in one object. `count` is the greatest number of these values;
-    /// `None` if no schema limits it.
+    /// A lower bound on the cost of a rule for all values of `schema` in one object. `count` is the maximum number of
+    /// these values; `None` if no schema limits it.
     #[must_use]
     pub fn least_cost(&self, schema: &Json, count: Option<u64>) -> u64 {
         let count = count.unwrap_or_else(|| REQUEST_BYTES / (least_bytes(schema) + 1));
@@ -39,7 +39,7 @@ fn cost<'a>(node: &'a IdedExpr, scope: &mut Scope<'a>) -> u64 {
         Expr::Call(call) if call.func_name == operators::CONDITIONAL => {
             call.args.iter().map(|operand| cost(operand, scope)).max().unwrap_or(0)
         }
-        // The arguments of a method may be the body of a macro, whose variables hide others.
+        // The arguments of a method may be the body of a macro, whose variables shadow others.
         Expr::Call(call) if call.target.is_some() => call.target.as_deref().map_or(0, |target| cost(target, scope)),
         _ => children(node).into_iter().map(|child| cost(child, scope)).fold(0, u64::saturating_add),
     }
@@ -67,7 +67,7 @@ fn most_elements(schema: &Json) -> u64 {
     }
 }
 
-/// The size of the shortest JSON of a value.
+/// The size of the shortest JSON value that matches the schema.
 fn least_bytes(schema: &Json) -> u64 {
     match (schema["type"].as_str(), schema["format"].as_str()) {
         (Some("string"), Some("date-time")) => 21,

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// Maximum nesting of an expression together with the named expressions that it reads.
+/// Maximum nesting depth of an expression, including the named expressions (`variables.NAME`) that it reads.
 const MAX_DEPTH: usize = 1000;
 pub(crate) const TYPES: [&str; 11] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "optional_type", "string", "type", "uint"];
@@ -72,7 +72,7 @@ impl<'a> Evaluator<'a> {
     fn identifier(&mut self, name: &'a str) -> EvalResult {
         if let Some((_, outcome)) = self.locals.iter_mut().rfind(|(local, _)| *local == name) {
             return match outcome {
-                // A step reads a list's accumulator once. Without a second owner, the list grows in place.
+                // Each iteration reads a list's accumulator once. Without a second owner, the list grows in place.
                 Ok(items @ Value::List(_)) if name == ACCUMULATOR => Ok(std::mem::replace(items, Value::Null)),
                 _ => outcome.clone(),
             };
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The name in `node`, if it is a name and no loop has declared it.
+    /// The identifier in `node`, unless it is a loop variable.
     fn global_name(&self, node: &'a IdedExpr) -> Option<&'a str> {
         let Expr::Ident(name) = &node.expr else { return None };
         self.locals.iter().all(|(local, _)| local != name).then_some(name)
@@ -209,7 +209,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Evaluates `&&` or `||`. An operand that decides the result hides an error of the other operand.
+    /// Evaluates `&&` or `||`. An operand that decides the result suppresses an error in the other operand.
     fn logic(&mut self, left: &'a IdedExpr, right: &'a IdedExpr, deciding: bool) -> EvalResult {
         let left = self.evaluate(left).and_then(|left| as_bool(&left));
         if left == Ok(deciding) {

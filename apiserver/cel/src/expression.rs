@@ -17,7 +17,7 @@ const MAX_DEPTH: usize = 200;
 /// The stack size that the longest expression needs. Only the pages that a thread touches cost memory.
 const STACK_BYTES: usize = 256 << 20;
 
-/// Runs `work` in a thread of its own. Compiling and running an expression are recursive, and need a large stack.
+/// Runs `work` on a dedicated thread. Compiling and running an expression are recursive, and need a large stack.
 ///
 /// # Errors
 /// When no thread can be started, or `work` panics.
@@ -42,7 +42,7 @@ impl Expression {
     /// Compiles an expression. Call it within [`on_large_stack`].
     ///
     /// # Errors
-    /// When the text is not a supported expression, or is too long or too deeply nested.
+    /// When the source is not a supported expression, or is too long or too deeply nested.
     pub fn compile(source: &str) -> Result<Expression, String> {
         Expression::parse(source, false)
     }
@@ -73,7 +73,8 @@ impl Expression {
     }
 }
 
-/// Collects the names of the variables. Refuses too deep nesting, and all messages but those of a mutation.
+/// Collects variable names. Rejects excessive nesting, and message literals other than a mutation's `Object` and
+/// `JSONPatch`.
 fn inspect(node: &IdedExpr, depth: usize, is_mutation: bool, variables: &mut HashSet<String>) -> Result<(), String> {
     match &node.expr {
         _ if depth > MAX_DEPTH => return Err(format!("it is nested more than {MAX_DEPTH} deep")),

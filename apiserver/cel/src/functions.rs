@@ -20,12 +20,12 @@ use crate::{
     },
 };
 
-/// The bytes that a compiled pattern counts for.
+/// The bytes charged to the budget for a compiled pattern.
 const PATTERN_BYTES: usize = 256 << 10;
-/// Maximum precision in a format such as `%.2f`. The library panics at a very large one.
+/// Maximum precision in a format such as `%.2f`. The library panics on a very large one.
 const MAX_PRECISION: u64 = 100;
 
-/// Calls a function. The target of a method is the first of the arguments.
+/// Calls a function. For a method, the first argument is the receiver.
 pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Value>) -> EvalResult {
     if let (operators::ADD, [left, right]) = (name, &mut arguments[..])
         && let Some(added) = as_list(right)
@@ -120,7 +120,7 @@ fn method_of_extra(run: &Run, name: &str, arguments: &[Value]) -> Option<Value> 
     }
 }
 
-/// Evaluates `<` and its relatives, also between numbers of different types.
+/// Evaluates the ordering operators such as `<`, including between different numeric types.
 fn comparison(name: &str, arguments: &[Value]) -> Option<bool> {
     let holds = match name {
         operators::LESS => Ordering::is_lt,
@@ -200,7 +200,7 @@ fn growth_bytes(name: &str, arguments: &[Value]) -> usize {
     }
 }
 
-/// Calls a function of the library. The library takes only trees, so each argument becomes a variable.
+/// Calls a library function. The library evaluates only syntax trees, so each argument is passed as a variable.
 fn library(run: &Run, name: &str, is_method: bool, arguments: &[Value]) -> EvalResult {
     run.budget.spend(growth_bytes(name, arguments))?;
     let mut scope = run.library.new_inner_scope();

@@ -85,7 +85,7 @@ pub fn is_duration(text: &str) -> bool {
     duration(text).is_some()
 }
 
-/// Reads a duration as Go writes it, such as `-1.5h`, or else one with more units, such as `1d12h` or `3 weeks`.
+/// Parses a duration in Go's format, such as `-1.5h`, or else one with more units, such as `1d12h` or `3 weeks`.
 fn duration(text: &str) -> Option<Value> {
     static GO: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"^[-+]?(([0-9]+\.?[0-9]*|\.[0-9]+)(ns|us|µs|ms|s|m|h))+$").expect("a valid pattern")

@@ -7,8 +7,8 @@
 //! - [`Expression`] is a compiled expression. A [`Run`] evaluates expressions within one budget.
 //! - `evaluate.rs` walks the tree, `macros.rs` has the loops, and `functions.rs` the functions.
 //! - `value.rs` has the values that the library lacks, and `json.rs` converts from and to JSON.
-//! - `messages.rs` has the values that the mutation of a policy constructs.
-//! - `quantity.rs` computes with quantities, and `url.rs` reads URLs.
+//! - `messages.rs` has the values that a MutatingAdmissionPolicy constructs.
+//! - `quantity.rs` implements quantity arithmetic, and `url.rs` parses URLs.
 //! - `checker.rs` type-checks an expression, with `types.rs` and `signatures.rs`. `cost.rs` estimates the cost.
 //! - [`pattern`] compiles regular expressions in Go's syntax.
 #![forbid(unsafe_code)]

@@ -123,7 +123,7 @@ impl<'a> Evaluator<'a> {
         Ok(entries)
     }
 
-    /// Evaluates `all` or `exists`. An element that decides the result hides the errors of the others.
+    /// Evaluates `all` or `exists`. An element that decides the result suppresses the errors of the others.
     fn quantify(&mut self, each: &Loop<'a>, deciding: bool) -> EvalResult {
         let range = self.evaluate(each.range)?;
         let mut outcome = Ok(Value::Bool(!deciding));

@@ -16,12 +16,12 @@ use crate::{
 
 pub(crate) const OBJECT: &str = "Object";
 pub(crate) const JSON_PATCH: &str = "JSONPatch";
-/// The fields of a `JSONPatch` beside `value`.
+/// The string fields of a `JSONPatch`: all except `value`.
 pub(crate) const TEXT_FIELDS: [&str; 3] = ["op", "path", "from"];
 /// A double holds every integer up to this size exactly.
 const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
-/// Whether there is a message with this name. The name of a part is the path of its field.
+/// Whether a message type with this name exists. A nested type is named after its field path.
 pub(crate) fn exists(name: &str) -> bool {
     name == JSON_PATCH || name.split('.').next() == Some(OBJECT)
 }
@@ -49,18 +49,18 @@ fn mismatch(value: &Value, wanted: &str) -> String {
     format!("type mismatch: must evaluate to {wanted} but got {}", type_name(value))
 }
 
-/// The position of a value, which decides the name of a message there.
+/// The position of a value, which determines the type name that a message there must have.
 #[derive(Clone, Copy)]
 enum Position<'a> {
     /// Outside of all parts of an `Object`.
     Free,
-    /// The value is the map of the fields of the message with this name.
+    /// The value is the field map of the message with this name.
     Fields(&'a str),
     /// Within the field `name` of the message `parent`, also as an element of a list or a map.
     Field { parent: &'a str, name: &'a str },
 }
 
-/// Values share their parts, so the JSON of a small value can be huge. This counts its size.
+/// Tracks the output size of a conversion. Values share structure, so a small value can expand to huge JSON.
 #[derive(Default)]
 struct Conversion {
     bytes: usize,
@@ -106,11 +106,11 @@ impl Conversion {
                     members.insert(name.to_string(), self.of(value, inner, depth + 1)?);
                 }
 
-                // The order of a CEL map is random, and the same mutation must give the same text each time.
+                // The order of a CEL map is random, and the same mutation must produce the same JSON each time.
                 members.sort_keys();
                 Ok(members.into())
             }
-            // Go writes 2.0 as 2, so a computed double fits a field for integers.
+            // Go writes 2.0 as 2, so a computed double fits an integer field.
             Value::Float(number) if number.fract() == 0.0 && number.abs() <= MAX_EXACT_INTEGER => {
                 Ok((*number as i64).into())
             }

@@ -11,7 +11,7 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(token).expect("a valid pattern")
 });
 
-/// Maximum size of a pattern that an expression compiles at each run.
+/// Maximum size of a pattern that an expression compiles on every evaluation.
 const RULE_LIMIT_BYTES: usize = 10 << 20;
 /// Maximum size of a pattern in a schema, which is compiled once. `\p{L}{0,1000}` needs about half of it.
 const SCHEMA_LIMIT_BYTES: usize = 128 << 20;
@@ -74,8 +74,8 @@ pub(crate) fn translate(source: &str) -> String {
     result
 }
 
-/// Rewrites the inside of brackets. Go has no nested classes and no operators, and a `-` is literal wherever it
-/// cannot make a range.
+/// Rewrites the inside of brackets. Go has no nested classes and no operators, and a `-` is literal wherever it cannot
+/// form a range.
 fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a str>>, result: &mut String) {
     let mut is_first = true;
     let mut can_begin_range = false;
@@ -106,7 +106,7 @@ fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a
     }
 }
 
-/// Go's short classes have only ASCII characters, and `\<` is not a word boundary.
+/// Go's shorthand classes such as `\d` match only ASCII characters, and `\<` is not a word boundary.
 fn translate_escape(token: &str) -> Cow<'_, str> {
     if let Some(name) = token.strip_prefix(r"\p{^") {
         return format!(r"\P{{{name}").into();

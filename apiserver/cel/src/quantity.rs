@@ -59,7 +59,7 @@ impl Quantity {
         Some(Quantity::new(digits, exponent.max(MIN_EXPONENT)))
     }
 
-    /// The number in units of 10^`exponent`; `None` if that is too large or no whole number.
+    /// The number in units of 10^`exponent`; `None` if that is too large or not an integer.
     fn in_units(self, exponent: i64) -> Option<i128> {
         if self.digits == 0 {
             return Some(0);
@@ -106,7 +106,7 @@ pub(crate) fn from_text(name: &str, arguments: &[Value]) -> EvalResult {
     }
 }
 
-/// Calls a method of a quantity; `None` if the call is not of such a method.
+/// Calls a quantity method; `None` if this is not a call to one.
 pub(crate) fn method(name: &str, arguments: &[Value]) -> Option<EvalResult> {
     let (target, rest) = arguments.split_first()?;
     let &ExtensionValue::Quantity(own) = as_extra(target)? else { return None };

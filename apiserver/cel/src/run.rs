@@ -49,7 +49,7 @@ pub(crate) struct Named<'a> {
     pub(crate) outcome: OnceCell<EvalResult>,
 }
 
-/// Runs expressions, which share one [`TIME_LIMIT`](crate::TIME_LIMIT) and one limit of memory. Use it within
+/// Runs expressions, which share one [`TIME_LIMIT`](crate::TIME_LIMIT) and one memory limit. Use it within
 /// [`on_large_stack`](crate::on_large_stack).
 pub struct Run<'a> {
     pub(crate) library: Context<'static>,
@@ -79,8 +79,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Adds expressions that others read as `variables.NAME`. Each may read those before it. The run evaluates each at
-    /// its first use and keeps the result, so the run is good for one object only.
+    /// Adds expressions that others read as `variables.NAME`. Each may read those before it. The run evaluates each on
+    /// first use and caches the result, so the run is valid for one object only.
     #[must_use]
     pub fn with_variables(mut self, named: Vec<(String, &'a Expression)>) -> Run<'a> {
         let named = named.into_iter().map(|(name, expression)| Named { name, expression, outcome: OnceCell::new() });
@@ -102,7 +102,7 @@ impl<'a> Run<'a> {
     /// Evaluates an expression whose result must be a boolean.
     ///
     /// # Errors
-    /// When the expression fails, costs too much, or gives no boolean.
+    /// When the expression fails, costs too much, or does not return a boolean.
     pub fn is_true(&self, expression: &Expression, variables: &[Variable]) -> Result<bool, String> {
         match self.evaluate(expression, variables)? {
             Value::Bool(is_true) => Ok(is_true),
@@ -121,7 +121,7 @@ impl<'a> Run<'a> {
     /// Evaluates an expression, and returns the result as JSON.
     ///
     /// # Errors
-    /// When the expression fails, costs too much, or gives a value that JSON does not have.
+    /// When the expression fails, costs too much, or returns a value that JSON cannot represent.
     pub fn json(&self, expression: &Expression, variables: &[Variable]) -> Result<Json, String> {
         to_json(&for_library(&self.budget, &self.evaluate(expression, variables)?)?)
     }
@@ -129,7 +129,8 @@ impl<'a> Run<'a> {
     /// Evaluates an expression whose result must be an `Object`, and returns its JSON.
     ///
     /// # Errors
-    /// When the expression fails, costs too much, or gives another value. Also when a part has the wrong name.
+    /// When the expression fails, costs too much, or returns another type. Also when a nested message has the wrong
+    /// type name.
     pub fn object(&self, expression: &Expression, variables: &[Variable]) -> Result<Json, String> {
         messages::object(&self.evaluate(expression, variables)?)
     }

@@ -26,7 +26,7 @@ fn is_in(list: &str, name: &str) -> bool {
     list.split(' ').any(|listed| listed == name)
 }
 
-/// The type of a call. The target of a method is the first of the arguments.
+/// The result type of a call. For a method, the first argument is the receiver.
 pub(crate) fn result<'a>(name: &str, arguments: &[Type<'a>]) -> Result<Type<'a>, String> {
     if !accepts(name, arguments) {
         let types: Vec<String> = arguments.iter().map(Type::to_string).collect();

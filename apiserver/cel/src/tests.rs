@@ -212,7 +212,7 @@ fn quoted_text_matches_itself_and_no_pattern_crashes() {
     }
 }
 
-/// A release build aborts at a panic, so a function that panics would crash the API server.
+/// A release build aborts on panic, so a function that panics would crash the API server.
 #[test]
 fn no_function_crashes_on_extreme_arguments() {
     let (names, sources) = include_str!("../testdata/extremes.txt").split_once("\n\n").expect("two parts");

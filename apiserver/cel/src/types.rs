@@ -1,4 +1,4 @@
-//! The types that `checker.rs` infers. `Dyn` stands for every type that it does not know for sure.
+//! The CEL types that the type checker infers. `Dyn` represents any type that it cannot determine.
 
 use std::fmt;
 
@@ -20,7 +20,8 @@ pub(crate) enum Type<'a> {
         schema: &'a Json,
         role: Role,
     },
-    /// A message that a mutation constructs, with its name. All parts of an `Object` have one name here.
+    /// A message that a MutatingAdmissionPolicy constructs, with its type name. All nested types of `Object` share one
+    /// name here.
     Message(&'static str),
 }
 

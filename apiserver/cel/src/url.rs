@@ -1,5 +1,5 @@
-//! Kubernetes' CEL functions for URLs, which parse them as Go does. The library follows the browsers' standard, which
-//! refuses and rewrites more.
+//! Kubernetes' CEL functions for URLs, which parse them as Go does. The library follows the WHATWG standard, which
+//! rejects and rewrites more.
 
 use std::collections::HashMap;
 

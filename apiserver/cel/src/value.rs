@@ -14,14 +14,14 @@ use crate::{
     url::Url,
 };
 
-/// A value, or the error that takes its place.
+/// A value or an evaluation error.
 pub(crate) type EvalResult = Result<Value, String>;
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum ExtensionValue {
     /// The result of `type()`.
     Type(String),
-    /// A list of the type `set` or `map`. A set has no `keys`.
+    /// A list whose `x-kubernetes-list-type` is `set` or `map`. A set has no `keys`.
     Unordered {
         items: Vec<Value>,
         keys: Vec<String>,
@@ -131,7 +131,7 @@ pub(crate) fn wrong_type(value: &Value, wanted: &str) -> String {
     format!("no such overload: found {}, want {wanted}", type_name(value))
 }
 
-/// Compares two values. As in Kubernetes, the left list decides whether the order counts.
+/// Compares two values. As in Kubernetes, the left list decides whether the order matters.
 pub(crate) fn equal(budget: &Budget, left: &Value, right: &Value) -> Result<bool, String> {
     budget.check()?;
     if let (Some(ours), Some(theirs)) = (as_list(left), as_list(right)) {
@@ -216,7 +216,7 @@ pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> Eval
     Ok(ExtensionValue::Unordered { items, keys: keys.clone() }.into())
 }
 
-/// Copies a value into the form that the library knows. The budget pays for the library's copies too.
+/// Copies a value into the library's representation. The library's own copies are charged to the budget too.
 pub(crate) fn for_library(budget: &Budget, value: &Value) -> EvalResult {
     budget.spend(match value {
         Value::String(text) => ELEMENT_BYTES + text.len(),
