@@ -1,5 +1,5 @@
-//! Validates a custom resource against its OpenAPI schema. The messages have Kubernetes' phrases, because the tests of
-//! operators look for them.
+//! Validates a custom resource against its OpenAPI schema. The messages use Kubernetes' wording, because operators'
+//! test suites match on it.
 
 use std::{cmp::Ordering, fmt::Display};
 
@@ -17,8 +17,8 @@ use crate::{
     shape::{as_integer, member, normalize_numbers},
 };
 
-/// Finds the problems of a value. A part that has not changed is not checked again, so that an object stays writable
-/// when its schema becomes stricter. Call it on CEL's large stack if the schema has rules.
+/// Returns the validation errors of a value. A part that has not changed is not checked again, so that an object stays
+/// writable when its schema becomes stricter. Call it within `cel::on_large_stack` if the schema has CEL rules.
 pub fn problems(compiled: &Compiled, at: Path, node: Node) -> Vec<Problem> {
     let rules = Rules::new(compiled);
     let mut checker = Checker::new(compiled, &rules);
@@ -94,7 +94,7 @@ impl<'a> Checker<'a> {
     }
 
     fn allowed_values(&mut self, at: Path, allowed: &[Json], value: &Json) {
-        // The value has its whole numbers as integers, and the schema may have them as `1.0`.
+        // Whole numbers in the value are normalized to integers, but the schema may write them as `1.0`.
         let is_value = |allowed: &Json| {
             let mut normal = allowed.clone();
             normalize_numbers(&mut normal);
@@ -197,7 +197,7 @@ impl<'a> Checker<'a> {
     }
 
     fn combinations(&mut self, at: Path, schema: &Json, value: &Json) {
-        // Only stored definitions have rules within these keywords.
+        // Only previously stored CRDs can have CEL rules within these keywords.
         let problems_with = |schema| {
             let node = Node { schema, value, old: None };
             let mut inner = Checker::new(self.compiled, self.rules);
@@ -229,7 +229,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// The type of the schema, if the value has another one.
+/// The type that the schema requires, if the value has a different one.
 fn missed_type<'a>(schema: &'a Json, value: &Json) -> Option<&'a str> {
     let found = type_name(value);
     match text(&schema["type"]) {

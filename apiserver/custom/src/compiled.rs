@@ -9,7 +9,7 @@ use regex::Regex;
 
 use crate::cel::{Expression, pattern};
 
-/// The compiled forms by their source text. Each is compiled at its first use.
+/// Compiled patterns and rules, keyed by source text. Each is compiled on first use.
 #[derive(Debug, Default)]
 pub struct Compiled {
     patterns: Memo<Regex>,

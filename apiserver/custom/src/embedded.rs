@@ -1,4 +1,4 @@
-//! Checks the objects that a custom resource contains, such as the template of a pod.
+//! Validates the objects embedded in a custom resource, such as a pod template.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::path::Path;
 
 /// The keyword that marks the schema of such an object.
 pub const EMBEDDED: &str = "x-kubernetes-embedded-resource";
-/// A problem with these words is a value that Go's types cannot hold.
+/// This phrase marks a validation error about a value that Go's types cannot represent.
 const UNDECODABLE: &str = "cannot unmarshal the metadata";
 
-/// Whether a problem of an object is a value that Go clients could not read.
+/// Whether a validation error is about a value that Go clients could not decode.
 #[must_use]
 pub fn is_undecodable(problem: &Problem) -> bool {
     problem.path.contains(".metadata") && problem.message.contains(UNDECODABLE)
@@ -23,7 +23,7 @@ pub fn is_rfc1035_label(name: &str) -> bool {
     names::dns_label(name).is_ok() && name.starts_with(|it: char| it.is_ascii_lowercase())
 }
 
-/// The problems of the `apiVersion`, the `kind` and the `metadata` of an object.
+/// Validates an object's `apiVersion`, `kind` and `metadata`.
 pub fn problems(at: Path, object: &Json) -> Vec<Problem> {
     let mut problems = Vec::new();
     for name in ["apiVersion", "kind"] {
@@ -42,7 +42,7 @@ pub fn problems(at: Path, object: &Json) -> Vec<Problem> {
     problems
 }
 
-/// The problems of the name, the namespace, the labels and the annotations in `metadata`.
+/// Validates the name, namespace, labels and annotations in `metadata`.
 pub fn metadata_problems(at: Path, metadata: &Json) -> Vec<Problem> {
     let undecodable = |at: Path, value, wanted| Problem::invalid(at, value, format!("{UNDECODABLE}: want {wanted}"));
     if !metadata.is_object() {

@@ -42,7 +42,7 @@ fn is_hex(text: &str, lengths: &[usize]) -> bool {
     lengths.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether a string is a number without a sign that is at most `most`.
+/// Whether a string is an unsigned number no greater than `most`.
 fn is_number(text: &str, most: u32) -> bool {
     !text.starts_with('+') && text.parse::<u32>().is_ok_and(|number| number <= most)
 }
@@ -145,7 +145,7 @@ fn is_isbn(text: &str, length: usize) -> bool {
     }
 }
 
-/// Luhn's check.
+/// The Luhn checksum.
 fn is_card_number(digits: &[u32]) -> bool {
     let weighted = digits.iter().rev().zip([1, 2].iter().cycle()).map(|(digit, weight)| digit * weight);
     (13..=16).contains(&digits.len()) && weighted.map(|it| it / 10 + it % 10).sum::<u32>().is_multiple_of(10)

@@ -2,8 +2,8 @@
 //!
 //! - [`definition`] checks a CustomResourceDefinition, and computes its status.
 //! - [`Definition`] and [`Version`] hold what the API server needs to serve the kind.
-//! - `shape.rs` removes unknown fields and sets defaults. `check.rs` compares an object with its schema, with the
-//!   help of `formats.rs`, `lists.rs` and `embedded.rs`. `rules.rs` runs the rules of the schema.
+//! - `shape.rs` removes unknown fields and sets defaults. `check.rs` validates an object against its schema, with the
+//!   help of `formats.rs`, `lists.rs` and `embedded.rs`. `rules.rs` runs the schema's CEL rules.
 //! - [`cel`] runs rules in the Common Expression Language.
 #![forbid(unsafe_code)]
 

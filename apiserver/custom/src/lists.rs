@@ -23,7 +23,7 @@ pub fn predecessors<'a>(schema: &Json, old: Option<&'a Json>, list: &[Json]) -> 
     list.iter().map(|element| positions.get(&keys(schema, element)).map(|at| &old[*at])).collect()
 }
 
-/// Finds the elements that are in their list twice, in all lists within a value.
+/// Finds duplicate elements in all lists within a value.
 pub fn find_duplicates(problems: &mut Vec<Problem>, at: Path, schema: &Json, value: &Json) {
     match value {
         Json::Object(members) => {

@@ -45,9 +45,9 @@ impl From<Path<'_>> for String {
     }
 }
 
-/// A field that a path such as `.spec.labels['a.b']` names.
+/// A field that a path such as `.spec.labels['a.b']` refers to.
 pub struct Target<'a> {
-    /// The path as problems show it, such as `spec.labels[a.b]`.
+    /// The path as shown in validation errors, such as `spec.labels[a.b]`.
     pub shown: String,
     pub schema: &'a Json,
 }

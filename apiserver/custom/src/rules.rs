@@ -23,7 +23,7 @@ pub const REASONS: [Reason; 4] = [Reason::Duplicate, Reason::Forbidden, Reason::
 pub struct Node<'a> {
     pub schema: &'a Json,
     pub value: &'a Json,
-    /// The value at the same place in the stored object.
+    /// The value at the same path in the stored object.
     pub old: Option<&'a Json>,
 }
 

@@ -18,13 +18,13 @@ use crate::{
 pub struct Definition {
     /// The API group.
     pub group: String,
-    /// The accepted names, with `plural`, `kind` and others. If the kind is not established, the names that it wants.
+    /// The accepted names, with `plural`, `kind` and others. If the kind is not established, the requested names.
     pub names: Json,
     /// False while another definition has one of the names that this one was created with.
     pub is_established: bool,
     /// Whether its objects belong to a namespace.
     pub is_namespaced: bool,
-    /// All versions, also those that are not served. There is at least one.
+    /// All versions, including those that are not served. There is at least one.
     pub versions: Vec<Version>,
     /// The index in `versions` of the version in which objects are stored.
     pub stored: usize,
@@ -56,7 +56,7 @@ pub struct Version {
     pub scale: Option<Scale>,
     /// The columns that `kubectl get` shows after the name.
     pub columns: Vec<Column>,
-    /// The fields that a field selector may name, such as `spec.color`.
+    /// The fields that a field selector may use, such as `spec.color`.
     pub selectable: Vec<String>,
     /// The warning for clients of a deprecated version.
     pub warning: Option<String>,
@@ -75,7 +75,7 @@ pub struct Scale {
     pub selector: String,
 }
 
-/// A column of a table.
+/// An additional printer column.
 #[derive(Debug)]
 pub struct Column {
     /// The column as Kubernetes' `Table` describes it.
@@ -173,12 +173,12 @@ impl Version {
         }
     }
 
-    /// Removes the fields that the schema does not know, and records each of them as a problem in `trail`.
+    /// Removes the fields that the schema does not know, and records each of them as a validation error in `trail`.
     pub fn remove_unknown(&self, trail: &mut ProblemCollector, object: &mut Json) {
         shape::remove_unknown(trail, &self.schema, object, true);
     }
 
-    /// Removes the fields that the schema lacks, and gives numbers their normal form.
+    /// Removes the fields that the schema lacks, and normalizes numbers (`1.0` becomes `1`).
     pub fn prune(&self, object: &mut Json) {
         self.remove_unknown(&mut ProblemCollector::default(), object);
         shape::normalize_numbers(object);
@@ -191,9 +191,8 @@ impl Version {
         shape::normalize_numbers(object);
     }
 
-    /// Finds the problems of an object to which `complete` has been applied. A value that is unchanged from `old` is
-    /// not checked, so that an object stays writable when its schema becomes stricter. The call can block for
-    /// [`cel::TIME_LIMIT`].
+    /// Validates an object to which `complete` has been applied. A value that is unchanged from `old` is not checked,
+    /// so that an object stays writable when its schema becomes stricter. The call can block for [`cel::TIME_LIMIT`].
     #[must_use]
     pub fn problems(&self, old: Option<&Json>, new: &Json) -> Vec<Problem> {
         let check = || {
@@ -210,7 +209,7 @@ impl Version {
     }
 }
 
-/// The problems of the metadata that a conversion webhook returns.
+/// Validates the metadata that a conversion webhook returns.
 #[must_use]
 pub fn metadata_problems(metadata: &Json) -> Vec<Problem> {
     embedded::metadata_problems(path::Path::Root.field("metadata"), metadata)

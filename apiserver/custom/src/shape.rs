@@ -27,7 +27,7 @@ pub fn remove_unknown(trail: &mut ProblemCollector, schema: &Json, value: &mut J
 /// `is_preserved` is true for the elements of a list that preserves unknown fields.
 fn prune(trail: &mut ProblemCollector, schema: &Json, value: &mut Json, is_resource: bool, is_preserved: bool) {
     let is_preserved = is_preserved || schema[PRESERVE] == true;
-    // With `false`, the check against the schema refuses all fields.
+    // With `false`, schema validation rejects all fields.
     let refuses_all = schema["additionalProperties"] == false && schema["properties"].is_null() && !is_resource;
     let keeps_all = is_preserved || refuses_all || schema["additionalProperties"] == true;
     let is_resource = is_resource || schema[EMBEDDED] == true;

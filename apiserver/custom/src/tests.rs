@@ -1,4 +1,5 @@
-//! Tests of definitions, schemas and rules. `cargo xtask judge` also compares them with a real server.
+//! Tests of CustomResourceDefinitions, schemas and CEL rules. `cargo xtask judge` also compares the behavior with a
+//! real kube-apiserver.
 
 use minipod_kube_schema::ProblemCollector;
 use minipod_proto::manifest::parse_value;

@@ -1,4 +1,4 @@
-//! Checks the CEL rules and the defaults of a structural schema.
+//! Validates the CEL rules and the defaults in a CustomResourceDefinition's structural schema.
 
 use minipod_kube_schema::{ProblemCollector, elements, text};
 use minipod_proto::problem::{Problem, Reason};
@@ -28,11 +28,11 @@ struct SchemaContext {
     has_old_value: bool,
     /// Whether the schema is within the values of a map. Kubernetes does not check the defaults there.
     is_in_map: bool,
-    /// The greatest number of values that one object can have here; `None` if there is no limit.
+    /// The maximum number of values that one object can have here; `None` if there is no limit.
     count: Option<u64>,
 }
 
-/// The problems of the schema of one version. Call it on CEL's large stack.
+/// Validates the schema of one version. Call it within `cel::on_large_stack`.
 pub fn problems(at: Path, root: &Json) -> Vec<Problem> {
     let mut walk = Walk { compiled: Compiled::default(), problems: Vec::new() };
     let place =

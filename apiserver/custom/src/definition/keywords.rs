@@ -9,7 +9,7 @@ use crate::rules::RULES;
 const KEYWORDS: &str = "$schema additionalProperties allOf anyOf default description enum example exclusiveMaximum \
     exclusiveMinimum externalDocs format items maxItems maxLength maxProperties maximum minItems minLength \
     minProperties minimum multipleOf not nullable oneOf pattern properties required title type uniqueItems";
-/// The keywords that change the meaning of a schema, and that Kubernetes refuses.
+/// The keywords that change the meaning of a schema, and that Kubernetes rejects.
 pub const UNSUPPORTED: [&str; 6] =
     ["$ref", "additionalItems", "definitions", "dependencies", "id", "patternProperties"];
 const RULE_TEXTS: [&str; 5] = ["rule", "message", "messageExpression", "reason", "fieldPath"];
@@ -18,7 +18,7 @@ pub fn is_known(keyword: &str) -> bool {
     keyword.starts_with("x-kubernetes-") || KEYWORDS.split(' ').chain(UNSUPPORTED).any(|known| known == keyword)
 }
 
-/// Whether a schema has a keyword. Go's types do not tell an empty value from a missing one.
+/// Whether a schema has a keyword. Go's types do not distinguish an empty value from a missing one.
 pub fn has(schema: &Json, keyword: &str) -> bool {
     match &schema[keyword] {
         Json::Null => false,
@@ -83,8 +83,8 @@ pub fn each_schema(
     }
 }
 
-/// Checks the type of a keyword's value. Go clients cannot list definitions if one has the wrong type. The error
-/// describes the expected type.
+/// Checks the type of a keyword's value. Go clients cannot list CRDs if one has the wrong type. The error describes the
+/// expected type.
 pub fn check_type(keyword: &str, value: &Json) -> Result<(), &'static str> {
     let is_list_of = |is_element: fn(&Json) -> bool| value.as_array().is_some_and(|list| list.iter().all(is_element));
     let (is_right, wanted) = match keyword {

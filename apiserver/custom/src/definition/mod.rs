@@ -30,8 +30,9 @@ use crate::{cel, embedded::is_rfc1035_label, path::Path};
 const APPROVAL: &str = "api-approved.kubernetes.io";
 const WANT_WORD: &str = "want at most 63 lower case letters, digits and '-', with a letter first";
 
-/// Finds the problems of a CustomResourceDefinition that `old`, its stored state, does not have. Its defaults must
-/// already be applied, and its fields must have the right types. The call compiles CEL rules, which can take some time.
+/// Returns the validation errors of a CustomResourceDefinition that `old`, its stored state, does not have. Its
+/// defaults must already be applied, and its fields must have the right types. The call compiles CEL rules, which can
+/// take some time.
 #[must_use]
 pub fn problems(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     let check = || {
@@ -39,7 +40,7 @@ pub fn problems(old: Option<&Json>, new: &Json) -> Vec<Problem> {
         let stored_versions = old.map_or(&[][..], |old| elements(&old["spec"]["versions"]));
         let versions = Path::Root.field("spec.versions");
         for (index, one) in elements(&new["spec"]["versions"]).iter().enumerate() {
-            // A new version that copies the schema of a stored one may have its problems too.
+            // A new version that copies the schema of a stored one is allowed to have the same errors.
             let mut stored =
                 stored_versions.iter().filter(|it| it["name"] == one["name"] || it["schema"] == one["schema"]);
             let stored = stored.next_back();
@@ -61,7 +62,7 @@ fn without_stored(mut found: Vec<Problem>, stored: impl FnOnce() -> Option<Vec<P
     found
 }
 
-/// The problems that are not specific to one version.
+/// The validation errors that are not specific to one version.
 fn outer_problems(definition: &Json) -> Vec<Problem> {
     let spec = &definition["spec"];
     let group = text(&spec["group"]);

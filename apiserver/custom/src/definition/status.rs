@@ -1,5 +1,5 @@
-//! Computes the status of a CustomResourceDefinition. The API server does this within the write, so a kind is served at
-//! once.
+//! Computes the status of a CustomResourceDefinition. The API server does this within the write, so a kind is served
+//! immediately.
 
 use minipod_kube_schema::{elements, text};
 use serde_json::{Value as Json, json};
@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 const NAMES_ACCEPTED: &str = "NamesAccepted";
 const ESTABLISHED: &str = "Established";
 
-/// The fields of `spec.names` that must be unique in a group, each with the reason of a conflict. The kinds must differ
-/// from each other, and so must the other names.
+/// The fields of `spec.names` that must be unique in a group, each with the condition reason for a conflict. The kinds
+/// must differ from each other, and so must the other names.
 const NAMES: [(&str, &str); 5] = [
     ("plural", "PluralConflict"),
     ("singular", "SingularConflict"),
@@ -32,7 +32,7 @@ pub fn is_established(definition: &Json) -> bool {
     !is_false(definition, ESTABLISHED)
 }
 
-/// Sets the parts of the status that follow from the definition alone. The conditions of clients stay.
+/// Sets the parts of the status that follow from the definition alone. Conditions that clients have set are preserved.
 pub fn set_status(definition: &mut Json) {
     if !definition["status"].is_object() {
         definition["status"] = json!({});
@@ -48,7 +48,7 @@ pub fn set_status(definition: &mut Json) {
     definition["status"]["storedVersions"] = stored.into();
 }
 
-/// Gives a definition those of its names that are free. `old` is the stored definition, or null. `taken` has the
+/// Accepts those of a definition's names that are not in use. `old` is the stored definition, or null. `taken` has the
 /// accepted names of the group's other definitions. A definition keeps the names that it has already.
 pub fn accept_names(old: &Json, definition: &mut Json, taken: &[&Json]) {
     let was_served = !old.is_null() && is_established(old);
@@ -89,7 +89,7 @@ fn values(field: &Json) -> &[Json] {
     if field.is_string() { std::slice::from_ref(field) } else { elements(field) }
 }
 
-/// The time is always that of the creation, so that a write without a change stores nothing.
+/// The transition time is always the creation time, so that a no-op write stores nothing.
 fn set_condition(definition: &mut Json, kind: &str, is_true: bool, reason: &str, message: &str) {
     let condition = json!({
         "type": kind, "status": if is_true { "True" } else { "False" },

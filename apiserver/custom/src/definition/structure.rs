@@ -1,5 +1,6 @@
 //! Checks that a schema is *structural*: it gives each field one type, and `allOf`, `anyOf`, `oneOf` and `not` only add
-//! conditions. Only then can the API server remove unknown fields, set defaults and merge lists.
+//! value validations (called *conditions* here). Only then can the API server remove unknown fields, set defaults and
+//! merge lists.
 
 use std::collections::HashSet;
 
@@ -51,7 +52,7 @@ const NOT_WITH_STATUS: [&str; 11] = [
     MAP_TYPE,
 ];
 
-/// The problems of the schema of one version.
+/// Validates the schema of one version.
 pub fn problems(at: Path, root: &Json, has_status: bool) -> Vec<Problem> {
     let mut walk = Walk(Vec::new());
     walk.root(at, root, has_status);
@@ -74,7 +75,7 @@ fn each_condition(at: Path, schema: &Json, mut visit: impl FnMut(Path, &Json)) {
     }
 }
 
-/// The only list of conditions that may name types.
+/// The only list of conditions that may specify types.
 fn is_int_or_string(any_of: &Json) -> bool {
     let types = elements(any_of).iter().map(|one| keywords::all_of(one).eq(["type"]).then(|| text(&one["type"])));
     types.eq([Some("integer"), Some("string")])
@@ -139,7 +140,7 @@ impl Walk {
         each_condition(at, root, |at, condition| self.declared_fields(at, condition, root));
     }
 
-    /// Checks that the conditions of the root name only fields that exist. Kubernetes asks this of the root alone.
+    /// Checks that the root's conditions refer only to declared fields. Kubernetes requires this only of the root.
     fn declared_fields(&mut self, at: Path, condition: &Json, schema: &Json) {
         each_condition(at, condition, |at, inner| self.declared_fields(at, inner, schema));
         for (name, inner) in fields(condition) {
@@ -161,7 +162,7 @@ impl Walk {
         }
     }
 
-    /// The checks for every schema, also for a condition. Returns whether the keywords have their types.
+    /// The checks for every schema, including conditions. Returns whether all keyword values have the right type.
     fn keywords(&mut self, at: Path, schema: &Json) -> bool {
         let before = self.0.len();
         if !schema.is_object() && !schema.is_null() {

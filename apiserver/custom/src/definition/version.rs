@@ -14,7 +14,7 @@ const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float
 const MAX_SELECTABLE_FIELDS: usize = 8;
 const MAX_WARNING_BYTES: usize = 256;
 
-/// The problems of an element of `spec.versions`. Call it on CEL's large stack.
+/// Validates an element of `spec.versions`. Call it within `cel::on_large_stack`.
 pub fn problems(at: Path, version: &Json) -> Vec<Problem> {
     let schema = &version["schema"]["openAPIV3Schema"];
     let at_schema = at.field("schema.openAPIV3Schema");
