@@ -19,7 +19,7 @@ use crate::{
 const MAX_CONDITIONS: usize = 64;
 const SCOPES: [&str; 3] = ["*", "Cluster", "Namespaced"];
 
-/// The problems of `new`, without those that the stored object `old` has in fields that stay the same.
+/// The validation errors of `new`, except those that the stored object `old` already has in unchanged fields.
 pub(crate) fn new_problems(old: Option<&Json>, new: &Json, find: impl Fn(&Json) -> Vec<Problem>) -> Vec<Problem> {
     let mut found = find(new);
     if let Some(old) = old.filter(|_| !found.is_empty()) {
@@ -28,7 +28,7 @@ pub(crate) fn new_problems(old: Option<&Json>, new: &Json, find: impl Fn(&Json) 
     found
 }
 
-/// Collects the problems of one object, at most [`MAX_PROBLEMS`].
+/// Collects the validation errors of one object, at most [`MAX_PROBLEMS`].
 #[derive(Default)]
 pub(crate) struct Validator(pub Vec<Problem>);
 
@@ -54,7 +54,7 @@ impl Validator {
         }
     }
 
-    /// Checks the names that tell the elements of a list apart. `path_of` gives the path of the name at an index.
+    /// Checks the names that identify the elements of a list. `path_of` gives the path of the name at an index.
     pub fn keys<'a>(
         &mut self,
         keys: impl Iterator<Item = &'a String>,
@@ -95,7 +95,7 @@ impl Validator {
         }
     }
 
-    /// Refuses an entry that a wildcard covers already. As in Kubernetes, the order of the entries counts.
+    /// Rejects an entry that a wildcard already covers. As in Kubernetes, the order of the entries matters.
     fn resources(&mut self, path: &str, resources: &[String]) {
         self.require(path.to_owned(), !resources.is_empty(), "name at least one, or '*' for all");
         let mut earlier = HashSet::new();

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 use crate::types::{Binding, CompiledExpressions, Policy, Webhook};
 
-/// The annotation of an audit event that lists the failed validations of bindings with the action `Audit`.
+/// The audit annotation that lists the failed validations of bindings with the `Audit` action.
 pub const AUDIT_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
 /// Maximum size of the result of a `messageExpression`, as in Kubernetes.
 const MAX_MESSAGE_BYTES: usize = 5 << 10;
@@ -72,7 +72,7 @@ pub struct Denial {
     pub code: u16,
     /// Kubernetes' `reason` for the code, such as `Invalid`.
     pub reason: String,
-    /// Names the policy, the binding and the reason.
+    /// States the policy, the binding and the reason.
     pub message: String,
 }
 
@@ -194,7 +194,7 @@ pub(crate) struct Evaluator<'a> {
 }
 
 impl<'a> Evaluator<'a> {
-    /// `named` has the members of `variables`.
+    /// `named` holds the policy's named expressions, which others read as `variables.NAME`.
     pub fn new(
         expressions: &'a CompiledExpressions,
         named: &[PolicyVariable],
@@ -227,7 +227,7 @@ impl<'a> Evaluator<'a> {
         self.run.json(self.expressions.get(source)?, &self.variables)
     }
 
-    /// The message of a validation that is false. A `messageExpression` counts only if it gives one line of text.
+    /// The message for a failed validation. A `messageExpression` is used only if it returns a single line.
     fn message(&self, validation: &PolicyValidation) -> String {
         if !validation.message_expression.is_empty()
             && let Ok(Json::String(line)) = self.json(&validation.message_expression)

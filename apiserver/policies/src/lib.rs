@@ -3,11 +3,11 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `types.rs` | reads a policy, a binding and a webhook |
-//! | `rules.rs` | decides which requests a policy, a binding or a webhook is about |
+//! | `types.rs` | parses a policy, a binding and a webhook |
+//! | `rules.rs` | decides which requests a policy, a binding or a webhook matches |
 //! | `evaluate.rs` | runs the expressions of a validating policy or a webhook |
 //! | `mutate.rs` | runs the expressions of a mutating policy |
-//! | `validation.rs` | finds the problems of a policy or a binding that a client writes |
+//! | `validation.rs` | validates a policy or a binding that a client writes |
 //! | `webhook_validation.rs` | the same for a webhook configuration |
 //! | `checks.rs` | the checks that these two share |
 //! | `typing.rs` | checks the variables and the type of an expression |

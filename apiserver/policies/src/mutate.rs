@@ -8,10 +8,10 @@ use crate::{
     types::MutatingPolicy,
 };
 
-/// The change that one mutation wants.
+/// The patch that one mutation produces.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Patch {
-    /// A part of an object, which is merged into the object by the schema of its kind.
+    /// A partial object, which is merged into the object according to its kind's schema.
     ApplyConfiguration(Json),
     /// The operations of a JSON patch (RFC 6902).
     Operations(Vec<Json>),
@@ -30,7 +30,7 @@ impl MutatingPolicy {
     /// anew, because an earlier mutation may have changed the object.
     ///
     /// # Errors
-    /// When the expression fails, costs too much, or gives a value of another type.
+    /// When the expression fails, costs too much, or returns the wrong type.
     pub fn patch(&self, mutation: &Mutation, params: &Json, input: &Input) -> Result<Patch, String> {
         let Evaluator { run, variables, .. } = Evaluator::new(&self.expressions, &self.spec.variables, params, input);
         match &mutation.patch_type {

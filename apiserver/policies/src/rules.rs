@@ -23,7 +23,7 @@ pub struct Attributes<'a> {
     pub subresource: &'a str,
     /// Whether the objects of the kind belong to a namespace.
     pub is_namespaced: bool,
-    /// The name of the object. `None` asks whether the request could match with some name.
+    /// The name of the object. `None` tests whether the request could match with some name.
     pub name: Option<&'a str>,
 }
 
@@ -68,7 +68,7 @@ impl RequestFilter {
         Ok(RequestFilter { rules, namespace_selector, object_selector })
     }
 
-    /// Whether a rule names this resource without any wildcard.
+    /// Whether a rule lists this resource without any wildcard.
     pub fn names(&self, group: &str, version: &str, resource: &str) -> bool {
         let has = |list: &[String], wanted: &str| list.iter().any(|entry| entry == wanted);
         let names_it = |rule: &AdmissionRule| {
@@ -77,8 +77,8 @@ impl RequestFilter {
         self.rules.resource_rules.iter().any(names_it)
     }
 
-    /// The position of the first of `versions` that the rules are about. `versions` has the request as the client sent
-    /// it, and then the same request in the other versions of its kind. An empty list of rules matches all requests.
+    /// The position of the first of `versions` that the rules match. `versions` has the request as the client sent it,
+    /// and then the same request in the other versions of its kind. An empty list of rules matches all requests.
     pub fn matching_version<'a>(&self, versions: impl Iterator<Item = Attributes<'a>> + Clone) -> Option<usize> {
         let mut versions = versions.take(if self.rules.match_policy == MatchPolicy::Exact { 1 } else { usize::MAX });
         let is_excluded = |request: Attributes| {
@@ -93,8 +93,8 @@ impl RequestFilter {
         versions.position(|request| rules.is_empty() || rules.iter().any(|rule| request.meet(rule)))
     }
 
-    /// Whether the selectors match. `namespace` is `None` for an object outside of namespaces. `states` has the labels
-    /// of the old and the new state of the object, and one matching state is enough.
+    /// Whether the selectors match. `namespace` is `None` for a cluster-scoped object. `states` has the labels of the
+    /// old and the new state of the object, and one matching state is enough.
     pub fn selects(&self, namespace: Option<&Labels>, states: &[&Labels]) -> bool {
         namespace.is_none_or(|labels| self.namespace_selector.matches(labels))
             && states.iter().any(|labels| self.object_selector.matches(labels))

@@ -1,3 +1,6 @@
+//! Tests of the matching, evaluation and validation of admission policies and webhook configurations. A *problem* is a
+//! validation error.
+
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
 use minipod_proto::{Kind, manifest};
 use serde_json::{Value as Json, json};

@@ -22,7 +22,7 @@ pub struct Policy<Spec = ValidatingAdmissionPolicySpec> {
     pub name: String,
     /// The spec.
     pub spec: Spec,
-    /// The requests that the policy is about.
+    /// The requests that the policy matches.
     pub requests: RequestFilter,
     pub(crate) expressions: CompiledExpressions,
 }
@@ -89,7 +89,7 @@ pub struct Binding {
     pub name: String,
     /// The spec.
     pub spec: ValidatingAdmissionPolicyBindingSpec,
-    /// Narrows the requests that the policy is about.
+    /// Narrows the requests that the policy matches.
     pub requests: RequestFilter,
     /// The selector of `paramRef`. The policy runs once for each selected object.
     pub param_selector: Option<LabelSelector>,
@@ -135,7 +135,7 @@ impl Webhook {
     /// Reads an element of the list `webhooks`.
     ///
     /// # Errors
-    /// When a field has the wrong type or value. A wrong `clientConfig` is not an error: the call fails, and the
+    /// When a field has the wrong type or value. An invalid `clientConfig` is not an error: the call fails, and the
     /// webhook's `failurePolicy` decides.
     pub fn read(element: &Json, is_mutating: bool) -> Result<Webhook, Problem> {
         let mut spec = AdmissionWebhook::default();
@@ -174,7 +174,7 @@ fn refuse_faults(type_errors: &[ValueTypeError]) -> Result<(), Problem> {
     type_errors.first().map_or(Ok(()), |fault| Err(Problem::new(fault.path.clone(), format!("want {}", fault.wanted))))
 }
 
-/// The expressions of one object, by their texts. Each is compiled at its first use, so a policy that matches no
+/// The CEL expressions of one object, keyed by source text. Each is compiled on first use, so a policy that matches no
 /// request costs nothing.
 pub(crate) struct CompiledExpressions {
     by_text: HashMap<String, OnceLock<Result<Expression, String>>>,

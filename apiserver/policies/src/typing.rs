@@ -41,7 +41,7 @@ impl<'a> Scope<'a> {
         Scope { params: param_kind.map(|_| &Json::Null), variables, ..Scope::OF_WEBHOOK }
     }
 
-    /// Returns the first mistake of an expression.
+    /// Returns the first error in an expression.
     pub fn check(self, expression: &Expression, wanted: ResultType) -> Result<(), String> {
         let members: Map<_, _> = self.variables.iter().map(|variable| (variable.name.clone(), json!({}))).collect();
         let variables = json!({"type": "object", "properties": members});
@@ -104,8 +104,8 @@ pub struct ExpressionWarning {
     warning: String,
 }
 
-/// The mistakes that the validations of a policy have with objects of these kinds. `params` is the schema of the
-/// parameters, or null.
+/// The type errors in a policy's validations for objects of these kinds. `params` is the schema of the parameters, or
+/// null.
 pub fn type_warnings(policy: &Policy, kinds: &[CheckedKind], params: &Json) -> Vec<ExpressionWarning> {
     let untyped = Scope::of_policy(policy.spec.param_kind.as_ref(), &policy.spec.variables);
     let mut warnings = Vec::new();

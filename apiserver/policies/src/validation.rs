@@ -21,12 +21,11 @@ use crate::{
 const MAX_ANNOTATIONS: usize = 20;
 /// Maximum size of the `valueExpression` of an audit annotation, as in Kubernetes.
 const MAX_VALUE_EXPRESSION_BYTES: usize = 5 << 10;
-/// The words of CEL that cannot be the name of a variable.
+/// CEL's reserved words, which cannot be variable names.
 const RESERVED: &str = "as break const continue else false for function if import in let loop namespace null package \
     return true var void while";
 
-/// The problems of a policy or a binding, which is given as the JSON of the whole object. An update may keep the
-/// problems of `old`.
+/// Validates a policy or a binding, given as the JSON of the whole object. Errors that `old` already has are tolerated.
 pub fn validate(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     let kind = new["kind"].as_str().and_then(Kind::from_name);
     let crashed = |why: String| Problem::with_reason("spec", Reason::Invalid, why);
@@ -52,7 +51,7 @@ pub fn validate(old: Option<&Json>, new: &Json) -> Vec<Problem> {
 }
 
 impl Validator {
-    /// Checks the fields that both sorts of policies have, and returns the scope of their other expressions.
+    /// Checks the fields that validating and mutating policies share, and returns the scope of their other expressions.
     fn shared_fields<'a>(
         &mut self,
         constraints: &MatchResources,

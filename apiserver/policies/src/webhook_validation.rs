@@ -1,4 +1,4 @@
-//! Finds the problems of a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration that a client writes.
+//! Validates a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration that a client writes.
 
 use minipod_api_types::{
     AdmissionWebhook, MutatingWebhookConfiguration, ParsedContent, ServiceReference, WebhookClientConfig,
@@ -20,8 +20,8 @@ use crate::{
 /// A webhook must be safe to call for a dry run.
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 
-/// The problems of a webhook configuration, which is given as the JSON of the whole object. An update may keep the
-/// problems of the stored object `old`.
+/// Validates a webhook configuration, given as the JSON of the whole object. Errors that the stored object `old`
+/// already has are tolerated.
 pub fn validate_webhooks(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     new_problems(old, new, |json| {
         let mut found = Validator::default();
