@@ -12,7 +12,7 @@ use flate2::{Decompress, FlushDecompress};
 const DICTIONARY: &[u8] = include_bytes!("dictionary.bin");
 /// The beginning of a zlib stream with this dictionary: two bytes of flags, and the dictionary's checksum.
 const ZLIB_HEAD: [u8; 6] = [0x78, 0xbb, 0xe3, 0xc6, 0xa7, 0xc2];
-/// Size of the fixed head of each frame, in bytes. Its last three bytes hold the length of the payload.
+/// Size of the fixed header of each frame, in bytes. Its last three bytes hold the length of the payload.
 const HEAD_BYTES: usize = 8;
 /// Maximum size of a frame from the client. kubectl sends at most 32 KiB.
 const MAX_FRAME_BYTES: usize = 1 << 20;
@@ -45,7 +45,7 @@ pub enum Frame {
     },
     /// The client closes both directions of the stream with this id.
     Reset(u32),
-    /// A ping with its id. The server answers with the same id, see [`ping`].
+    /// A ping with its id. The server replies with the same id, see [`ping`].
     Ping(u32),
 }
 
