@@ -1,5 +1,9 @@
 //! Gives volume jobs access to the rest of the API server: node state, transactional PVC updates, events, and the names
 //! of the locks that keep jobs apart.
+//!
+//! The jobs move, restore and back up PVCs, sync their *standby copies* (replicas on a second node), and *promote*
+//! those to primary. `WriteChain` admits, validates and stores writes, and `Sessions` tracks the node agents' control
+//! streams.
 
 use std::{
     path::Path,
@@ -60,7 +64,7 @@ pub struct Cluster {
 /// The state of a node and of its lease, with guards that make a transaction fail if either changes.
 pub(crate) struct NodeState {
     pub node: Option<Node>,
-    /// Whether no pod of the node can have a lease any more.
+    /// Whether the node's lease, which lets its pods with failover keep running without contact, has certainly expired.
     pub has_lease_ended: bool,
     pub guards: [Guard; 2],
 }
@@ -118,7 +122,7 @@ impl Cluster {
         let lease = self.cache().lease_of(name);
         let has_lease_ended = match &lease {
             Some(lease) => lease.rest().is_zero(),
-            // The datastore may be restored from a snapshot that lacks the lease.
+            // The datastore may have been restored from a snapshot that lacks the lease.
             None => {
                 entry.is_none() || self.sessions.silence(name, Instant::now()) >= self.node_grace + MOVE_AFTER_GRACE
             }
@@ -168,7 +172,7 @@ impl Cluster {
         self.while_reachable(&[node], NodeTask::inspect(&self.tunnels, node, copies, measure_ms)).await
     }
 
-    /// As [`Cluster::change_claims`], for the same change in the record of each PVC.
+    /// As [`Cluster::change_claims`], but applies the same change to each PVC's replication and backup state.
     pub(crate) async fn change_records(&self, claims: &[Claim], change: impl Fn(&mut DataRecord)) -> JobResult<()> {
         let change_claim = |_, claim: &mut Claim| {
             claim.change_data(&change);
@@ -231,7 +235,7 @@ impl Cluster {
         Err(JobError::Wait("others keep changing the claims".to_owned()))
     }
 
-    /// Replaces the status of an object, unless the object is gone. Waits until the cache has the change.
+    /// Replaces an object's status, unless the object was deleted. Waits until the cache reflects the change.
     pub(crate) async fn write_status(&self, kind: Kind, meta: &ObjectMeta, status: &impl Serialize) -> JobResult<()> {
         let status = serde_json::json!(status);
         let key = keys::object_key(kind, &meta.namespace, &meta.name)?;
@@ -259,28 +263,30 @@ impl Cluster {
 }
 
 /// The uids also serve as lock names. A standby sync round holds these locks, as does a promotion (which needs no
-/// others), and any other change from setting its `Hold` until its commit.
+/// others), and a move or restore from locking pods out of the PVCs (`Hold`) until its commit.
 pub(crate) fn uids(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| claim.uid().to_owned()).collect()
 }
 
-/// The locks that a move or restore holds for a whole attempt. Nobody else deletes spare copies meanwhile.
+/// The locks that a move or restore holds for a whole attempt. No other job deletes partial or replaced copies
+/// meanwhile.
 pub(crate) fn change_lock_names(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("change {}", claim.uid())).collect()
 }
 
-/// The lock that the first request of a category holds across all its attempts, so that those behind it cost nothing.
+/// The lock that the first request of a category holds across all its attempts, so that the requests queued behind it
+/// cost nothing.
 pub(crate) fn request_lock_name(category: &str, namespace: &str, claim: &str) -> String {
     format!("{category} of {namespace}/{claim}")
 }
 
-/// The locks that a backup holds while it reads PVCs. A change holds them during its cutover, unless its pods terminate
-/// slowly.
+/// The locks that a backup holds while it reads PVCs. A move or restore holds them during its cutover, unless its pods
+/// terminate slowly.
 pub(crate) fn backup_lock_names(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
 }
 
-/// Waits at a step of a job while a chaos test asks for that. See [`injected_bugs::steps_dir`].
+/// Pauses a job at this step for as long as a chaos test requests it. See [`injected_bugs::steps_dir`].
 pub(crate) async fn at_step(step: &str, subject: &str) {
     let Some(dir) = injected_bugs::steps_dir() else { return };
     let file = Path::new(&dir).join(format!("{step}.{subject}"));
@@ -293,7 +299,7 @@ pub(crate) async fn at_step(step: &str, subject: &str) {
     }
 }
 
-/// Runs blocking code of the backup library.
+/// Runs a blocking call into the backup library.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, minipod_backup::Error> + Send + 'static,
 ) -> JobResult<T> {

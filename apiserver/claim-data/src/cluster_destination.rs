@@ -1,5 +1,5 @@
-//! Implements [`Destination`] for a real BackupDestination. It holds no connection and no concurrency slot while a job
-//! waits.
+//! Implements [`Destination`] for a real BackupDestination (a node directory or S3 bucket that stores backups). It
+//! holds no connection and no concurrency slot while a job waits.
 
 use std::{
     collections::BTreeMap,
@@ -53,7 +53,7 @@ impl ClusterDestination {
         step
     }
 
-    /// The namespaces in which the job works or waits, each with its step.
+    /// The namespaces in which the job is running or waiting, each with its current step.
     pub fn steps(&self) -> Vec<(String, Arc<str>)> {
         let steps = lock(&self.steps);
         steps.iter().filter_map(|(namespace, step)| Some((namespace.clone(), step.upgrade()?))).collect()
@@ -80,7 +80,7 @@ impl ClusterDestination {
         let files = destination.paced(lock.fence(destination.files(namespace), &is_full));
         let repository = destination.create_repository(namespace, files).await?;
 
-        // The limit is only for nodes, because a prune has to write before it can delete.
+        // The size limit applies only to writes from nodes, because a prune has to write before it can delete.
         let limit_bytes = destination.limit_bytes(namespace);
         let files = match limit_bytes {
             Some(limit_bytes) => lock.fence(minipod_backup::limited(repository.for_node(), limit_bytes), &is_full),
@@ -128,7 +128,7 @@ impl Destination for ClusterDestination {
                 self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.clone());
             }
             let note = |data: &mut DataRecord| (data.backup, data.backup_problem) = (backup.clone(), problem.clone());
-            // The PVC may have moved or gone since. The next backup or maintenance run writes the record again.
+            // The PVC may have moved or been deleted since. The next backup or maintenance run writes the record again.
             let _ = self.cluster.change_records(std::slice::from_ref(claim), note).await;
         })
     }
@@ -155,7 +155,7 @@ impl Destination for ClusterDestination {
     }
 }
 
-/// Changes a destination's record, and waits until the cache has the change.
+/// Updates a destination's maintenance status (`CareRecord`), and waits until the cache reflects the change.
 pub async fn change_record(
     cluster: &Cluster,
     destination: &str,

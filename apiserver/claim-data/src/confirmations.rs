@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Mutex};
 use minipod_component_base::lock;
 use minipod_proto::{Resource, claim_data::Standby, v1::PersistentVolumeClaim as Claim};
 
-/// When this server last found each volume equal to its recorded snapshot, by the key of the PVC.
+/// When this server last confirmed that each volume matches its recorded snapshot, by PVC key.
 #[derive(Default)]
 pub struct Confirmations(Mutex<HashMap<String, Confirmation>>);
 
@@ -17,7 +17,7 @@ struct Confirmation {
 }
 
 impl Confirmations {
-    /// `exists` tells whether the PVC with a key is still stored. The entries of other PVCs are dropped.
+    /// `exists` reports whether the PVC with a given key still exists. Entries for deleted PVCs are dropped.
     pub fn remember(&self, claim: &Claim, snapshot: u64, time_ms: i64, exists: impl Fn(&str) -> bool) {
         let mut all = lock(&self.0);
         if all.insert(claim.key(), Confirmation { copy_id: claim.copy_id(), snapshot, time_ms }).is_none() {

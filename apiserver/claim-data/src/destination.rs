@@ -1,4 +1,5 @@
-//! Opens the repositories of a BackupDestination.
+//! Opens the repositories of a BackupDestination (a node directory or S3 bucket): one per namespace, and one for the
+//! cluster.
 //!
 //! A destination has one secret, the password of the cluster's repository. The password of each namespace is derived
 //! from it, and does not reveal it.
@@ -74,14 +75,14 @@ impl DestinationClient {
         })
     }
 
-    /// The names of the destinations that the plans of a namespace may use.
+    /// The names of the destinations that a namespace's backup plans may use.
     pub fn names_for(cluster: &Cluster, namespace: &str) -> Vec<String> {
         let all = cluster.cache().all(Kind::BackupDestination);
         let all = all.iter().filter_map(|entry| BackupDestination::read(&entry.object));
         all.filter(|found| found.spec.admits(namespace)).map(|found| found.metadata.name).collect()
     }
 
-    /// Checks that the plans of a namespace may write to a destination.
+    /// Checks that a namespace's backup plans may write to a destination.
     pub fn check_use(cluster: &Cluster, name: &str, namespace: &str) -> JobResult<()> {
         let found = DestinationClient::find(cluster, name)?;
         if only_namespace_passwords(cluster, &found.metadata.name).is_some() {
@@ -192,7 +193,7 @@ impl DestinationClient {
         let listed = blocking(move || Ok(files.directories(namespace_repository("").trim_end_matches('/')))).await?;
         let names: BTreeSet<String> = match listed {
             Ok(names) => names.into_iter().collect(),
-            // An older agent lists no directories.
+            // An older agent cannot list directories.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let saved = self.backups("").await?.into_iter().flat_map(|whole| whole.namespaces);
                 saved.chain(cluster.cache().all(Kind::Namespace).iter().map(|entry| entry.key.clone())).collect()
@@ -225,8 +226,8 @@ impl DestinationClient {
         minipod_backup::rate_limited(files, Arc::clone(pace))
     }
 
-    /// Opens or creates the repository that has these files. That of the cluster is created first, because it shows
-    /// whether a later password is the right one.
+    /// Opens or creates the repository in `files`. The cluster repository is created first, because it is used to
+    /// verify passwords later.
     pub async fn create_repository(&self, namespace: &str, files: SharedStorage) -> JobResult<Arc<Repository>> {
         if self.is_read_only() {
             return Err(read_only_error(&self.name));
@@ -275,7 +276,7 @@ fn stored(cluster: &Cluster, destination: &str) -> Option<String> {
     password.filter(|it| it.len() >= MIN_PASSWORD_CHARS)
 }
 
-/// The passwords of single namespaces, if the destination lacks the cluster's password.
+/// The passwords of individual namespaces, if the destination lacks the cluster's password.
 fn only_namespace_passwords(cluster: &Cluster, destination: &str) -> Option<Vec<String>> {
     let values = secret(cluster, &password_secret(destination))?;
     if values.contains_key(PASSWORD_KEY) {

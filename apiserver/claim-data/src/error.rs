@@ -76,7 +76,7 @@ impl From<JobError> for Status {
     }
 }
 
-/// An amount of data in a message, rounded up.
+/// Formats a size in MiB for a message, rounded up.
 pub fn mebibytes(bytes: u64) -> String {
     format!("{} MiB", bytes.div_ceil(1 << 20))
 }

@@ -1,5 +1,6 @@
-//! Finds the pods that PersistentVolumeClaims (PVCs) will get while they have none: their workload sleeps, is scaled
-//! down, or is just being restored. The node for the data has to fit these pods.
+//! Predicts the pods that will use PersistentVolumeClaims (PVCs) that currently have none, because their workload
+//! sleeps (is scaled to zero while idle), is scaled down, or is being restored. The node chosen for the data must be
+//! able to run these pods.
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::consumers;
@@ -35,8 +36,8 @@ pub async fn add_to(cluster: &Cluster, group: &ClaimGroup) -> ClaimGroup {
     group
 }
 
-/// Admission adds pull secrets and injected sidecars. It also decides about tolerations: a tenant can write any
-/// toleration into a template, although a policy forbids it in pods.
+/// Admission adds pull secrets and injected sidecars. It also checks tolerations: a tenant can write any toleration
+/// into a template, even if a policy forbids it in pods.
 async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
     let name = std::mem::take(&mut template.meta_mut().name);
     template.meta_mut().generate_name = format!("{name}-");

@@ -1,5 +1,9 @@
 //! Small volume jobs: releases stale PVC locks (`Hold`), deletes spare (partial or replaced) copies and finished
 //! objects, and creates the automatic VolumeMoves for drains and failovers.
+//!
+//! A failover is the automatic *promotion* of a PVC's standby copy (its replica on a second node) to primary. The PVC's
+//! replication state (`claim.data()`, its *record*) identifies each copy by node and *epoch*, a generation number. To
+//! *retire* a copy is to rename it so that no pod can mount it.
 
 use std::time::Duration;
 
@@ -37,14 +41,14 @@ use crate::{
     node_task::{NodeTask, sealed_path},
 };
 
-/// Poll interval for a PVC that waits for a pod, a lease or another job.
+/// Poll interval for a PVC that waits for a pod, its node's lease to expire, or another job.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Poll interval for a PVC that is on a cordoned node or cannot fail over.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Poll interval for a PVC whose move or restore may wait for a long time.
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The reason of the event about a promotion.
+/// The event reason for a promotion.
 pub(crate) const PROMOTED: &str = "Promoted";
 
 /// Records an event for each promotion that lost writes, and only then removes that entry from the PVC's record.
@@ -70,7 +74,7 @@ pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> 
     Ok(cluster.registry().catch_up().await?)
 }
 
-/// Returns the delay until the next try.
+/// Returns the delay until the next attempt.
 pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Duration> {
     let Some(_guard) = cluster.locks.try_take(vec![seen.uid().to_owned()]) else { return Ok(POLL_INTERVAL) };
     cluster.registry().catch_up().await?;
@@ -169,7 +173,7 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
     record_path(cluster, claim, spare, None).await
 }
 
-/// Without a path, the copy is gone.
+/// Records a spare copy's path. `None` means that the copy no longer exists.
 async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Option<String>) -> JobResult<()> {
     let record = |data: &mut DataRecord| {
         let Some(at) = data.spares.iter().position(|other| other.is_same_copy(spare)) else { return };
@@ -208,7 +212,7 @@ pub async fn remove_spares_of_deleted(
     Ok(())
 }
 
-/// Creates the promotion of a PVC whose node or directory is lost. Returns the delay until the next check.
+/// Requests a promotion for a PVC whose node or directory is lost. Returns the delay until the next check.
 pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let group = ClaimGroup::around(cluster.cache(), claim, has_standby);
     let state = cluster.node_state(claim.node().unwrap_or_default());
@@ -261,8 +265,8 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
     Ok(SLOW_POLL_INTERVAL)
 }
 
-/// Creates the move for a PVC on a cordoned node, once all its pods have left and one is waiting for it. A sleeping
-/// workload counts as waiting too, because it could not wake there.
+/// Creates the move for a PVC on a cordoned node, once all its pods have left and one is waiting for it. A
+/// scaled-to-zero workload counts as waiting too, because it could not wake there.
 pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let group = ClaimGroup::around(cluster.cache(), claim, |_| true);
     let waits = group.pods.iter().any(|pod| !scheduling::tolerates_unschedulable(&pod.spec().tolerations));
@@ -289,7 +293,8 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> JobResult<
     Ok(SLOW_POLL_INTERVAL)
 }
 
-/// Whether this server works on such a request. Unlike [`has_running_move`], this decodes no object.
+/// Whether this server is processing a request of this category for the group. Unlike [`has_running_move`], this
+/// decodes no object.
 fn is_requested(cluster: &Cluster, group: &ClaimGroup, category: &str) -> bool {
     group
         .claims

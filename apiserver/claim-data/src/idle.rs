@@ -22,7 +22,7 @@ pub fn is_allowed(cluster: &Cluster, claim: &Claim) -> bool {
     servers.iter().all(|server| server.knows_idle_standby) && may_be_idle(cluster.cache(), claim, cluster.now_ms())
 }
 
-/// Returns whether the volume is equal to its recorded copy, and the standby's node still has that copy.
+/// Returns whether the volume matches its recorded copy, and the standby's node still has that copy.
 pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> JobResult<bool> {
     let source = claim.node().unwrap_or_default();
     if !supports_checks(cluster.cache(), source) || !supports_checks(cluster.cache(), &copy.node) {
@@ -58,7 +58,7 @@ fn with_last_check(cluster: &Cluster, claim: &Claim, copy: &Standby, state: &Sta
     with_latest_time(copy, &confirmed_ms, cluster.now_ms())
 }
 
-/// The copies that a promotion of these PVCs would use, each with its latest known time.
+/// The copies that would become these PVCs' primaries in a promotion, each with its latest known time.
 pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> JobResult<Vec<Standby>> {
     let mut copies = Vec::new();
     let mut available = Vec::new();
@@ -92,7 +92,7 @@ pub async fn oldest_copy(cluster: &Cluster, claims: &[Claim], node: &str) -> Job
     Ok(copies.into_iter().min_by_key(Standby::time_ms))
 }
 
-/// See [`Work::CheckStandby`]. Nothing is known about the copy of an older agent.
+/// See [`Work::CheckStandby`]. An older agent provides no information about its copy.
 async fn ask_standby(
     cluster: &Cluster,
     claim: &Claim,

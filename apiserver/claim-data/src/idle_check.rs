@@ -1,8 +1,9 @@
 //! Checks the standby copies (replicas on a second node) of volumes that do not change.
 //!
-//! A sync round that finds a volume unchanged marks its record as idle. From then on, checks replace the rounds. They
-//! write nothing, not even to the datastore: the time of the last one stays in the memory of this server and of the
-//! standby's agent. The first check that fails stores that time and removes the idle flag, and the rounds resume.
+//! A sync round that finds a volume unchanged marks it as idle in the PVC's replication state (`DataRecord`). From then
+//! on, checks replace the rounds. They write nothing, not even to the datastore: the time of the last one stays in the
+//! memory of this server and of the standby's agent. The first check that fails stores that time and removes the idle
+//! flag, and the rounds resume.
 
 use std::time::{Duration, Instant};
 

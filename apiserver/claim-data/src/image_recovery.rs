@@ -24,7 +24,7 @@ grpc_service! {
 
 struct ImageRestore {
     replicas: ImageReplicas,
-    /// `None` if the destination has no repository of the cluster.
+    /// `None` if the backup destination has no cluster repository.
     found: Option<Arc<FoundBlobs>>,
     /// The connection through which `found` reads.
     _destination: DestinationClient,
@@ -53,8 +53,8 @@ impl ClaimDataApi {
 }
 
 impl ImageRestore {
-    /// `None` if the image needs no restore. An older version that is in no backup does not fail the restore, because
-    /// loading the image again could not fix that. `minictl check` reports it.
+    /// `None` if the image needs no restore. An older image version that is in no backup does not fail the restore,
+    /// because loading the image again could not fix that. `minictl check` reports it.
     async fn of(self: Arc<Self>, image: ClusterImage) -> Option<RestoredImage> {
         let open = |blob: &ImageBlob| match &self.found {
             Some(found) => read_saved_blob(found, blob),

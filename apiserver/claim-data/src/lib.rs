@@ -15,7 +15,7 @@
 //! | [`runner`] | starts and cancels jobs |
 //! | `housekeeping` | deletes leftover copies, and creates the moves for drains and failovers |
 //! | `change` | performs a VolumeMove or VolumeRestore |
-//! | `backup`, `maintenance` | the jobs of a backup plan, and of a destination |
+//! | `backup`, `maintenance` | the jobs of a backup plan, and of a BackupDestination |
 //! | [`protect`] | the backup, retention and verification logic behind them |
 //! | `standby`, `size` | sync standby copies, and expand their disks |
 //! | `idle`, `idle_check`, `confirmations` | check the standby copies of volumes that do not change |

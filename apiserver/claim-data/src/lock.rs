@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 struct Lease {
-    /// `None` when the lock is lost or given up.
+    /// `None` when the lock is lost or released.
     valid_until: Mutex<Option<Instant>>,
     /// The number of writes and removals in flight.
     changes: AtomicUsize,
@@ -130,7 +130,7 @@ impl Holder {
             }
 
             if !is_wanted {
-                // A removal may still be on its way to a slow destination. The key stays until it has arrived.
+                // A deletion may still be in flight to slow backup storage. Keep the key until it completes.
                 if self.lease.changes.load(Ordering::SeqCst) == 0 {
                     break;
                 }
@@ -138,7 +138,7 @@ impl Holder {
             }
         }
 
-        // After a failure the next writer takes the key over.
+        // If this fails, the next writer takes over the key.
         let _ = store.txn(vec![Guard::new(self.key.clone(), revision)], vec![KeyWrite::Delete(self.key.clone())]).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Runs the daily maintenance (verify and prune) of a BackupDestination, and the check after a restore finds
-//! corruption.
+//! Runs the daily maintenance (verify and prune; *care* in the API) of a BackupDestination, and the check after a
+//! restore finds corruption.
 
 use std::sync::Arc;
 

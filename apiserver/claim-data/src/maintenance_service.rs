@@ -45,7 +45,7 @@ impl ClaimDataApi {
         let mut repositories = Vec::new();
         for namespace in namespaces {
             let used_bytes = match used_bytes(destination.files(&namespace)).await {
-                // One repository that cannot be read must not hide the others. Its check reports the failure.
+                // An unreadable repository must not hide the others. Verifying it reports the failure.
                 Err(_) if namespace != request.namespace => 0,
                 used => used?,
             };

@@ -1,5 +1,7 @@
-//! Prometheus metrics for backups and standby copies. They derive from stored objects, so every API server exports
-//! them.
+//! Prometheus metrics for backups and standby copies (asynchronous PVC replicas on a second node).
+//!
+//! They derive from stored objects, so every API server exports them: a backup plan's status, a BackupDestination's
+//! daily maintenance status (`care()`), and a PVC's replication and backup state (`data()`).
 
 use minipod_api_types::ClusterView;
 use minipod_component_base::metrics::Registry;

@@ -16,7 +16,7 @@ pub struct NamedLocks(Arc<Mutex<LockTable>>);
 #[derive(Default)]
 struct LockTable {
     taken: HashSet<String>,
-    /// By ticket. A waiting job holds none of its locks.
+    /// Keyed by ticket number, in arrival order. A waiting job holds none of its locks.
     waiting: BTreeMap<u64, (Vec<String>, oneshot::Sender<()>)>,
     last_ticket: u64,
 }
@@ -35,11 +35,11 @@ impl NamedLocks {
         granted.is_none().then_some(guard)
     }
 
-    /// Waits for all these names. Jobs that want the same names get them in the order of their calls. Cancel safe.
+    /// Waits until all these names can be locked. Jobs that want the same names are served in FIFO order. Cancel safe.
     pub async fn take(&self, names: Vec<String>) -> NamedLockGuard {
         let (guard, granted) = self.enqueue(names);
         if let Some(granted) = granted {
-            // The sender stays in the queue until it has sent.
+            // Cannot fail: the sender stays in the queue until it has sent.
             let _ = granted.await;
         }
         guard

@@ -36,11 +36,11 @@ pub struct NodeTask {
     outbound: Outbound,
     /// `None` means that the task has finished.
     reports: mpsc::Receiver<JobResult<Option<Report>>>,
-    /// The bytes from the node, until somebody takes the stream.
+    /// The node's data stream, until a consumer takes it.
     data: Option<mpsc::Receiver<Bytes>>,
     /// The bytes that the node has reported as done.
     pub progress: Arc<AtomicU64>,
-    /// After [`Report::Damaged`]: the parts of the repository that a check has to read.
+    /// After [`Report::Damaged`]: the parts of the repository that need to be verified.
     pub suspect_parts: Option<Vec<u8>>,
     tasks: JoinSet<()>,
 }
@@ -153,8 +153,8 @@ impl NodeTask {
     }
 }
 
-/// Nodes and servers limit tunnels per tenant. The short tasks of a standby promotion are not charged to the namespace,
-/// so that its other jobs cannot delay the promotion.
+/// Nodes and servers limit tunnels per tenant. The short tasks that promote a standby copy (a volume replica) to
+/// primary are not charged to the namespace, so that its other jobs cannot delay the promotion.
 fn tenant_of(work: &Work) -> Tenant {
     let claim = match work {
         Work::Promote { .. }
@@ -219,7 +219,7 @@ async fn dispatch_frames(
             Ok(Some(Frame::ClaimWork(bytes))) => match claim_work::decode(&bytes) {
                 Ok(Report::Progress { bytes }) => progress.store(bytes, Ordering::Relaxed),
                 Ok(report) => {
-                    // This stops the thread that serves the repository. The task may then wait for days.
+                    // This stops the thread that serves the repository. The task itself may go on waiting for days.
                     data.take_if(|_| has_one_pass);
                     let _ = reports.send(Ok(Some(report))).await;
                 }

@@ -1,5 +1,6 @@
 //! The main loop for volume and backup jobs. It starts due jobs while this API server is the leader, and cancels them
-//! when it loses leadership or their object is deleted.
+//! when it loses leadership or their object is deleted. The *agenda* lists all jobs with their due times. They include
+//! backup maintenance (`Care`) and the sync of *standby copies*, which are volume replicas on a second node.
 
 use std::{
     collections::HashMap,
@@ -35,14 +36,14 @@ pub trait LeaderElection: Send + Sync {
     fn confirm(&self) -> impl Future<Output = bool> + Send;
 }
 
-/// The jobs that run, and those that have run lately.
+/// The running and recently finished jobs.
 #[derive(Default)]
 struct Jobs {
     tasks: JoinSet<(Job, Duration)>,
     running: HashMap<Job, AbortHandle>,
     not_before: HashMap<Job, Instant>,
     agenda: Vec<ScheduledJob>,
-    /// `None` after a change of the objects.
+    /// `None` once the objects have changed.
     agenda_read_at: Option<Instant>,
     /// How long computing `agenda` took. That decodes every request, even thousands that are only waiting.
     agenda_cost: Duration,
@@ -50,13 +51,13 @@ struct Jobs {
     steady_since_ms: i64,
 }
 
-/// Runs the jobs of all PVCs and plans.
+/// Runs the jobs for all PVCs and backup plans.
 pub async fn run(cluster: Arc<Cluster>, election: Arc<impl LeaderElection>) {
     let change_listener = cluster.cache().follow(|kind, _| KINDS.contains(&kind));
     let mut jobs = Jobs::default();
     let mut sleep = None;
     loop {
-        // All arms are cancel safe. The changes come first, so that no job starts again from an older agenda.
+        // All arms are cancel safe. Changes are handled first, so that no job restarts from a stale agenda.
         tokio::select! {
             biased;
             _ = change_listener.next() => {
@@ -81,7 +82,7 @@ impl Jobs {
         }
     }
 
-    /// Returns the time until the next call; `None` if only a change can bring work.
+    /// Returns the delay until the next call; `None` if there is no work until an object changes.
     async fn start_due(&mut self, cluster: &Arc<Cluster>, election: &impl LeaderElection) -> Option<Duration> {
         let may_lead = election.may_lead();
         self.running.retain(|job, task| {
@@ -149,7 +150,7 @@ async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
 async fn run_in_slot(cluster: &Arc<Cluster>, job: &Job) -> JobResult<Duration> {
     let Some(seen) = object_of(cluster, job) else { return Ok(Duration::ZERO) };
     let _slot = match job.action {
-        // The first three acquire a slot only while they copy, and a failover never waits for one.
+        // The first three acquire a concurrency slot only while they copy, and a failover never waits for one.
         Action::Change | Action::Backup | Action::RenewStandby | Action::FailOver => None,
         action => Some(cluster.slots.take(action, &seen.object.meta().namespace).await),
     };

@@ -1,5 +1,5 @@
 //! The `ClaimData` gRPC service: measures PersistentVolumeClaims (PVCs), lists, reads and deletes backups, and discards
-//! leftover copies. Every API server serves it.
+//! leftover volume copies (the `spares` in a PVC's replication state, `claim.data()`). Every API server serves it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -41,7 +41,7 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
     Ok(())
 }
 
-/// The gRPC services ClaimData, BackupCare and ImageRecovery.
+/// The `ClaimData`, `BackupCare` (backup maintenance) and `ImageRecovery` gRPC services.
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {
@@ -50,7 +50,8 @@ impl ClaimDataApi {
         Ok(DestinationClient::open(&self.0, &request.destination).await?)
     }
 
-    /// An older API server takes no lock for its backups, and names them only in the plan's message.
+    /// Fails while an older API server is running a backup. Such a server takes no repository lock, and records the
+    /// backup's name only in the plan's status message.
     pub(crate) async fn writable_destination(&self, request: &BackupName) -> Result<ClusterDestination, Status> {
         self.0.registry().catch_up().await?;
         let mut plans = ClusterView::list(self.0.cache(), Kind::BackupPlan, &request.namespace);

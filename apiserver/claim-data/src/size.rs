@@ -1,6 +1,6 @@
 //! Volume expansion and usage warnings for a PersistentVolumeClaim (PVC) with a standby copy (a replica on a second
-//! node). Syncs, moves and restores use the actual size of the PVC's disk, so a size request that no node can satisfy
-//! blocks none of them.
+//! node). Syncs, moves and restores use the actual size of the PVC's disk image, as recorded in its replication state
+//! (`claim.data()`), so a size request that no node can satisfy blocks none of them.
 
 use minipod_proto::{
     Kind, Resource,
@@ -22,7 +22,7 @@ use crate::{
 
 /// A PVC that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
 const WARN_EVERY_MS: i64 = 600_000;
-/// Timeout for measuring a PVC. It delays the next round.
+/// Timeout for measuring a PVC. Measuring delays the next sync round.
 const MEASURE_MS: u64 = 1_000;
 
 async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> JobResult<InspectedClaim> {
@@ -35,7 +35,8 @@ pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let data = claim.data();
     let wanted_bytes = claim.size_bytes();
 
-    // A PVC without a copy may have received another disk, and a disk may have grown although its response was lost.
+    // A PVC without a standby copy may have received another disk, and a disk may have grown although the agent's
+    // response was lost.
     let has_tried = claim.status.as_ref().is_some_and(|status| !status.allocated_resources.is_empty());
     let known = data.disk_bytes.filter(|bytes| *bytes >= wanted_bytes && data.standby.is_some() && !has_tried);
     let reported = match known {
@@ -47,7 +48,7 @@ pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let Some(mut disk_bytes) = reported else { return Ok(()) };
     let mut failure = None;
 
-    // The node of the first copy must have enough space too, and is not known yet.
+    // Wait for the first standby copy: its node must have enough space too, and is not known yet.
     let awaits_copy = data.standby.is_none() && data.standby_problem.is_empty();
     if disk_bytes < wanted_bytes && !awaits_copy {
         match grow(cluster, claim).await {
@@ -101,7 +102,8 @@ async fn check_standby_has_space(cluster: &Cluster, claim: &Claim, larger: &Copy
     check_disk(copies, &[0], &found).map_err(|why| JobError::Fail(format!("node {node}: {why}")))
 }
 
-/// Records an event if a PVC is nearly full. The last check was at `previous_ms`, and `changed_bytes` are new since.
+/// Records an event if a PVC is nearly full. The last check was at `previous_ms`, and `changed_bytes` have changed
+/// since.
 pub async fn warn_if_full(cluster: &Cluster, claim: &Claim, previous_ms: i64, changed_bytes: u64) {
     let size_bytes = claim.capacity_bytes();
     if changed_bytes < size_bytes / 20 && previous_ms / WARN_EVERY_MS == cluster.now_ms() / WARN_EVERY_MS {

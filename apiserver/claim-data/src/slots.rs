@@ -37,7 +37,7 @@ struct NamespaceJobs {
     taken: usize,
     /// The value of `last_ticket` when the namespace last got a slot.
     served: u64,
-    /// By ticket.
+    /// Keyed by ticket number, in arrival order.
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -53,7 +53,7 @@ impl JobSlots {
     /// Waits for a slot. Cancel safe.
     pub async fn take(&self, action: Action, namespace: &str) -> JobSlot {
         let (slot, granted) = self.enqueue(action, namespace);
-        // The sender stays in the queue until it has sent.
+        // Cannot fail: the sender stays in the queue until it has sent.
         let _ = granted.await;
         slot
     }

@@ -1,6 +1,9 @@
 //! Replicates a pod's PersistentVolumeClaims (PVCs) asynchronously to their *standby copies* on a second node. A sync
 //! *round* snapshots all of them at one point in time, sends each snapshot to that node, and records them in one
-//! transaction. It skips unchanged PVCs.
+//! transaction. It skips unchanged (*idle*) PVCs. A *promotion* turns a standby copy into the primary.
+//!
+//! Each PVC's replication state (`claim.data()`, its *record*) also lists incomplete and leftover copies (`spares`),
+//! and the `hold` that locks pods out during a move or restore.
 
 use std::{
     collections::BTreeSet,
@@ -38,10 +41,10 @@ const UNREACHABLE_GRACE_MS: i64 = 300_000;
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The status message for a copy that is stale although no round has failed.
 const SLOW: &str = "its renewal is slow, or waits for other copies";
-/// A failed round is repeated within this time.
+/// A failed round is retried within this time.
 const RETRIED_WITHIN_MS: i64 = 5_000;
 
-/// Runs one round for a PVC and the other PVCs of its pods. Returns the delay until the next try.
+/// Runs one round for a PVC and the other PVCs of its pods. Returns the delay until the next attempt.
 pub async fn renew(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let begun = Instant::now();
     report_if_stale(cluster, claim, begun).await;
@@ -76,7 +79,7 @@ async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
     }
 }
 
-/// The current state of the PVCs whose copies are renewed together.
+/// The current state of the PVCs whose copies are synced together.
 fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
     let claim = cluster.claim(seen.namespace(), seen.name())?;
     Ok(ClaimGroup::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
@@ -162,7 +165,7 @@ pub async fn first_with_space(
     group: &ClaimGroup,
     data_bytes: &[u64],
 ) -> JobResult<String> {
-    /// Timeout for measuring the partial copy of an earlier try.
+    /// Timeout for measuring the partial copy from an earlier attempt.
     const MEASURE_MS: u64 = 5_000;
     let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
     let mut unreachable = None;
@@ -190,7 +193,7 @@ pub enum RoundScope {
     AllData,
 }
 
-/// The round of a move, which skips no PVC.
+/// Runs a round for a volume move, without skipping any PVC.
 pub async fn round(cluster: &Cluster, group: &ClaimGroup, target: &str, progress: &AtomicU64) -> JobResult<()> {
     round_with(cluster, group, target, RoundScope::AllClaims, progress).await
 }
@@ -293,7 +296,7 @@ impl Member<'_> {
     }
 }
 
-/// The work of a round on its two nodes.
+/// A sync round between its source and target nodes.
 struct Round<'a> {
     cluster: &'a Cluster,
     source: &'a str,
@@ -314,7 +317,7 @@ impl Round<'_> {
             return Ok(newest);
         }
 
-        // The skipped PVCs are from the same instant only if they are still unchanged after the snapshots.
+        // The skipped PVCs are from the same point in time only if they are still unchanged after the snapshots.
         let mut snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
         while self.include_changed().await? {
             snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
@@ -380,7 +383,7 @@ impl Transfer<'_> {
             }
         };
 
-        // The arms that lose are not needed any more.
+        // Cancelling the other arms is harmless: they are no longer needed.
         tokio::select! {
             () = bytes => {}
             () = count => {}

@@ -26,7 +26,7 @@ use crate::decode::first_message;
 pub struct ClusterImagesApi {
     /// The image replicas on the nodes.
     pub replicas: ImageReplicas,
-    /// Creates the ClusterImages.
+    /// The write pipeline (admission, validation and storage), which creates the ClusterImages.
     pub chain: Arc<WriteChain>,
 }
 
@@ -70,7 +70,8 @@ impl ClusterImagesApi {
         Ok(Response::new(all.map_ok(|news| ClusterImageLoadNews { news: Some(news) }).boxed()))
     }
 
-    /// Only the blobs of ClusterImages can be read. So no node gets a layer that another one has pulled with a Secret.
+    /// Only the blobs of ClusterImages can be read. So a node cannot obtain a private layer that another node pulled
+    /// with a Secret.
     async fn read_blob(&self, request: Request<ReadBlobRequest>) -> Result<Response<ReadStream>, Status> {
         let digest = request.into_inner().digest;
         let mut blob = self.replicas.read_digest(&digest);

@@ -1,5 +1,5 @@
-//! Signs and renews the client certificates of node agents, schedulers and API servers, and records each node's keys in
-//! the datastore.
+//! Signs and renews the client certificates (*logins* in messages) of node agents, schedulers and API servers, and
+//! records each node's keys in the datastore.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,13 +15,13 @@ use minipod_identity::{
 use prost::Message;
 use tonic::Status;
 
-/// Maximum number of attempts to change a node's record. Only the node itself and its removal compete for it.
+/// Maximum number of attempts to update a node's identity record. Only the node itself and its removal compete for it.
 const ATTEMPTS: usize = 5;
 
 /// A daemon's request for a certificate.
 pub(crate) struct SigningRequest<'a> {
     pub authority: &'a CertificateAuthority,
-    /// The certificate signing request, PEM.
+    /// The certificate signing request, as PEM.
     pub request: &'a str,
 }
 
@@ -72,8 +72,8 @@ impl SigningRequest<'_> {
     }
 }
 
-/// Records the key of a node that has registered, unless the cache has it. After a failure the node can work all the
-/// same, and its next registration or renewal records the key.
+/// Records a registered node's key, unless the cache already has it. A failure is harmless: the node keeps working, and
+/// its next registration or renewal records the key.
 pub(crate) async fn record_node_key(registry: &Registry, presented: &Certificate) {
     if let Some(node) = presented.user.node_name()
         && registry.cache.node_identity(node).use_key(&presented.key_hash, presented.issued_us())

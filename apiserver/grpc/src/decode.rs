@@ -28,7 +28,7 @@ pub async fn first_message<T: Default>(stream: &mut Streaming<T>) -> T {
 /// The write parameters that come from the request headers.
 pub struct WriteParams {
     user: Arc<User>,
-    /// The trace that the call belongs to; empty if it names none.
+    /// The W3C trace context of the call; empty if it has none.
     traceparent: String,
     field_manager: Option<String>,
 }
@@ -71,7 +71,7 @@ pub fn complete_key(kind: Kind, object: &mut Object) -> Result<String, ApiError>
     keys::object_key(kind, &object.meta().namespace, &object.meta().name)
 }
 
-/// The pod with the resources and the preconditions of a request.
+/// The pod with the request's resources and preconditions applied.
 pub fn resized(old: &Object, request: &ResizeRequest) -> Result<Object, ApiError> {
     let mut pod = old.as_pod().cloned().unwrap_or_default();
     ApiError::unless_valid(validate::resize_request(&pod, request))?;

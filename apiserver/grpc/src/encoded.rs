@@ -71,7 +71,7 @@ impl<E, D: Message + Default> Decoder for PreEncodedCodec<E, D> {
     }
 }
 
-/// Reads the messages of a node's agent.
+/// Decodes the messages from a node agent.
 struct InboundDecoder;
 
 impl Decoder for InboundDecoder {
@@ -153,7 +153,8 @@ impl Service<http::Request<Body>> for Objects {
     }
 }
 
-/// The `Nodes` gRPC service. It handles Session itself, and passes all other requests to the generated service.
+/// The `Nodes` gRPC service. It handles `Session` (a node agent's control stream) itself, and passes all other requests
+/// to the generated service.
 #[derive(Clone)]
 pub struct Nodes {
     api: Arc<NodesApi>,

@@ -34,7 +34,7 @@ use crate::decode::first_message;
 /// Timeout for a scheduler's response. A scheduler that does not respond may be stopped, so the query then goes to
 /// another scheduler of the same name.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum number of queries that wait for one scheduler.
+/// Maximum number of queries queued for one scheduler.
 const MAX_QUEUED_QUESTIONS: usize = 16;
 /// Maximum number of schedulers with an open stream, far more than any cluster needs.
 const MAX_STREAMS: usize = 1_024;
@@ -53,7 +53,7 @@ pub struct ExplainingApi {
 /// The connection between this server and the default schedulers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SchedulerLink {
-    /// None has connected yet. It may use other API servers, or Kubernetes' API.
+    /// None has connected yet. One may be running, but using another API server or the Kubernetes HTTP API.
     #[default]
     Unknown,
     /// At least one has an open stream.
@@ -74,7 +74,7 @@ struct Schedulers {
 struct Scheduler {
     name: String,
     questions: mpsc::Sender<Result<SchedulerQuestion, Status>>,
-    /// The callers that wait for a response, by the id of the query.
+    /// The callers waiting for a response, by query id.
     waiting: HashMap<u64, oneshot::Sender<Message>>,
 }
 
@@ -106,7 +106,7 @@ impl Schedulers {
         }
     }
 
-    /// Passes a response to its caller, if the caller still waits.
+    /// Passes a response to its caller, if the caller is still waiting.
     fn deliver(&self, stream: u64, id: u64, message: Message) {
         let waiting = lock(&self.streams).get_mut(&stream).and_then(|scheduler| scheduler.waiting.remove(&id));
         if let Some(waiting) = waiting {
@@ -120,7 +120,7 @@ impl Schedulers {
         streams.iter().rev().filter(|(_, scheduler)| scheduler.name == name).map(|(stream, _)| *stream).collect()
     }
 
-    /// Asks one scheduler. Returns `None` if its stream is gone or full, or if it does not respond in time.
+    /// Queries one scheduler. Returns `None` if its stream is closed or full, or if it does not respond in time.
     async fn ask_one(&self, stream: u64, query: Question) -> Option<Message> {
         let id = self.id();
         let (sender, response) = oneshot::channel();
@@ -170,7 +170,7 @@ impl ExplainingApi {
         ExplainingApi { chain, schedulers: Arc::new(Schedulers { link, ..Schedulers::default() }) }
     }
 
-    /// The pod as the API server would create it. This creates nothing.
+    /// The pod as the write pipeline (`chain`) would create it. Nothing is stored.
     async fn as_created(&self, mut pod: Pod) -> Result<Pod, ApiError> {
         // A manifest that was read from the cluster has a resourceVersion, which a new object must not have.
         pod.meta_mut().resource_version.clear();

@@ -1,7 +1,7 @@
 //! Sends a stream of messages as the body of a gRPC response, without keeping a buffer between frames.
 //!
-//! tonic's own body keeps a buffer of the size of its largest message until the stream ends. A node's session begins
-//! with large messages and then lasts for months, and an API server has thousands of sessions. The format is that of
+//! tonic's own body keeps a buffer as large as its largest message until the stream ends. A node agent's control stream
+//! starts with large messages and then lasts for months, and an API server has thousands of them. The format is that of
 //! "gRPC over HTTP2" (github.com/grpc/grpc, doc/PROTOCOL-HTTP2.md).
 
 use std::{
@@ -18,7 +18,7 @@ use tonic::{Status, body::Body, codegen::http, metadata::GRPC_CONTENT_TYPE};
 
 /// Messages that are ready to send are collected in one frame until the frame has at least this size.
 const FULL_BYTES: usize = 32 << 10;
-/// The size of the prefix of each message: one byte that says "not compressed", then four bytes with the length.
+/// The size of each message's prefix: a one-byte compression flag (always off), and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
 /// Creates a response that streams `messages`. The first error ends the response.

@@ -47,7 +47,7 @@ use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck};
 const DAY_S: i64 = 86_400;
 /// Maximum lifetime of a join token, in seconds.
 const MAX_TOKEN_LIFETIME_S: i64 = 365 * DAY_S;
-/// Largest number of machines for one join token.
+/// Maximum number of machines that can use one join token.
 const MAX_TOKEN_USES: i32 = 10_000;
 /// Maximum number of attempts to record a token's use. An attempt fails if another machine uses the token at the same
 /// time.
@@ -79,8 +79,7 @@ impl IdentitiesApi {
         self.pki.get().ok_or_else(|| Status::unavailable("this API server does not have the cluster's CA yet"))
     }
 
-    /// The addresses of the TLS ports of all API servers, this one first. Their addresses in the other IP family
-    /// follow.
+    /// The TLS addresses of all API servers, this one first, followed by their addresses in the other IP family.
     fn servers(&self) -> Result<Vec<String>, Status> {
         let mut found = secure_addresses(&self.own, &self.chain.registry.cache);
         if found.is_empty() {
@@ -100,7 +99,7 @@ impl IdentitiesApi {
         record.check(&token, self.chain.registry.now().seconds).map_err(|why| refused(&why))
     }
 
-    /// Handles a request with `dryRun`, which has come from the address `seen`.
+    /// Handles a `dryRun` request. `seen` is its source address.
     async fn dry_run(&self, request: &JoinRequest, seen: Option<SocketAddr>) -> Result<JoinResponse, Status> {
         let daemon = self.examine_token(&request.token).await?;
         if daemon == Daemon::Machine && !request.knows_machine_tokens {
@@ -108,7 +107,7 @@ impl IdentitiesApi {
         }
 
         // An old API server would drop the WireGuard keys of the Nodes that it writes, and send new nodes no encryption
-        // stage.
+        // stage (the WireGuard rollout phase).
         if daemon == Daemon::ApiServer
             && !request.knows_machine_tokens
             && encryption_stage::read(&self.chain.registry.storage).await?.stage != EncryptionStage::Off

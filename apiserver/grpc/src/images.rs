@@ -1,5 +1,5 @@
-//! The `Images` gRPC service: the images on the nodes. Requests and data flow through tunnels to the nodes' agents, see
-//! `minipod_apiserver_tunnels`.
+//! The `Images` gRPC service: loads, lists, pulls, saves and removes images on individual nodes. Requests and data flow
+//! through tunnels to the nodes' agents, see `minipod_apiserver_tunnels`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,10 +26,10 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::decode::first_message;
 
-/// Timeout for a node to unpack an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its connection breaks
+/// Timeout for a node to unpack an image: up to 128 GiB, at about 100 MB/s. If the node is down, its connection breaks
 /// much earlier.
 const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// The load of an image fails if the node accepts no data for this long.
+/// An image load fails if the node accepts no data for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a node to list its images.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,7 +40,7 @@ pub struct ImagesApi {
     pub registry: Arc<Registry>,
     /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
-    /// The replicas of cluster images on the nodes.
+    /// The replicas of *cluster images*, which the cluster stores and distributes without a registry.
     pub replicas: ImageReplicas,
 }
 
@@ -99,7 +99,7 @@ impl ImagesApi {
         Ok(fitting)
     }
 
-    /// Begins to save an image from a node, and waits for the first bytes. Until they arrive, the caller can still try
+    /// Starts saving an image from a node, and waits for the first bytes. Until they arrive, the caller can still try
     /// another node.
     async fn begin_save(&self, node: &str, node_request: RequestKind) -> Result<(Tunnel, Bytes), Status> {
         let mut tunnel = self.tunnels.open(node, node_request, "").await?;
@@ -240,7 +240,7 @@ impl ImagesApi {
     async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
         let request = request.into_inner();
         let (image, several) = match (request.image, request.images) {
-            // A single image goes into the field `image`, which agents of all versions know.
+            // A single image goes into the field `image`, which all agent versions support.
             (image, several) if several.is_empty() => (image, several),
             (image, mut several) if image.is_empty() && several.len() == 1 => (several.remove(0), Vec::new()),
             (image, several) => {
@@ -264,7 +264,7 @@ impl ImagesApi {
             nodes = self.without_name_conflicts(nodes, &references).await?;
         }
 
-        // The last attempt is with a node that has just unpacked the images of the cluster.
+        // As a last resort, have one node unpack the cluster images, and save from that node.
         for node in nodes.iter().cloned().map(Some).chain([None]) {
             let node = match node {
                 Some(node) => node,

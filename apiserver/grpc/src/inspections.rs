@@ -28,9 +28,9 @@ use tonic::{Request, Response, Status};
 
 /// Timeout for a node's response. The agent reads a few small files for each pod.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The number of keys in one read of the datastore. The server holds one such page in memory for each request.
+/// The number of keys per datastore read. The server holds one such page in memory for each request.
 const PAGE_KEYS: i64 = 500;
-/// A chunk is sent when its values have this size, in bytes.
+/// A chunk (`StorePiece`) is sent once its values reach this size, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
 type ChunkSender = mpsc::Sender<Result<StorePiece, Status>>;
@@ -110,8 +110,8 @@ impl InspectionsApi {
     }
 }
 
-/// Sends all nodes, pods and node resource ledgers in chunks. `empty` is the template for each chunk, and has the
-/// revision to read at. Returns early if the client has disconnected.
+/// Sends all nodes, pods and node resource ledgers (each node's capacity and its pods' requests) in chunks. `empty` is
+/// the template for each chunk, and has the revision to read at. Returns early if the client has disconnected.
 async fn send_store(storage: &Storage, empty: &StorePiece, sender: &ChunkSender) -> Result<(), ApiError> {
     let mut chunk = empty.clone();
     let mut bytes = 0;

@@ -5,14 +5,14 @@
 //! |---|---|
 //! | `objects`, `decode` | create, read, update, delete and watch objects |
 //! | `scheduling`, `explaining` | binding and preemption; queries to schedulers |
-//! | `nodes`, `withheld` | node registration, agent sessions and tunnels |
+//! | `nodes`, `withheld` | node registration, agent control streams, and tunnels (per-request streams from agents) |
 //! | `node_images`, `node_pages`, `node_volumes` | other calls from node agents |
 //! | `pod_access`, `retained_logs` | logs, exec, attach, copy and port-forward |
 //! | `images`, `cluster_images` | images on individual nodes, and cluster-wide images |
 //! | `identities`, `daemon_certificates`, `machine_names` | tokens, certificates and joining machines |
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
-//! | `workloads` | wakes sleeping workloads |
+//! | `workloads` | wakes scaled-to-zero workloads |
 //! | `encoded`, `frames` | sends pre-encoded responses |
 #![forbid(unsafe_code)]
 

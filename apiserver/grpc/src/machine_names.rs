@@ -1,5 +1,5 @@
 //! Keeps a joining machine from taking another machine's name. Nodes and members of the embedded datastore share one
-//! set of names, because `minictl node remove` takes either.
+//! set of names, because `minictl node remove` accepts either.
 //!
 //! A new member publishes its name only after it has joined. Until then a *reservation* holds the name. It is written
 //! in the transaction that uses the join token, so only one of two simultaneous joins gets the name.
@@ -23,7 +23,7 @@ use minipod_store::members::host_and_port;
 use prost::Message;
 use tonic::Status;
 
-/// How long a reservation holds if no member appears at its URL, in seconds.
+/// How long a reservation lasts if no member appears at its URL, in seconds.
 const RESERVATION_S: u64 = 120;
 /// The timeout for resolving a member's host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,12 +31,12 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The value of [`keys::member_name`].
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Reservation {
-    /// The id with which the API server has used its token.
+    /// The machine id with which the API server redeemed its join token.
     #[prost(string, tag = "1")]
     machine: String,
     #[prost(string, tag = "2")]
     peer_url: String,
-    /// Seconds since 1970.
+    /// Unix time, in seconds.
     #[prost(int64, tag = "3")]
     created_s: i64,
 }
@@ -62,7 +62,7 @@ pub(crate) struct NameCheck<'a> {
 }
 
 impl<'a> NameCheck<'a> {
-    /// `source` is the address from which the request has come.
+    /// `source` is the request's source address.
     pub fn new(registry: &'a Registry, members: &'a Members, request: &'a JoinRequest, source: Option<IpAddr>) -> Self {
         let mut joining = request.joining.clone().unwrap_or_default();
         // A daemon behind NAT does not know this address, and version 0.1.2 sends none at all.
@@ -71,7 +71,7 @@ impl<'a> NameCheck<'a> {
         NameCheck { registry, members, request, joining, is_local: source.is_some_and(ip::routes_to_this_host) }
     }
 
-    /// Checks the names in the dry run of an API server.
+    /// Checks the names during an API server's dry-run join.
     pub async fn preflight(&self) -> Result<(), Status> {
         let JoiningMachine { node_name, node_machine, .. } = &self.joining;
         if !node_name.is_empty() {
@@ -110,7 +110,7 @@ impl<'a> NameCheck<'a> {
 
         let (holders, unreserved) = self.holders(name).await?;
         for holder in &holders {
-            // A member replaces the one at its own URL. In a dry run that URL is not final, so the host decides.
+            // A member replaces the one at its own URL. In a dry run that URL is not final, so compare hosts instead.
             let is_replaced = if self.request.dry_run {
                 self.is_on_machine(holder).await
             } else {

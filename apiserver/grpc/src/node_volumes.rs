@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use crate::identities::IdentitiesApi;
 
-/// After this time the node learns why its volume is not attached, and asks again.
+/// How long to wait for a volume to be attached. The node is then told why it is not, and retries.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll the cache meanwhile.
 const ATTACH_POLL: Duration = Duration::from_millis(100);
@@ -38,8 +38,8 @@ pub struct NodeVolumesApi {
 }
 
 impl NodeVolumesApi {
-    /// Reads a pod of the node and describes its volume. The cache has all earlier writes afterwards, such as a detach
-    /// that has begun before the node reported the volume as in use.
+    /// Reads one of the node's pods and describes its volume. Afterwards the cache reflects all earlier writes, such as
+    /// a detach that started before the node reported the volume as in use.
     async fn find(&self, node: &str, name: &PodVolumeName) -> Result<(Pod, DescribedVolume), Status> {
         let registry = &self.chain.registry;
         let key = keys::object_key(Kind::Pod, &name.namespace, &name.pod)?;
@@ -105,7 +105,7 @@ impl NodeVolumesApi {
         let registry = &self.chain.registry;
         let key = keys::object_key(Kind::Node, "", &report.node)?;
 
-        // Without this, an outdated Node in the cache could make a needed write look needless.
+        // Without this, an outdated Node in the cache could make a required write look redundant.
         registry.catch_up().await?;
         let mut refused_drivers = BTreeMap::new();
         let decide = |object: &Object| {

@@ -1,5 +1,8 @@
 //! The `Nodes` gRPC service, with which agents register, open sessions and open tunnels, and the `NodeAccess` gRPC
 //! service, with which operators send requests to nodes.
+//!
+//! A *session* is an agent's long-lived control stream. A *tunnel* is a stream that the agent opens to serve a single
+//! request, such as exec or logs.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -27,7 +30,8 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::daemon_certificates;
 use crate::withheld::{self, MessageStream};
 
-/// Timeout for the agent's response to the call Accept. The agent only has to write a small file.
+/// Timeout for the agent's response to `Accept`, which admits a node that has pods from another cluster. The agent only
+/// has to write a small file.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `NodeAccess` gRPC service.
@@ -58,7 +62,7 @@ impl NodeAccessApi {
 pub struct NodesApi {
     /// Registers the nodes.
     pub registrar: Registrar,
-    /// Decides what a caller may do.
+    /// Authorizes requests.
     pub access: Arc<AccessControl>,
     /// The state that all sessions share.
     pub shared: Arc<SessionContext>,
@@ -67,7 +71,7 @@ pub struct NodesApi {
 }
 
 impl NodesApi {
-    /// Begins a session.
+    /// Opens a session.
     ///
     /// # Errors
     /// See [`session::open`].

@@ -31,19 +31,18 @@ use tonic::{Request, Response, Status};
 
 use crate::decode::{self, WriteParams};
 
-/// Maximum number of bytes of one page of a list. Clients accept messages of 4 MiB unless they set another limit.
+/// Maximum size of a list page, in bytes. Clients accept messages of 4 MiB unless they set another limit.
 const LIST_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 
 /// Maximum number of objects in one CreateMany. Clients do not put more into a message, and this many easily fit into
 /// the server's memory.
 const CREATE_LIMIT: usize = 1_000;
 
-/// Maximum number of objects of one CreateMany that are written concurrently: about as many as fit into one transaction
-/// of the datastore.
+/// Maximum number of concurrent writes per CreateMany: about as many as fit into one datastore transaction.
 const CREATE_AT_ONCE: usize = 128;
 
-/// Maximum number of encoded events that wait for a connection. It is small, so that the cache's queue sets the limit
-/// for a slow watcher.
+/// Maximum number of encoded events queued for a connection. It is small, so that the cache's queue sets the limit for
+/// a slow watcher.
 const MAX_QUEUED_EVENTS: usize = 32;
 
 /// The events of a watch.
@@ -102,8 +101,7 @@ impl ObjectsApi {
     /// One page of a list.
     ///
     /// # Errors
-    /// When the request is invalid, the datastore cannot be read, or the datastore does not keep the list's revision
-    /// any more.
+    /// When the request is invalid, the datastore cannot be read, or the datastore has compacted the list's revision.
     pub async fn page(&self, request: ListRequest) -> Result<EncodedList, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
@@ -224,7 +222,7 @@ impl ObjectsApi {
         Ok(Response::new(wire::decoded(&created)?))
     }
 
-    /// Returns a result for each object, in their order. Creates none if there are too many for one call.
+    /// Returns a result for each object, in request order. Creates none if there are too many for one call.
     async fn create_many(&self, request: Request<CreateManyRequest>) -> Result<Response<CreateManyResponse>, Status> {
         let params = &WriteParams::of(&request);
         let CreateManyRequest { objects, dry_run } = request.into_inner();

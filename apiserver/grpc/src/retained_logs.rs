@@ -1,4 +1,5 @@
-//! The `KeptLogs` gRPC service: the retained logs of deleted pods. [`DeletedPodLogs`] implements the calls.
+//! The `KeptLogs` gRPC service: the retained logs of deleted pods (*gone pods* in the API). [`DeletedPodLogs`]
+//! implements the calls.
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_nodes::deleted_pods::DeletedPodLogs;

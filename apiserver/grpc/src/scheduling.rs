@@ -26,8 +26,7 @@ use tonic::{Request, Response, Status};
 const ITEMS_LIMIT: usize = 4_096;
 /// Maximum number of preemption victims that one call deletes concurrently.
 const VICTIMS_AT_ONCE: usize = 16;
-/// For one call, the maximum number of reports that are written concurrently: about as many as fit into one transaction
-/// of the datastore.
+/// Maximum number of reports that one call writes concurrently: about as many as fit into one datastore transaction.
 const REPORTS_AT_ONCE: usize = 128;
 /// Maximum length of a message, in characters. Longer messages are truncated. In a large cluster a message may have a
 /// reason for each node, and the first reasons are enough.
@@ -40,7 +39,7 @@ pub struct SchedulingApi {
 }
 
 impl SchedulingApi {
-    /// Deletes the victim of a preemption. Returns `false` if the pod is gone or is already being deleted.
+    /// Deletes a preemption victim. Returns `false` if the pod is gone or is already being deleted.
     async fn delete_victim(&self, user: &User, victim: &Victim, message: &str) -> Result<bool, ApiError> {
         let key = keys::object_key(Kind::Pod, &victim.namespace, &victim.pod)?;
         let request = WriteRequest::by_client(user, Operation::Delete, Kind::Pod);

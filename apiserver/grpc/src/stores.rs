@@ -1,5 +1,4 @@
-//! The gRPC services Stores and StoreAdmin: the status of the datastore, snapshots of its data, and changes of its
-//! members.
+//! The `Stores` and `StoreAdmin` gRPC services: datastore status, snapshots and membership changes.
 
 use std::{pin::Pin, sync::Arc};
 

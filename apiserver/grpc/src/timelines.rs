@@ -1,7 +1,7 @@
 //! The `Timelines` gRPC service: reports when the stages of a pod's startup happened, and which clients have used a pod
-//! that sleeps when idle.
+//! that sleeps (is paused or stopped) when idle.
 //!
-//! The datastore keeps none of these times, so they cost no write. The time of the commit is in this server's cache,
+//! The datastore stores none of these timestamps, so they cost no writes. The commit time is in this server's cache,
 //! and the stages on the node are in the agent's record of the pod.
 
 use std::{

@@ -20,7 +20,7 @@ use tonic::Status;
 pub type MessageStream = BoxStream<'static, Result<EncodedMessage, Status>>;
 
 /// Filters the messages of a session. The caller must read `locked` before the session begins, so that the filter
-/// notices every later change of the locked Secrets.
+/// notices every later change to the locked Secrets.
 pub fn filter(messages: session::MessageStream, cache: Arc<Cache>, locked: LockedSecrets) -> MessageStream {
     let before = locked.clone();
     let checked = messages.map(move |message| cache.check_locked(&before).map_err(Status::from).and(message));

@@ -1,4 +1,5 @@
-//! The `Workloads` gRPC service, which wakes a sleeping (scaled-to-zero) workload on a user's request.
+//! The `Workloads` gRPC service, which wakes a sleeping (scaled-to-zero) workload on a user's request, and keeps it
+//! awake for `hold_seconds`.
 
 use std::sync::Arc;
 

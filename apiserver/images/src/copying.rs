@@ -1,4 +1,5 @@
-//! Selects the nodes that hold replicas of a cluster image, and copies its blobs to them.
+//! Selects the nodes that hold replicas of a cluster image (one from `minictl image load`, distributed without a
+//! registry), and copies its blobs to them.
 
 use std::{
     cmp::Reverse,
@@ -102,8 +103,8 @@ impl ImageReplicas {
         if stocks.is_empty() { Err(refusal) } else { Ok(stocks) }
     }
 
-    /// Gives a node the blobs that it lacks, as far as `source` or the recorded replica holders have them. Returns the
-    /// other blobs, each with the reason.
+    /// Copies a node's missing blobs to it, provided that `source` or the recorded replica holders have them. Returns
+    /// the blobs that are still missing, each with the reason.
     ///
     /// # Errors
     /// When the node's disk is full or fails.
@@ -169,8 +170,7 @@ impl ImageReplicas {
         Ok(left)
     }
 
-    /// Makes sure that `wanted` of the nodes have a complete replica. Returns those that have one now, and the last
-    /// error.
+    /// Ensures that `wanted` of the nodes have a complete replica. Returns those that have one now, and the last error.
     pub(crate) async fn copy(
         &self,
         version: &ImageVersion,
@@ -211,8 +211,8 @@ impl ImageReplicas {
         (replicas, failure)
     }
 
-    /// Recreates a replica of a version that has none. `open` supplies the blobs that no node has. Returns false if a
-    /// complete replica already exists.
+    /// Recreates a replica of an image version that has none. `open` supplies the blobs that no node has. Returns false
+    /// if a complete replica already exists.
     pub fn refill<'a>(
         &'a self,
         image: &'a ClusterImage,
@@ -222,7 +222,8 @@ impl ImageReplicas {
         Box::pin(async move {
             let (inventory, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
             self.record_copy(&image.metadata.name, version, &inventory.node).await?;
-            // The restore continues at once, and the controller writes the conditions only after the second copy.
+            // Write the conditions here: the restore continues immediately, and the controller would write them only
+            // after creating the second replica.
             let states = self.states();
             let now = self.registry.now();
             self.edit(&image.metadata.name, &mut |image| reconcile_status(&mut image.status, &states, now)).await?;

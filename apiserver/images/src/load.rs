@@ -1,5 +1,5 @@
 //! The server side of `minictl image load`. One node receives the archive's files and parses the images. A second node
-//! gets a replica. The API server records both replicas, and all ready nodes unpack the images.
+//! gets a replica. The API server records both replica holders (`keepers`), and all ready nodes unpack the images.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,10 +31,11 @@ const MAX_FILES: usize = 10_000;
 /// The number of nodes that unpack concurrently. All of them read from the same two replica holders.
 const UNPACKING_NODES: usize = 16;
 
-/// The versions of a load, by the image's name.
+/// The loaded versions, by image name.
 type LoadedVersions = BTreeMap<String, Vec<ImageVersion>>;
 
-/// A load that waits for the client's blobs.
+/// An image load that is waiting for the client's blobs. `chain` is the write pipeline (admission, validation and
+/// storage).
 pub struct ImageLoad {
     replicas: ImageReplicas,
     chain: Arc<WriteChain>,
@@ -46,10 +47,10 @@ pub struct ImageLoad {
 }
 
 impl ImageLoad {
-    /// Chooses the node that reads the archive, and gives it the blobs that other nodes have.
+    /// Chooses the node that reads the archive, and sends it the blobs that other nodes have.
     ///
     /// # Errors
-    /// UNIMPLEMENTED if the agents of all ready nodes are from an older version.
+    /// UNIMPLEMENTED if all ready nodes run an older agent.
     pub fn begin(
         replicas: ImageReplicas,
         chain: Arc<WriteChain>,
@@ -116,7 +117,7 @@ impl ImageLoad {
         Ok(ImageVersion { nodes, damaged_nodes: Vec::new(), ..version })
     }
 
-    /// Writes the versions of one name into its ClusterImage, and replaces them with their stored form.
+    /// Writes an image name's versions into its ClusterImage, and replaces them with their stored form.
     async fn record(
         &self,
         name: &str,
@@ -173,7 +174,7 @@ impl ImageLoad {
 
         for (name, versions) in &mut loaded {
             if versions.iter().any(|version| architectures.contains(&version.architecture)) {
-                // The nodes of other architectures keep the versions of their own loads.
+                // Nodes with other architectures keep the versions that were loaded for them.
                 let stored = self.replicas.image(&object_name(name)).unwrap_or_default();
                 versions.extend(stored.status.versions.into_iter().filter(|version| version.current));
             } else {
@@ -239,7 +240,8 @@ fn files(start: &ClusterImageLoadStart) -> Vec<ArchiveFile> {
         .collect()
 }
 
-/// Ends after this number of bytes, although the client keeps its stream open. Fails if the upload has another length.
+/// Ends the stream after exactly this many bytes, even if the client keeps it open. Fails if the upload has a different
+/// length.
 fn exactly(upload: BlobStream, bytes: u64) -> BlobStream {
     let chunks = stream::try_unfold((upload, bytes), |(mut upload, left)| async move {
         if left == 0 {

@@ -1,4 +1,5 @@
-//! The ClusterImage controller's logic: repairs missing replicas, and garbage-collects older versions.
+//! The ClusterImage controller's logic: repairs missing replicas, and garbage-collects older versions. A ClusterImage
+//! is an image from `minictl image load` whose blobs are replicated on a few nodes, its *holders*.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -133,8 +134,8 @@ fn named_digests(cache: &Cache) -> HashSet<String> {
 }
 
 impl ImageReplicas {
-    /// Asks a node for all blobs that it should have, and marks its incomplete copies as damaged. The controller then
-    /// repairs them.
+    /// Checks that a node has all the blobs that it should, and marks its incomplete copies as damaged. The controller
+    /// then repairs them.
     pub fn check_copies_on<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async move {
             self.registry.catch_up().await?;

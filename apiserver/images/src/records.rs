@@ -1,4 +1,5 @@
-//! Reads and writes ClusterImage objects, which record the nodes that hold each blob of a cluster image.
+//! Reads and writes ClusterImage objects, which record the nodes that hold each blob of a cluster image (one from
+//! `minictl image load`). They are stored as JSON (`Document`).
 
 use std::{
     collections::HashMap,
@@ -52,7 +53,8 @@ impl ImageReplicas {
         versions.filter(|version| version.blobs().iter().any(|blob| blob.digest == digest)).collect()
     }
 
-    /// The replica holders of all versions with this blob, each once. Ready nodes with a complete replica come first.
+    /// The distinct replica holders of all image versions that contain this blob. Ready nodes with a complete replica
+    /// come first.
     pub(crate) fn holders(&self, digest: &str) -> Vec<String> {
         self.holders_of(&self.versions_with(digest))
     }
@@ -81,12 +83,12 @@ impl ImageReplicas {
             .collect()
     }
 
-    /// The ready nodes that can keep copies.
+    /// The ready nodes that can hold replicas.
     pub(crate) fn ready_nodes(&self) -> Vec<String> {
         self.states().into_iter().filter(|(_, state)| state.is_reachable()).map(|(node, _)| node).collect()
     }
 
-    /// Changes the status of an image, and waits until the cache shows the result. `change` may run several times. An
+    /// Updates an image's status, and waits until the cache reflects the result. `change` may run several times. An
     /// image that loses its last version is removed, unless it has finalizers.
     pub(crate) async fn edit(
         &self,
@@ -112,7 +114,7 @@ impl ImageReplicas {
         Ok(edited)
     }
 
-    /// Records that a node has all blobs of a version, unless the version has received other blobs meanwhile.
+    /// Records that a node has all blobs of a version, unless the version's blobs have changed meanwhile.
     pub(crate) async fn record_copy(&self, name: &str, copied: &ImageVersion, node: &str) -> Result<(), ApiError> {
         let mut add = |image: &mut ClusterImage| {
             for version in image.status.versions.iter_mut().filter(|version| version.blobs() == copied.blobs()) {

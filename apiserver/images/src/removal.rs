@@ -1,4 +1,5 @@
-//! Removes cluster images. Nodes delete their replicas when they receive the updated image table.
+//! Removes cluster images (from `minictl image load`). Nodes delete their replicas when they receive the updated image
+//! table.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_storage::error::ApiError;
@@ -12,8 +13,8 @@ use minipod_proto::{
 use crate::ImageReplicas;
 
 impl ImageReplicas {
-    /// Removes the versions with these names or digests. Call it only if no ready node has refused. `summary` has the
-    /// responses of these nodes, and this function adds the result for the replica holders.
+    /// Removes the versions with these names or digests. Call it only if no ready node has refused the removal.
+    /// `summary` contains those nodes' responses, and this function adds the result for the replica holders.
     pub fn remove<'a>(
         &'a self,
         references: &'a [String],

@@ -18,18 +18,18 @@ use tonic::{Code, Status};
 
 use crate::ImageReplicas;
 
-/// A transfer fails if no byte moves for this long.
+/// A transfer fails if it makes no progress for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for a node to unpack or to sync an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its
+/// Timeout for a node to unpack or to sync an image: up to 128 GiB, at about 100 MB/s. If the node is down, its
 /// connection breaks much earlier.
 pub(crate) const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Timeout for a node to say which blobs it lacks.
+/// Timeout for a node to report which blobs it lacks.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The bytes of blobs. An error ends the stream.
+/// A stream of blob data. An error ends the stream.
 pub type BlobStream = BoxStream<'static, Result<Bytes, Status>>;
 
-/// A node's response to [`ImageWork::Missing`].
+/// A node's response to [`ImageWork::Missing`]: the blobs that it lacks, and its free space.
 pub(crate) struct BlobInventory {
     pub node: String,
     pub missing: Vec<ImageBlob>,
@@ -91,13 +91,13 @@ impl ImageReplicas {
         }
     }
 
-    /// Reads a blob of an image from its replica holders. If one fails, the next one continues. The caller checks the
-    /// digest.
+    /// Reads an image blob from its replica holders (the nodes that store it). If one fails, the next one continues.
+    /// The caller checks the digest.
     pub fn read(&self, blob: &ImageBlob) -> BlobStream {
         self.read_from(self.holders(&blob.digest), blob)
     }
 
-    /// As [`ImageReplicas::read`]. `None` if no image of the cluster has a blob with this digest.
+    /// As [`ImageReplicas::read`]. `None` if no ClusterImage has a blob with this digest.
     pub fn read_digest(&self, digest: &str) -> Option<BlobStream> {
         let versions = self.versions_with(digest);
         let blob = versions.iter().flat_map(ImageVersion::blobs).find(|blob| blob.digest == digest)?;
@@ -118,7 +118,7 @@ impl ImageReplicas {
 struct BlobReader {
     replicas: ImageReplicas,
     blob: ImageBlob,
-    /// The replica holders that have not failed yet. The tunnel leads to the first.
+    /// The replica holders that have not failed yet. The tunnel is connected to the first.
     nodes: VecDeque<String>,
     tunnel: Option<Tunnel>,
     /// The number of bytes that have come through the tunnel.
@@ -186,7 +186,7 @@ pub(crate) async fn with_timeout<T>(
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| late())
 }
 
-/// Puts the node's name before an error.
+/// Prefixes an error with the node's name.
 pub(crate) fn of_node(node: &str, error: &Status) -> Status {
     Status::new(error.code(), format!("node {node}: {}", error.message()))
 }

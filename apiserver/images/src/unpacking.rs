@@ -21,7 +21,7 @@ pub(crate) fn architecture_of(node: &Node) -> String {
 }
 
 impl ImageReplicas {
-    /// Has a node unpack a version, and returns the node's records of it.
+    /// Has a node unpack an image version, and returns the node's records of it.
     pub(crate) async fn provide(
         &self,
         node: &str,
@@ -33,7 +33,7 @@ impl ImageReplicas {
         self.ask(node, (&work, UNPACK_TIMEOUT), images_in).await
     }
 
-    /// The ids that each reference to an image of the cluster stands for, by the reference's [`images::key`].
+    /// The image ids that each cluster image reference resolves to, by the reference's [`images::key`].
     pub fn ids_of(&self, references: &[String]) -> HashMap<String, Vec<String>> {
         let mut ids = HashMap::<String, Vec<String>>::new();
         for image in self.images() {
@@ -46,8 +46,8 @@ impl ImageReplicas {
         ids
     }
 
-    /// Makes one node unpack the cluster's images among the references. It takes the first node whose agent can do
-    /// that, and returns its name. `None` if there is no such node, or if the cluster has none of the images.
+    /// Has one node unpack the references that are cluster images. Picks the first node whose agent supports that, and
+    /// returns its name. `None` if there is no such node, or if the cluster has none of the images.
     pub fn provide_on_one<'a>(
         &'a self,
         nodes: &'a [String],

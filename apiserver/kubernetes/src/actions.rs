@@ -1,5 +1,5 @@
-//! Subresources that are not a part of their object: the log of a pod, the binding of a pod to a node, and the token of
-//! a service account.
+//! Subresources that are not part of the stored object: a pod's `log` and `binding`, and a ServiceAccount's `token`.
+//! Bindings and tokens go through the write pipeline (`chain`).
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{KubernetesApi, Request, until_refused, user};
 
-/// How long the response to a request for a log waits for the node's first message.
+/// How long a log request waits for the node's first message before the response starts.
 const FIRST_CHUNK: Duration = Duration::from_millis(500);
 
 impl KubernetesApi {

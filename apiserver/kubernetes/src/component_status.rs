@@ -1,4 +1,5 @@
-//! Shows the health of the datastore for `kubectl get componentstatuses`. The object is made for each request.
+//! Reports the datastore's health for `kubectl get componentstatuses`. The object is synthesized for each request, as a
+//! `Document` (a JSON-encoded object).
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ pub fn get(cache: &Cache, kind: Kind, key: &str) -> Option<Object> {
     Document::from_json(status).ok().map(Object::from)
 }
 
-/// Adds the status to a list of its kind, if the filter selects it.
+/// Adds the status to a ComponentStatus list, if the filter selects it.
 pub fn complete(cache: &Cache, list: &mut EncodedList, filter: &Filter) {
     let Some(status) = get(cache, list.kind, STORE) else { return };
     let entry = CachedObject::decode(list.kind, STORE, &status.encode_inner(), list.revision).ok();

@@ -1,5 +1,6 @@
-//! Field selectors for custom kinds with a conversion webhook. Such a selector names fields of the client's version,
-//! which the stored objects may lack. So the cache cannot apply it, and this module applies it after the conversion.
+//! Field selectors for custom kinds with a conversion webhook. Such a selector refers to fields in the client's API
+//! version, which the stored objects may lack. So the cache cannot apply it, and this module applies it after the
+//! conversion.
 
 use std::collections::HashMap;
 
@@ -20,7 +21,7 @@ use crate::{
 /// A field selector that needs converted objects.
 pub struct ConvertedSelector {
     fields: FieldSelector,
-    /// For a watch: the objects that the client has, by their keys.
+    /// For a watch: the objects that the client has, by key.
     shown: HashMap<String, Object>,
 }
 
@@ -37,7 +38,7 @@ impl ConvertedSelector {
         Some(ConvertedSelector { fields: std::mem::replace(&mut filter.fields, all), shown: HashMap::new() })
     }
 
-    /// Removes the objects from a page that do not match. Returns the others in the client's version.
+    /// Removes non-matching objects from a list page. Returns the others in the client's version.
     async fn select(
         &self,
         api: &KubernetesApi,
@@ -61,8 +62,8 @@ impl ConvertedSelector {
         Ok(selected)
     }
 
-    /// Learns which objects matched at the revision where a watch begins. `revisions` has that revision, and the one
-    /// to use if it has expired. A watch from the revision 0 begins without objects.
+    /// Determines which objects matched at the revision where a watch begins. `revisions` has that revision, and the
+    /// one to use if it has expired. A watch from revision 0 starts with no objects.
     pub async fn begin_watch(
         &mut self,
         api: &KubernetesApi,
@@ -85,8 +86,8 @@ impl ConvertedSelector {
         Ok(())
     }
 
-    /// The event that the client gets for an event of the cache. An object that no longer matches is shown as deleted,
-    /// in the last state that matched.
+    /// Translates a cache event into the event for the client. An object that no longer matches is shown as deleted, in
+    /// the last state that matched.
     pub fn event(&mut self, kind: Type, object: Object) -> Option<(Type, Object)> {
         if kind != Type::Deleted && self.fields.matches(&object) {
             let is_new = self.shown.insert(object.key(), object.clone()).is_none();

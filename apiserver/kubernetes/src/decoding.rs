@@ -12,7 +12,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-/// The way in which the server treats unknown fields and duplicate keys. The parameter `fieldValidation` selects it.
+/// How the server treats unknown fields and duplicate keys, as selected by the `fieldValidation` parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FieldValidation {
     /// The request is refused.
@@ -33,7 +33,7 @@ pub struct BodyValidator {
 }
 
 impl BodyValidator {
-    /// Splits a body into its content and its checks.
+    /// Splits a body into its content and its validator.
     pub fn of(sent: ParsedBody, call: &ResourceRequest) -> Result<(Json, BodyValidator), HttpError> {
         let validation = match call.query.text("fieldValidation") {
             "Strict" => FieldValidation::Strict,

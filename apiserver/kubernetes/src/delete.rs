@@ -1,4 +1,5 @@
-//! Deletes objects, and evicts pods.
+//! Serves the Kubernetes API's delete, deletecollection and pod eviction requests, through the write chain (admission,
+//! validation and storage).
 
 use minipod_apiserver_http::{HttpError, HttpResponse, Query, ResourceRequest, body, notes, response};
 use minipod_apiserver_kinds::properties_of;
@@ -15,10 +16,10 @@ use serde_json::Value as Json;
 
 use crate::{KubernetesApi, Request, read::ListEncoding, scope::RequestScope, user, write::WriteParams};
 
-/// Maximum number of objects of a collection that are deleted concurrently.
+/// Maximum number of concurrent deletions when deleting a collection.
 const DELETIONS_AT_ONCE: usize = 64;
 
-/// The body of a deletion.
+/// The body of a delete request.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Options {
@@ -36,8 +37,8 @@ struct Preconditions {
     resource_version: Option<String>,
 }
 
-/// Parses the options of a deletion from the request's body (`options`) and its query. Also returns whether the
-/// deletion is a dry run.
+/// Parses the delete options from the request's body (`options`) and its query. Also returns whether the deletion is a
+/// dry run.
 fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, bool), HttpError> {
     let options = Option::<Options>::deserialize(options);
     let options = options.map_err(|error| HttpError::bad_request(format!("body: {error}")))?.unwrap_or_default();

@@ -83,7 +83,7 @@ impl KubernetesApi {
         found.map(|found| response::json(200, &found)).ok_or_else(|| HttpError::nothing_at(path))
     }
 
-    /// The OpenAPI document for the kinds below a path.
+    /// The OpenAPI document for the kinds under an API path.
     fn schemas(&self, path: &str, served: &[CustomVersion]) -> Option<Json> {
         let custom = served.iter().filter(|served| prefix(&served.version().api_version) == path);
         let custom = custom.filter_map(|served| self.described(served));
@@ -134,7 +134,7 @@ fn schema_index(served: &[CustomVersion], offers: &ResourcesByVersion) -> Json {
     json!({"paths": versions.map(prefix).map(entry).collect::<Json>()})
 }
 
-/// The names of the groups besides the core, each with its versions. Clients prefer the earlier group and version.
+/// The non-core API groups, each with its versions. Clients prefer groups and versions that are listed earlier.
 fn versions(all: &[Resource]) -> Vec<(&str, Vec<&str>)> {
     let mut pairs: Vec<(&str, &str)> = all.iter().filter_map(|one| one.api_version.split_once('/')).collect();
     pairs.sort_by_cached_key(|(group, version)| {

@@ -1,5 +1,5 @@
-//! Creates the new state of an object from the body of a request, which is the whole object or a patch. The result is
-//! checked as strictly as a manifest.
+//! Computes an object's new state from a request body, which is a whole object or a patch. The result is checked as
+//! strictly as a manifest.
 
 use minipod_apiserver_http::{
     HttpError, ResourceRequest,
@@ -31,7 +31,7 @@ const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const OPERATIONS: &str = "application/json-patch+json";
 
-/// A change of an object.
+/// A change to an object.
 pub enum Edit {
     /// The whole new object.
     Replace(Json),
@@ -112,7 +112,7 @@ impl Edit {
         let mut added = AddedMembers::default();
         let mut new = self.change(scope, || {
             let mut json = scope.resource.encode_with_managed_fields(old);
-            // The paths of a JSON patch rely on the empty members that Kubernetes' objects always have.
+            // JSON patch paths rely on the empty fields that Kubernetes objects always have.
             if let (Edit::Operations(_), Some(schema)) = (self, scope.resource.built_in_schema()) {
                 added = add_empty_members(schema, &mut json);
             }
@@ -124,7 +124,7 @@ impl Edit {
         let new = scope.object(new, call)?;
         let ObjectMeta { uid, deletion_timestamp, .. } = new.meta();
 
-        // In a whole object the uid is a precondition, which the write chain checks.
+        // In a whole object the uid is a precondition, which is checked later in the write pipeline.
         if !matches!(self, Edit::Replace(_)) && !uid.is_empty() && *uid != old.meta().uid {
             return Err(ApiError::invalid([Problem::immutable("metadata.uid", uid)]));
         }
@@ -176,10 +176,10 @@ impl<'a> Apply<'a> {
         Ok(Apply { scope, call, fields, writer })
     }
 
-    /// The new state of an object, with the new owners of its fields. `old` is `None` if the object does not exist.
+    /// The object's new state, with updated field ownership. `old` is `None` if the object does not exist.
     pub fn onto(&self, old: Option<&Object>) -> Result<Object, ApiError> {
         let Apply { scope, call, fields, writer } = self;
-        // Controllers state the uid, so that an apply does not bring back an object that somebody has deleted.
+        // Controllers specify the uid, so that an apply does not recreate a deleted object.
         let is_export = is_export(fields, writer);
         if let Some(uid) =
             fields["metadata"]["uid"].as_str().filter(|uid| old.is_none() && !uid.is_empty() && !is_export)

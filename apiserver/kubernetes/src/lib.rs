@@ -69,7 +69,8 @@ use self::{scope::RequestScope, streams::Content};
 
 type Request = http::Request<Body>;
 
-/// The Kubernetes API handler, with the server components that it uses.
+/// The Kubernetes API handler, with the server components that it uses. `chain` is the write pipeline (admission,
+/// validation and storage), and `tunnels` opens streams to node agents.
 #[expect(missing_docs, reason = "the types say what the fields are")]
 pub struct KubernetesApi {
     pub chain: Arc<WriteChain>,

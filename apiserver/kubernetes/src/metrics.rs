@@ -1,4 +1,4 @@
-//! Serves the group `metrics.k8s.io`: the usage of CPU and memory, for `kubectl top`. The nodes measure the usage anew
+//! Serves the `metrics.k8s.io` API group: CPU and memory usage, for `kubectl top`. The nodes take a fresh measurement
 //! for each request.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Synthesizes a Lease in the namespace `kube-node-lease` for each node that has had an agent. Heartbeats are not
-//! stored, so these Leases are built for each request from the time of the last contact. A stored Lease of the same
-//! name wins.
+//! stored, so these Leases are built for each request, as JSON-encoded objects (`Document`), from the time of the last
+//! contact. A stored Lease of the same name takes precedence.
 //!
 //! Such a Lease has no revision of its own. Its resourceVersion is a revision up to which the client has all stored
 //! Leases, so a watch can resume there.
@@ -28,9 +28,9 @@ const MAX_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The source of the nodes' Leases.
 #[derive(Clone)]
 pub struct NodeLeases {
-    /// Has the nodes, and the stored Leases.
+    /// Provides the nodes and the stored Leases.
     pub cache: Arc<Cache>,
-    /// Knows the last contact with each node.
+    /// The node agents' control streams, with the time of each node's last contact.
     pub sessions: Arc<Sessions>,
     /// How long a node may go without a heartbeat.
     pub grace: Duration,
@@ -44,7 +44,7 @@ impl NodeLeases {
         Some(self.of_node(&node, self.cache.revision())?.object.peek().into_owned())
     }
 
-    /// Refuses to patch or delete such a Lease.
+    /// Rejects attempts to patch or delete a synthesized Lease.
     pub(super) fn check_write(&self, kind: Kind, call: &ResourceRequest) -> Result<(), HttpError> {
         let is_change = call.namespace == NAMESPACE && matches!(call.verb, "patch" | "delete");
         if is_change && self.get(kind, &format!("{NAMESPACE}/{}", call.name)).is_some() {
@@ -62,7 +62,7 @@ impl NodeLeases {
         }
     }
 
-    /// The events for a watch of a client that has all stored Leases up to `revision`.
+    /// Starts a watch for a client that has all stored Leases up to `revision`.
     pub(super) fn watch(&self, kind: Kind, filter: Filter, revision: i64) -> NodeLeaseWatch {
         let source = may_select(kind, &filter).then(|| (self.clone(), filter));
         let all = source.iter().flat_map(|(leases, filter)| leases.select(filter, revision));
@@ -91,7 +91,7 @@ impl NodeLeases {
         let grace_s = i64::try_from(self.grace.as_secs()).ok()?.max(1);
 
         // A freshly started server assumes recent contact with every node, so use the Ready condition of one that is
-        // marked unreachable.
+        // marked unreachable (*silent*).
         let renewed_s = match node.condition("Ready").filter(|_| is_marked_silent(node)) {
             Some(ready) => ready.last_transition_time?.seconds - grace_s,
             None => Time::from(minipod_clock::now() - self.sessions.silence(&entry.key, Instant::now())).seconds,
@@ -129,11 +129,11 @@ fn lease(node: &ObjectMeta, renewed_s: i64, duration_s: i64) -> Object {
     document.into()
 }
 
-/// The events of the nodes' Leases for one watch.
+/// Generates the node Lease events for one watch.
 pub(super) struct NodeLeaseWatch {
     /// `None` if the watch selects none of these Leases.
     source: Option<(NodeLeases, Filter)>,
-    /// The Leases as the client has them, by their keys.
+    /// The Leases as the client last saw them, by key.
     shown: BTreeMap<String, Arc<CachedObject>>,
     revision: i64,
     due: Instant,
@@ -145,7 +145,7 @@ impl NodeLeaseWatch {
         self.shown.values().map(|entry| event(Type::Added, entry))
     }
 
-    /// Records an event of a stored Lease, or a bookmark, that the client gets.
+    /// Records that the client was sent a bookmark or an event for a stored Lease.
     pub fn note(&mut self, delivery: &Delivery) {
         self.revision = self.revision.max(delivery.revision);
         if let Some(stored) = &delivery.entry {

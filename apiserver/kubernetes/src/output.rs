@@ -1,5 +1,5 @@
 //! Writes objects in the form that the client's `Accept` header asks for: whole, as a table, or only their metadata.
-//! The encoding is JSON, which all clients of Kubernetes read, or YAML on request.
+//! The encoding is JSON, which all Kubernetes clients read, or YAML on request.
 
 use http_body_util::BodyExt;
 use minipod_apiserver_http::{
@@ -19,7 +19,7 @@ use tonic::codegen::http::{HeaderMap, header::CONTENT_TYPE};
 use crate::scope::RequestScope;
 
 const META: &str = "meta.k8s.io/v1";
-/// The kinds as which the server can show objects.
+/// The alternative kinds that the server can render objects as.
 pub const CONVERSIONS: [&str; 3] = ["Table", "PartialObjectMetadata", "PartialObjectMetadataList"];
 
 /// The form of objects in a response.
@@ -31,12 +31,12 @@ pub enum OutputFormat {
     Table {
         api_version: &'static str,
         row_object: RowObject,
-        /// Whether the table describes its columns. In a streaming list, only the first one does.
+        /// Whether the table includes column definitions. In a streaming list, only the first table does.
         has_columns: bool,
     },
 }
 
-/// The part of an object that its row in a table has beside the cells.
+/// How much of the object a table row includes besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowObject {
     None,
@@ -87,7 +87,7 @@ impl OutputFormat {
         out.extend(END_OF_LIST);
     }
 
-    /// The object of a watch's bookmark.
+    /// The object in a watch bookmark.
     pub fn bookmark(self, scope: &RequestScope, metadata: Json) -> Json {
         match self {
             OutputFormat::Whole => {
@@ -218,7 +218,7 @@ pub const END_OF_LIST: &[u8] = b"]}";
 
 /// Writes a value as JSON.
 pub fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
-    // This cannot fail: a vector takes all bytes, and all maps of objects have strings as keys.
+    // This cannot fail: writing to a `Vec` is infallible, and all maps in API objects have string keys.
     let _ = serde_json::to_writer(out, value);
 }
 

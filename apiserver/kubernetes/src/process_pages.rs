@@ -1,5 +1,5 @@
-//! The pages `/statusz` and `/flagz`, which describe this process (KEP-4827 and KEP-4828). Each is plain text for
-//! people, or an object of the API group `config.k8s.io` for programs.
+//! The `/statusz` and `/flagz` endpoints (z-pages), which describe this process (KEP-4827 and KEP-4828). Each is plain
+//! text for humans, or a machine-readable object in the `config.k8s.io` API group.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tonic::codegen::http::{HeaderMap, HeaderValue, header::WARNING};
 
 const GROUP: &str = "config.k8s.io";
-/// The name that Kubernetes' API server has in its pages.
+/// The component name that kube-apiserver reports on these pages.
 const COMPONENT: &str = "apiserver";
 /// The endpoints that are useful for troubleshooting.
 const PATHS: [&str; 7] = ["/flagz", "/healthz", "/livez", "/metrics", "/readyz", "/statusz", "/version"];
@@ -18,13 +18,13 @@ const PATHS: [&str; 7] = ["/flagz", "/healthz", "/livez", "/metrics", "/readyz",
 /// The process information that the pages show.
 pub struct ProcessPages {
     started: Time,
-    /// The uptime comes from the monotonic clock, because the wall clock may be set after the start.
+    /// The uptime comes from the monotonic clock, because the wall clock may be adjusted after startup.
     since: Instant,
     flags: BTreeMap<String, String>,
 }
 
 impl ProcessPages {
-    /// The pages of a server that starts now. `flags` must hold no secret.
+    /// Creates the pages, with now as the start time. `flags` must not contain secrets.
     #[must_use]
     pub fn new(flags: BTreeMap<String, String>) -> ProcessPages {
         ProcessPages { started: minipod_clock::now().into(), since: Instant::now(), flags }
@@ -57,7 +57,8 @@ impl ProcessPages {
     }
 }
 
-/// Responds in the first form that the client accepts. As in Kubernetes, a client must name the kind to get an object.
+/// Responds in the first format that the client accepts. As in Kubernetes, a client must specify the kind to get an
+/// object.
 fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result<HttpResponse, HttpError> {
     let is_served = |offer: &accept::AcceptedFormat| match offer.media_type {
         "" | "*/*" | "text/*" | "text/plain" if offer.kind.is_empty() => true,

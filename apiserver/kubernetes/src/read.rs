@@ -21,10 +21,10 @@ use crate::{
     scope::RequestScope,
 };
 
-/// A list or a watch is sent in chunks, so that the JSON of a list is never in memory as a whole. The objects of one
-/// chunk have about this size in the datastore.
+/// Lists and watches are sent in chunks, so that a list's JSON is never held in memory all at once. This is the
+/// approximate stored size of one chunk's objects.
 const CHUNK_BYTES: usize = 32 << 10;
-/// A list is compressed if its objects have at least this size in the datastore, and the client accepts gzip.
+/// A list is compressed if its objects' stored size is at least this, and the client accepts gzip.
 const COMPRESSED_BYTES: usize = 128 << 10;
 /// Replaces the revision in a continue token that resumes at the datastore's current state.
 const PRESENT: &str = "present/";
@@ -35,7 +35,7 @@ const TOO_LARGE: &str = "Too large resource version";
 pub struct ListEncoding {
     pub format: OutputFormat,
     accepts_gzip: bool,
-    /// Whether the items lack `apiVersion` and `kind`, as in protobuf. Go's clients clear both in a single object, and
+    /// Whether the items lack `apiVersion` and `kind`, as in protobuf. Go clients clear both in a single object, and
     /// would find it unequal to the same object from a list.
     omits_types: bool,
 }
@@ -111,7 +111,7 @@ impl KubernetesApi {
         self.list_response(scope, list, encoding).await
     }
 
-    /// The objects that match the selectors of a call, up to the call's limit.
+    /// The objects that match a request's selectors, up to its limit.
     pub(super) async fn select(&self, scope: &RequestScope, call: &ResourceRequest) -> Result<EncodedList, HttpError> {
         let query = &call.query;
         let revision = query.number("resourceVersion")?;
@@ -132,14 +132,14 @@ impl KubernetesApi {
             (None, _) => query.text("continue").into(),
         };
 
-        // The revision 0 means that any state will do.
+        // Revision 0 means that any state will do.
         let limit = query.number("limit")?.unwrap_or(0);
         let allow_stale = revision == Some(0);
         let request = ListRequest { limit, r#continue, allow_stale, ..ListRequest::default() };
         Ok(self.page(scope, scope.filter(call)?, &request).await?)
     }
 
-    /// The response with a page of a list.
+    /// Builds the response for a list page.
     pub(super) async fn list_response(
         &self,
         scope: RequestScope,
@@ -171,7 +171,7 @@ impl KubernetesApi {
             written: 0,
         };
 
-        // Make the first chunk now, because an error can set the HTTP status only before the response begins.
+        // Build the first chunk now, because an error can set the HTTP status only before the response begins.
         let first = pages.next_chunk(beginning).await?;
         let chunks = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
             let chunk = match first {
@@ -240,7 +240,7 @@ pub fn chunk_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<CachedObjec
     entries.take_while(fits).count()
 }
 
-/// Decodes entries of the cache into objects with all their fields, and converts them to the client's version.
+/// Decodes cache entries into objects with all their fields, and converts them to the client's version.
 pub async fn objects(
     extensions: &Extensions,
     scope: &RequestScope,

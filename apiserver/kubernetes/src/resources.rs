@@ -1,5 +1,5 @@
-//! The resources of Kubernetes' API that this server has, and their verbs. Discovery shows this list, and every call is
-//! checked against it.
+//! The Kubernetes API resources that this server serves, and their verbs. Discovery publishes this list, and every
+//! request is checked against it.
 
 use std::sync::LazyLock;
 
@@ -22,14 +22,15 @@ pub struct Resource {
     pub plural: String,
     pub singular: String,
     pub subresource: String,
-    /// The kind of the bodies. A kind of another API group has that group as a prefix, as in `policy/Eviction`.
+    /// The kind used in request and response bodies. A kind from another API group has that group as a prefix, as in
+    /// `policy/Eviction`.
     pub kind: String,
     pub short_names: Vec<String>,
     pub categories: Vec<String>,
     pub is_namespaced: bool,
     /// The verbs, separated by spaces.
     pub verbs: String,
-    /// Changes with the version in which the objects are stored; empty if they are not stored.
+    /// Changes with the storage version; empty if the objects are not stored.
     pub storage_version_hash: String,
 }
 
@@ -116,7 +117,7 @@ fn storage_version_hash(api_version: &str, kind: &str) -> String {
     base64::encode(&digest(&SHA256, format!("{empty_group}{api_version}/{kind}").as_bytes()).as_ref()[..8])
 }
 
-/// The resource of one version of a custom kind, and its subresources.
+/// The resource and subresources for one CRD version.
 pub fn custom(served: &CustomVersion) -> Vec<Resource> {
     let definition = &served.definition;
     let version = served.version();
@@ -132,7 +133,7 @@ pub fn custom(served: &CustomVersion) -> Vec<Resource> {
     resource.with_parts(version.has_status, version.scale.is_some())
 }
 
-/// The resource that the server of an APIService describes by `entry`, an element of its APIResourceList.
+/// The resource that an aggregated API server describes in `entry`, an element of its APIResourceList.
 pub fn aggregated(api_version: &str, entry: &Json) -> Resource {
     let name = text(&entry["name"]);
     let (plural, subresource) = name.split_once('/').unwrap_or((name, ""));

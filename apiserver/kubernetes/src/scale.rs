@@ -1,4 +1,5 @@
-//! The subresource `scale`: reads and sets the number of replicas of a workload or a custom resource.
+//! The `scale` subresource: reads and sets the replica count of a workload or custom resource. Updates go through the
+//! normal write pipeline (`chain`).
 
 use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_storage::error::ApiError;
@@ -51,7 +52,8 @@ impl KubernetesApi {
     }
 }
 
-/// Turns the apply of a `Scale` into an apply of the object's own field, whose owners it must respect.
+/// Converts a server-side apply of a `Scale` into an apply of the object's own replica field, so that field ownership
+/// is respected.
 fn as_fields_of_object(scope: &RequestScope, applied: &Json) -> Result<Json, ApiError> {
     let mut fields = match applied["spec"]["replicas"] {
         Json::Null => json!({}),

@@ -16,7 +16,7 @@ use crate::decoding::bad_request;
 #[derive(Clone)]
 pub struct RequestScope {
     pub resource: ApiResource,
-    /// For the table of nodes: the addresses of the API servers.
+    /// The API servers' addresses, for Table output of nodes.
     pub api_servers: Vec<String>,
 }
 
@@ -45,8 +45,8 @@ impl RequestScope {
             None => keys::object_key(self.resource.kind(), &call.namespace, &call.name),
         };
 
-        // A `get` or a `delete` with an invalid name is answered with `NotFound`: no such object can exist, and clients
-        // check for an object before they create it.
+        // A `get` or a `delete` with an invalid name returns `NotFound`: no such object can exist, and clients check
+        // for an object before they create it.
         let collection = self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default();
         key.map_err(|error| {
             if matches!(call.verb, "get" | "delete") {
@@ -57,7 +57,7 @@ impl RequestScope {
         })
     }
 
-    /// The filter for the namespace and the selectors of a call.
+    /// The filter for a request's namespace and selectors. *Documents* are objects that are stored as JSON.
     pub fn filter(&self, call: &ResourceRequest) -> Result<Filter, ApiError> {
         let mut fields = call.field_selector();
         if let ApiResource::EventsV1 = self.resource {
@@ -73,12 +73,12 @@ impl RequestScope {
         };
         let mut filter = Filter::with_fields(self.resource.kind(), "", call.query.text("labelSelector"), fields)?;
 
-        // A namespace with an invalid name is an empty one. It has no slash, so it cannot reach the keys of others.
+        // An invalid namespace name matches nothing. It contains no slash, so it cannot reach other namespaces' keys.
         filter.namespace.clone_from(&call.namespace);
         Ok(Filter { collection: self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default(), ..filter })
     }
 
-    /// Converts the error of a write into the failure for the client. `name` is the object's name.
+    /// Converts a write error into the HTTP error for the client. `name` is the object's name.
     pub fn failure(&self, error: ApiError, name: &str) -> HttpError {
         // Rejections by webhooks and admission policies keep their own wording.
         let lacks_name = matches!(error, ApiError::Forbidden(_) | ApiError::Precondition(_));
@@ -123,8 +123,8 @@ impl RequestScope {
     }
 }
 
-/// Gives the fields in a selector of `events.k8s.io` the names that they have in the core group. The values stay,
-/// because a role may allow only one name.
+/// Renames the fields in an `events.k8s.io` selector to their core group equivalents. Values must not change, because
+/// an RBAC role may allow only one object name.
 fn with_fields_of_core_events(selector: &str) -> String {
     let rename = |term: &str| match term.split_once('=') {
         // With a backslash before the `=`, this is the rest of a value that has a comma.

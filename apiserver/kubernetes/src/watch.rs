@@ -1,7 +1,7 @@
-//! Watches objects. Each event is a line of JSON.
+//! Serves the Kubernetes API's watch requests. Each event is a line of JSON.
 //!
-//! A client of Kubernetes resumes a watch at the resourceVersion of the last object that it got. In minipod, all
-//! objects of one transaction have the same resourceVersion, so the client may lack the rest of that transaction. A
+//! A Kubernetes client resumes a watch at the resourceVersion of the last object that it got. In minipod, all objects
+//! written in one transaction have the same resourceVersion, so the client may lack the rest of that transaction. A
 //! resumed watch therefore begins with the second event of that revision. The client may get an event twice, but misses
 //! none.
 
@@ -32,7 +32,7 @@ use crate::{
 
 /// The annotation of the bookmark that marks the end of the initial events, which list the existing objects.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
-/// A watch ends after this time at the latest. Clients then resume it.
+/// Maximum duration of a watch. Clients then resume it.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 /// A watch with this timeout only probes for events.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -143,7 +143,7 @@ struct Watch {
 }
 
 impl Watch {
-    /// Waits for events, and returns their lines. An error is the end of the watch, see [`Watch::end`].
+    /// Waits for events, and returns their lines. An error terminates the watch, see [`Watch::end`].
     async fn next_chunk(&mut self) -> Result<Bytes, Option<HttpError>> {
         let mut out = Vec::new();
         while out.is_empty() {
@@ -213,8 +213,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Kubernetes marks every pod for deletion before it removes the pod. minipod saves that write if it can remove the
-    /// pod at once. A pod that has only left the selector stays as it is.
+    /// Kubernetes marks every pod for deletion before it removes the pod. minipod skips that write if it can remove the
+    /// pod at once. A pod that merely stopped matching the selector is left unchanged.
     fn mark_if_deleted(&self, object: &mut Object) {
         if object.as_pod().is_none() || object.meta().deletion_timestamp.is_some() {
             return;
@@ -234,7 +234,7 @@ impl Watch {
         if std::mem::take(&mut self.marks_initial_events) {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
         } else if matches!(self.format, OutputFormat::Table { .. }) {
-            // A client would show an empty row.
+            // In Table output, a client would show the bookmark as an empty row.
             return;
         }
 

@@ -81,7 +81,7 @@ impl KubernetesApi {
         Ok(format.respond(201, scope, object, self.chain.registry.now()))
     }
 
-    /// `request` is a creation, or an update that has not found its object.
+    /// `request` is a create, or an update whose object does not exist.
     async fn store_new(&self, request: &WriteRequest<'_>, object: Object) -> Result<Object, ApiError> {
         let object = manifest::for_creation(object);
         let warnings = validate::warnings(&object);
@@ -94,7 +94,7 @@ impl KubernetesApi {
         self.chain.extensions.convert_one(request.resource.custom(), stored.object()?).await
     }
 
-    /// Updates, patches or applies an object, or a part of it.
+    /// Updates, patches or applies an object, or one of its subresources.
     pub(super) async fn change(
         &self,
         scope: &RequestScope,
@@ -126,7 +126,7 @@ impl KubernetesApi {
         Ok(format.respond(code, scope, object, self.chain.registry.now()))
     }
 
-    /// Changes an object by a server-side apply, or creates it. Returns the HTTP code too.
+    /// Updates or creates an object with server-side apply. Also returns the HTTP status code.
     pub(super) async fn apply(
         &self,
         scope: &RequestScope,
@@ -150,7 +150,7 @@ impl KubernetesApi {
         }
     }
 
-    /// Performs a PUT. Returns the HTTP code too.
+    /// Performs a PUT. Also returns the HTTP status code.
     async fn replace(
         &self,
         scope: &RequestScope,

@@ -1,11 +1,11 @@
-//! The addresses at which the datastore's members are reached.
+//! Lists the addresses of the datastore's members (replicas).
 
 use minipod_store::remote::RemoteError;
 
 use crate::{Backend, Members};
 
 impl Members {
-    /// The addresses of all members for clients and for each other, each as a URL or as `host:port`.
+    /// All members' client and peer addresses, each as a URL or as `host:port`.
     ///
     /// # Errors
     /// When no member responds with the list of members.

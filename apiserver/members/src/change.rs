@@ -12,7 +12,7 @@ use minipod_store::{
     replica::run::with_causes,
 };
 
-/// Whether a member responds. A member that was not asked counts as responding.
+/// Whether a member responds. A member that was not queried counts as responding.
 fn answers(member: &&StoreMember) -> bool {
     member.status.is_some() || member.problem.is_empty()
 }
@@ -38,12 +38,12 @@ fn names<'a>(members: impl IntoIterator<Item = &'a StoreMember>) -> String {
     }
 }
 
-/// The part of a message that names the members that do not respond: `c does not`, `b and c do not`.
+/// A message fragment that lists the members that do not respond: `c does not`, `b and c do not`.
 fn describe_unreachable(unreachable: &[&StoreMember]) -> String {
     format!("{} {} not", names(unreachable.iter().copied()), if unreachable.len() == 1 { "does" } else { "do" })
 }
 
-/// The voters that do not respond, if fewer than `needed` voters respond. `None`: enough of them respond.
+/// The voters that do not respond, if fewer than `needed` voters respond. Otherwise `None`.
 fn unreachable_if_too_few<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a StoreMember>> {
     let (answering, unreachable): (Vec<_>, Vec<_>) = voters.iter().copied().partition(answers);
     (answering.len() < needed).then_some(unreachable)
@@ -115,7 +115,7 @@ pub fn check_removal(members: &[StoreMember], own: Option<u64>, wanted: &str) ->
 }
 
 /// Checks that a member may be added, and returns its peer addresses. `listed` is `--peers` for an embedded datastore
-/// (empty without that flag), and `None` for an etcd.
+/// (empty without that flag), and `None` for etcd.
 ///
 /// # Errors
 /// The reason why the member cannot be added, and what to do instead.
@@ -156,7 +156,7 @@ pub fn check_addition(
     let voters = voters(members)?;
     let needed = quorum(voters.len() + 1);
 
-    // A datastore with one voter is exempt from this check. It always loses its quorum until the second member has
+    // A single-voter datastore is exempt from this check. It always loses its quorum until the second member has
     // started, and could otherwise never grow.
     let Some(unreachable) = unreachable_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else {
         return Ok(urls);
@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes members from their names, such as `a -b +c`. `-` marks a member that does not respond, `+` a learner.
+    /// Builds members from their names, such as `a -b +c`. `-` marks a member that does not respond, `+` a learner.
     fn members(text: &str) -> Vec<StoreMember> {
         let member = |(index, word): (usize, &str)| {
             let name = word.trim_start_matches(['-', '+']).to_owned();

@@ -1,8 +1,8 @@
 //! Lets an embedded datastore that began with one API server grow to several.
 //!
-//! A lone server has no port for other members. It opens the port when a second server presents a join token. From then
-//! on both servers are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at every
-//! start. The datastore itself adds the new member, at first as a *learner*, which does not vote.
+//! A single server does not listen on a peer port. It opens the port when a second server presents a join token. From
+//! then on both servers are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at
+//! every start. The datastore itself adds the new member, initially as a *learner*, which does not vote.
 
 use std::{
     fs, io,
@@ -32,12 +32,12 @@ use crate::peers::PeersApi;
 
 /// The name of the file with the [`MemberRecord`].
 const RECORD_FILE: &str = "member.json";
-/// The name of the file with the URLs of the other members, a JSON list. With it, `minictl uninstall` finds them while
-/// this server is down.
+/// The file that lists the other members' URLs, as JSON. It lets `minictl uninstall` find them while this server is
+/// down.
 const OTHERS_FILE: &str = "others.json";
-/// Interval at which that file is compared with the members.
+/// How often that file is compared with the current membership.
 const OTHERS_CHECK: Duration = Duration::from_secs(2);
-/// Interval at which a new member checks whether it has become a voter.
+/// How often a new member checks whether it has become a voter.
 const VOTE_CHECK: Duration = Duration::from_millis(200);
 
 /// The record that a joined member keeps beside the datastore's own files.
@@ -48,8 +48,8 @@ pub struct MemberRecord {
     pub name: String,
     /// The URL at which the other members reach it. Empty until its first start.
     pub url: String,
-    /// The URLs of the existing members that this member asks to add it. Empty once this member votes, because its log
-    /// then lists the other members.
+    /// The URLs of the existing members to send the join request to. Empty once this member is a voter, because its
+    /// Raft log then lists the other members.
     pub join_at: Vec<String>,
 }
 
@@ -64,7 +64,7 @@ pub enum MembershipError {
         /// The cause.
         source: io::Error,
     },
-    /// The port for other members cannot be opened.
+    /// The peer port cannot be opened.
     #[error(
         "listen on {address} for the other members of the store: {source}; name another address with --peer-listen"
     )]
@@ -74,7 +74,7 @@ pub enum MembershipError {
         /// The cause.
         source: io::Error,
     },
-    /// The member's certificate cannot be made.
+    /// The member's certificate cannot be generated.
     #[error("make the certificate for the other members of the store: {0}")]
     Certificate(String),
     /// The datastore has not recorded the member's address.
@@ -94,7 +94,7 @@ pub enum MembershipError {
 }
 
 impl MemberRecord {
-    /// Reads the record of a data directory; `None` if its server has always been alone.
+    /// Reads the record from a data directory; `None` if its server has always been the only member.
     ///
     /// # Errors
     /// When the file exists and cannot be read.
@@ -127,7 +127,7 @@ pub fn saved_peer_urls(dir: &Path) -> Option<Vec<String>> {
     serde_json::from_slice(&fs::read(dir.join(OTHERS_FILE)).ok()?).ok()
 }
 
-/// Whether a data directory has the log of a datastore.
+/// Whether a data directory contains a datastore log.
 #[must_use]
 pub fn has_log(dir: &Path) -> bool {
     let mut files = fs::read_dir(wal_dir(dir)).into_iter().flatten().flatten();
@@ -140,7 +140,7 @@ pub struct MemberSettings {
     pub dir: PathBuf,
     /// The member's name and URL.
     pub record: MemberRecord,
-    /// The address of the port for other members.
+    /// The peer port's listen address.
     pub listen: SocketAddr,
     /// See [`ip::listen`].
     pub takes_both_families: bool,
@@ -152,8 +152,8 @@ pub struct MemberSettings {
 }
 
 impl MemberSettings {
-    /// Binds the port, makes the member's certificate, and saves the record. `cluster_key` is the key of the cluster's
-    /// CA.
+    /// Binds the port, generates the member's certificate, and saves the record. `cluster_key` is the cluster CA's
+    /// private key.
     ///
     /// # Errors
     /// When one of these steps fails.
@@ -171,7 +171,7 @@ impl MemberSettings {
     }
 }
 
-/// A member, for the check that a name is free.
+/// A member's identity, for detecting name conflicts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedMember {
     /// Empty until the member has started.
@@ -188,7 +188,7 @@ pub struct MemberAdmission {
     replica: Replica,
     server: PeerServer,
     status: MemberClient,
-    /// Set when the port for other members is open.
+    /// Set once the peer port is open.
     is_serving: OnceCell<()>,
 }
 
@@ -225,7 +225,7 @@ impl MemberAdmission {
         tokio::spawn(save_peer_urls(self.replica.clone(), self.settings.dir.clone()));
     }
 
-    /// The name and the URLs of each member. A lone member appears as it will once another one joins.
+    /// Each member's name and URLs. A sole member is listed with those that it will have once another one joins.
     pub fn named_members(&self) -> Vec<NamedMember> {
         let own_id = self.replica.identity().member_id;
         let MemberRecord { name, url, .. } = &self.settings.record;
@@ -238,10 +238,10 @@ impl MemberAdmission {
             .collect()
     }
 
-    /// Makes this member reachable for a new one, and returns the URLs of all members that vote.
+    /// Makes this member reachable for a new one, and returns the URLs of all voters.
     ///
     /// # Errors
-    /// When the port cannot be opened, or the datastore cannot change.
+    /// When the port cannot be opened, or the datastore cannot be updated.
     pub async fn admit(&self, cluster_key: &str) -> Result<Vec<String>, MembershipError> {
         let open = || async { self.settings.take(cluster_key).await.map(|listener| self.serve(listener)) };
         self.is_serving.get_or_try_init(open).await?;
@@ -277,7 +277,7 @@ async fn save_peer_urls(replica: Replica, dir: PathBuf) {
         let (own, others): (Vec<_>, Vec<_>) = replica.members().into_iter().partition(|member| member.id == id);
         let urls: Vec<String> = others.into_iter().flat_map(|member| member.peer_urls).collect();
 
-        // A new member that still copies the log does not know the current members.
+        // A new member that is still replicating the log does not know the current members.
         if own.is_empty() || saved.as_ref() == Some(&urls) {
             continue;
         }
@@ -288,8 +288,8 @@ async fn save_peer_urls(replica: Replica, dir: PathBuf) {
     }
 }
 
-/// Waits until this new member votes, and then clears `join_at` in its record. At its next start, the member then need
-/// not wait for another member.
+/// Waits until this new member becomes a voter, and then clears `join_at` in its record. At its next start, the member
+/// then need not wait for another member.
 async fn record_promotion(replica: Replica, record: MemberRecord, dir: PathBuf) {
     let id = replica.identity().member_id;
     while !replica.members().iter().any(|member| member.id == id && !member.is_learner) {

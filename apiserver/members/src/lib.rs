@@ -47,11 +47,11 @@ pub struct Members(Arc<Backend>);
 enum Backend {
     /// The embedded datastore: the member in this process, and those in other API servers.
     Embedded(Box<EmbeddedStore>),
-    /// The members of an etcd.
+    /// The members of an etcd cluster.
     Etcd(Vec<Etcd>),
 }
 
-/// A member of an etcd.
+/// An etcd member.
 struct Etcd {
     address: String,
     access: EtcdAccess,
@@ -101,11 +101,11 @@ struct EmbeddedStore {
     /// `--peers`; empty without that flag.
     listed: PeerMembers,
     dialer: Dialer,
-    /// `None` with `--peers`, whose list is fixed.
+    /// Admits new members. `None` with `--peers`, whose member list is fixed.
     growth: Option<MemberAdmission>,
 }
 
-/// The member that this server has asked for its status.
+/// The target of a status query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum QueryTarget {
     /// The member with this id.
@@ -118,7 +118,7 @@ enum QueryTarget {
 type StatusReply = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
-    /// The embedded datastore of this process. `listed` has all its members.
+    /// The embedded datastore in this process, with the static membership `listed`.
     pub fn listed(store: MemberClient, listed: PeerMembers, dialer: Dialer) -> Members {
         Members(Arc::new(Backend::Embedded(Box::new(EmbeddedStore { store, listed, dialer, growth: None }))))
     }
@@ -145,7 +145,7 @@ impl Members {
         }
     }
 
-    /// The members of an etcd, at these `host:port` addresses.
+    /// The members of an etcd cluster, at these `host:port` addresses.
     pub fn etcd(addresses: &[String], access: &EtcdAccess) -> Members {
         let members = addresses.iter().map(|address| Etcd::new(address, access)).collect();
         Members(Arc::new(Backend::Etcd(members)))
@@ -162,7 +162,7 @@ impl Members {
         self.embedded_member_count().await == Some(1)
     }
 
-    /// The number of members of an embedded datastore. `None` for an etcd, and if the member here does not respond.
+    /// The number of members of an embedded datastore. `None` for etcd, or if the local member does not respond.
     pub async fn embedded_member_count(&self) -> Option<usize> {
         match &*self.0 {
             Backend::Embedded(own) => own.store.members().await.ok().map(|members| members.len()),
@@ -170,8 +170,8 @@ impl Members {
         }
     }
 
-    /// The status of the member in this process, or of all members of an etcd, each with its address. The members are
-    /// asked concurrently.
+    /// The status of the member in this process, or of all etcd members, each with its address. The members are queried
+    /// concurrently.
     pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {
         match &*self.0 {
             Backend::Embedded(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
@@ -216,9 +216,8 @@ impl Members {
         if self.is_embedded() { peers::with_machine_addresses(status) } else { status.into() }
     }
 
-    /// The hash of each member's content up to a revision, or the reason why the member has given none. `members` is
-    /// the result of [`Members::report`]. With an etcd, only the members whose addresses this server was given are
-    /// asked.
+    /// The hash of each member's content up to a revision, or the reason why it is unavailable. `members` is the result
+    /// of [`Members::report`]. With etcd, only the members whose addresses this server was given are queried.
     pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
         match &*self.0 {
             Backend::Embedded(own) => {
@@ -237,17 +236,17 @@ impl Members {
         }
     }
 
-    /// Begins a snapshot of all data, from the first member that responds.
+    /// Starts a snapshot of all data, from the first member that responds.
     ///
     /// # Errors
-    /// When no member responds: the error of the last one.
+    /// When no member responds. The last member's error is returned.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
         let (client, _) = self.first().await?;
         client.snapshot().await
     }
 
-    /// Defragments the member in this process, or all members of an etcd: rewrites their files without the values that
-    /// a compaction has dropped. An etcd member does not respond meanwhile, so only one is defragmented at a time.
+    /// Defragments the member in this process, or all etcd members: rewrites their files without the values that a
+    /// compaction has dropped. An etcd member does not respond meanwhile, so only one is defragmented at a time.
     /// Returns the errors.
     pub async fn defragment(&self) -> Vec<RemoteError> {
         let mut errors = Vec::new();
@@ -263,7 +262,7 @@ impl Members {
         errors
     }
 
-    /// Adds a member, which is given as [`v1::StoreAddMemberRequest`] describes. Returns the members after the change.
+    /// Adds a member, specified as in [`v1::StoreAddMemberRequest`]. Returns the members after the change.
     ///
     /// # Errors
     /// When the member cannot be added. The error says what to do instead.
@@ -281,8 +280,7 @@ impl Members {
         .await
     }
 
-    /// Removes a member, which is given as [`v1::StoreRemoveMemberRequest`] describes. Returns the members after the
-    /// change.
+    /// Removes a member, specified as in [`v1::StoreRemoveMemberRequest`]. Returns the members after the change.
     ///
     /// # Errors
     /// When the member cannot be removed. The error says what to do instead.
@@ -317,8 +315,7 @@ impl Members {
         }
     }
 
-    /// The member in this process, or the first member of an etcd that responds, with the list of members that it
-    /// knows.
+    /// The member in this process, or the first etcd member that responds, with its member list.
     async fn first(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
         let members = match &*self.0 {
             Backend::Embedded(own) => return Ok((own.store.clone(), own.store.members().await?)),

@@ -1,5 +1,5 @@
-//! Lets API servers ask each other for the status and the hash of their store members. When the datastore is embedded,
-//! each API server runs one replica of it, a *member*.
+//! Lets API servers query the status and content hash of each other's datastore members. When the datastore is
+//! embedded, each API server runs one replica of it, a *member*.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use minipod_store::{
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-/// Timeout for the response of a member. Members respond from memory.
+/// Timeout for a member's response. Members respond from memory.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Timeout for the hash of a member. The member reads all its data to compute the hash.
+/// Timeout for a hash request. The member reads all its data to compute the hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The problem that is shown for a member whose API server does not know this call.
+/// The error shown for a member whose API server does not support this RPC.
 pub const OLD_VERSION_PROBLEM: &str =
     "its API server is of version 0.1.0, which does not tell other API servers its status";
 
-/// Makes a call at a member's peer addresses, one after the other. The error is that of the last address.
+/// Tries a call on each of a member's peer addresses in turn. If all fail, returns the last error.
 async fn call_member<T, F: Future<Output = Result<T, String>>>(
     dialer: &Dialer,
     urls: &[String],
@@ -69,7 +69,7 @@ pub async fn fetch_status(dialer: &Dialer, member: &MemberInfo) -> Result<StoreM
 /// # Errors
 /// The error at its last address, if none responds.
 pub async fn fetch_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
-    // A member that has not responded to the request for its status would probably just time out again.
+    // A member that did not respond to the status request would probably just time out again.
     if !member.problem.is_empty() {
         return Err(member.problem.clone());
     }

@@ -1,5 +1,5 @@
-//! Reads the quota, the maximum database size, of an etcd older than 3.6. Such an etcd reports it only among its
-//! metrics, over HTTP/1 on the port for clients.
+//! Reads the quota (maximum database size) from etcd versions before 3.6. They report it only in their metrics, over
+//! HTTP/1 on the client port.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use tokio::{
 };
 
 const METRIC: &str = "etcd_server_quota_backend_bytes";
-/// How long a quota is cached. It changes only when the etcd restarts.
+/// How long a quota is cached. It changes only when etcd restarts.
 const CACHE_DURATION: Duration = Duration::from_secs(60);
-/// Timeout for the etcd's response.
+/// Timeout for etcd's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of the response. etcd's metrics take some 150 kB.
+/// Maximum size of the response. etcd's metrics are about 150 kB.
 const RESPONSE_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The last known quota of a member, with the time at which it was read.
@@ -51,7 +51,7 @@ async fn fetch_metrics(address: &str, access: &EtcdAccess) -> std::io::Result<St
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-/// Finds the quota in a response with metrics, whose values look like `2.147483648e+09`.
+/// Finds the quota in a metrics response, whose values look like `2.147483648e+09`.
 fn parse_quota(response: &str) -> Option<u64> {
     let value = response.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '))?;
     let bytes: f64 = value.trim().parse().ok()?;

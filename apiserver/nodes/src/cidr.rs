@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use minipod_apiserver_write::settings::ClusterCidr;
 
-/// The range for a node that registers.
+/// The range chosen for a registering node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RangeChoice {
     /// The node has this range already.
@@ -21,8 +21,8 @@ pub enum RangeChoice {
 }
 
 /// Chooses a range for a node. `had` is the number of the range that the node had before the datastore was lost or
-/// restored. `allocated` has the owner of each range, with the revision of the range's key, by number. `alive` says whether
-/// an owner still exists or has pods.
+/// restored. `allocated` maps each range number to its owner and its key's revision. `alive` reports whether an owner
+/// still exists or has pods.
 pub fn choose(
     cidr: ClusterCidr,
     (node, had): (&str, Option<u32>),
@@ -36,7 +36,7 @@ pub fn choose(
         return RangeChoice::Free(had);
     }
 
-    // `allocated` is sorted by number. The first number that differs from its position shows a free range.
+    // `allocated` is sorted by number. The first number that differs from its position reveals a free range.
     let mut numbers = (0..cidr.capacity()).zip(allocated.keys().map(Some).chain(std::iter::repeat(None)));
     if let Some((free, _)) = numbers.find(|(index, allocated)| *allocated != Some(index)) {
         return RangeChoice::Free(free);

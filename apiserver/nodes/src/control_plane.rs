@@ -27,7 +27,8 @@ pub fn labelled(node: &Node, servers: &[String], cache: &Cache) -> Option<Node> 
     with_api_server_flag(labelled.as_ref().unwrap_or(node), servers).or(labelled)
 }
 
-/// Whether a node that registers from this machine also describes this machine. The nodes behind a proxy do not.
+/// Whether a node whose registration comes from this machine also reports a name or address that matches it. Nodes
+/// behind a local proxy do not.
 pub(crate) fn names_this_machine(node: &Node, servers: &[String]) -> bool {
     names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(ip::routes_to_this_host)
 }

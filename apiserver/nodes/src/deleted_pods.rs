@@ -1,5 +1,5 @@
-//! Finds and reads the logs that nodes retain for deleted pods. The datastore has no record of these pods, so a search
-//! queries every node.
+//! Finds and reads the logs that nodes retain for deleted pods (*kept logs* and *gone pods* in the API). The datastore
+//! has no record of these pods, so a search queries every node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,15 +22,15 @@ use tonic::Status;
 
 use crate::{origins::keeps_logs, pod_streams::log_chunks};
 
-/// Timeout for the response of one node.
+/// Timeout for one node's response.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for the responses of all nodes. It is shorter than the client timeout.
+/// Timeout for the whole search. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that respond concurrently. The tunnels grant each tenant this many waiting requests.
+/// Maximum number of nodes queried concurrently. It matches the tunnels' per-tenant limit on pending requests.
 const NODES_AT_ONCE: usize = 128;
-/// Maximum size of a request. It travels in the nodes' sessions, which a large message would break.
+/// Maximum request size. The request travels on each agent's control stream, which an oversized message would break.
 const MAX_REQUEST_BYTES: usize = 2_000;
-/// Maximum length of the reason why a node did not respond. With it, the reasons of 5,000 nodes fit into a response.
+/// Maximum length of a node's failure reason, chosen so that 5,000 of them fit into one response.
 const MAX_REASON_CHARS: usize = 200;
 
 /// Serves requests for the logs of deleted pods.
@@ -42,7 +42,7 @@ pub struct DeletedPodLogs {
 }
 
 impl DeletedPodLogs {
-    /// Asks all nodes that keep logs.
+    /// Queries all nodes that retain logs.
     ///
     /// # Errors
     /// When the request is invalid, its namespace does not exist, or the datastore cannot be read.
@@ -81,7 +81,7 @@ impl DeletedPodLogs {
         Ok(log_chunks(self.open(Tenant::user(user), &node, query).await?))
     }
 
-    /// Adds the uid that the namespace has now. So a new namespace of the same name gets nothing of the old one.
+    /// Adds the namespace's current uid to a query, so that a recreated namespace cannot read its predecessor's logs.
     async fn question(&self, namespace: &str, query: Question) -> Result<KeptLogsQuestion, ApiError> {
         let key = keys::object_key(Kind::Namespace, "", namespace)?;
         let bytes = query.encoded_len();

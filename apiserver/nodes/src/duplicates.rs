@@ -6,17 +6,17 @@ use minipod_proto::{
     v1::{Node, RegisterRequest},
 };
 
-/// The annotation of a Node with the id of the agent that registered it last. An agent has a new id after each start.
+/// The Node annotation with the id of the agent that last registered it. An agent gets a new id each time it starts.
 pub const AGENT: &str = "minipod.dev/agent";
 
-/// This API server's knowledge about the current agent of the node.
+/// What this API server knows about the node's current agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgentContact {
     /// Whether this or another API server has received a message from the agent within the last two heartbeat
     /// intervals.
     pub is_recent: bool,
-    /// Whether the agent has an open session on this server. The session closes at once when the agent exits, but not
-    /// when its machine loses power.
+    /// Whether the agent has an open session (control stream) on this server. The session closes at once when the agent
+    /// exits, but not when its machine loses power.
     pub has_session: bool,
 }
 
@@ -86,7 +86,7 @@ mod tests {
     }
 
     /// Each row has the id of the registered agent; the id, former ids, machine id and address of the agent that
-    /// registers; the last contact; and a part of the expected refusal.
+    /// registers; the last contact; and a substring of the expected error.
     #[test]
     fn only_one_machine_can_register_as_a_node() {
         let is_recent = AgentContact { is_recent: true, has_session: false };
@@ -105,7 +105,7 @@ mod tests {
             ("a1", "b1", &["a1"], "m", there, unresponsive, None),
             ("a1", "a2", &["a1"], "m", here, connected, Some("some seconds")),
             ("a1", "b1", &[], "other", there, is_recent, Some("has the same name: start")),
-            // One of the agents is of version 0.1.0.
+            // One of the agents runs version 0.1.0.
             ("", "b1", &[], "m", there, connected, None),
             ("a1", "", &[], "m", there, connected, None),
             ("a1", "", &[], "other", there, is_recent, Some("has the same name: start")),

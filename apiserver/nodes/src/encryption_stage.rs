@@ -26,11 +26,11 @@ pub async fn read(storage: &Storage) -> Result<StoredStage, ApiError> {
     Ok(item.map(|item| StoredStage::decode(&item.value, item.revision)).unwrap_or_default())
 }
 
-/// Moves the cluster to the stage of the request.
+/// Moves the cluster to the requested stage.
 ///
 /// # Errors
-/// When the cluster has left the stage that the caller has read, is not ready for that step, or the datastore cannot be
-/// written.
+/// When the cluster is no longer in the stage that the caller last read, is not ready for that step, or the datastore
+/// cannot be written.
 pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Result<(), ApiError> {
     let expected = request.present();
     let wanted = request.stage();
@@ -63,7 +63,7 @@ pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Res
     }
 }
 
-/// A change of the stage that an administrator asks for.
+/// A stage change requested by an administrator.
 #[derive(Clone, Copy)]
 struct StageStep {
     present: EncryptionStage,
@@ -72,7 +72,7 @@ struct StageStep {
 }
 
 impl StageStep {
-    /// All reasons against the step, with their remedies; `None` if the cluster may take it.
+    /// Everything that blocks the step, with remedies; `None` if it is allowed.
     fn refusal(self, nodes: &[&Node], old_servers: &[String]) -> Option<String> {
         let next = self.present.next_towards(self.wanted);
         if let Some(next) = next.filter(|next| *next != self.wanted && !nodes.is_empty()) {
@@ -104,7 +104,7 @@ impl StageStep {
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Why this node keeps the cluster from taking the step.
+    /// Why this node blocks the step.
     fn blocker(self, node: &Node, is_upwards: bool) -> Option<String> {
         let name = node.name();
         let reached = node.encryption_stage();
@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    /// A node from a word such as `Prepared`, `old` or `absent-Off`.
+    /// Builds a node from a shorthand such as `Prepared`, `old` or `absent-Off`.
     fn node((index, word): (usize, &str)) -> Node {
         let mut node = Node::default();
         node.meta_mut().name = format!("n{index}");

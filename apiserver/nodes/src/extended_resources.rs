@@ -1,4 +1,5 @@
-//! Keeps the resources that users add to a node's status, such as `example.com/dongle`, when the agent reports.
+//! Preserves the extended resources that users add to a node's status, such as `example.com/dongle`, when the node
+//! agent reports a new status.
 
 use minipod_proto::{
     Resource,
@@ -6,7 +7,7 @@ use minipod_proto::{
     v1::{Node, NodeStatus},
 };
 
-/// The annotation of a Node with the extended resources that its agent has registered, separated by commas.
+/// The Node annotation that lists the extended resources registered by its agent, separated by commas.
 const OF_AGENT: &str = "minipod.dev/agent-resources";
 
 /// Records in a registering Node that all its extended resources come from the agent.
@@ -16,9 +17,9 @@ pub(crate) fn mark(submitted: &mut Node) {
     submitted.meta_mut().annotations.insert(OF_AGENT.to_owned(), names);
 }
 
-/// The status of a registration, with the extended resources that users have added. Those of the last registration are
-/// dropped, because the agent may have started with fewer of them. In a node from an older version, all count as the
-/// agent's.
+/// A registering node's status, plus the extended resources that users have added. Those from the previous registration
+/// are dropped, because the agent may have started with fewer of them. In a node from an older version, all count as
+/// the agent's.
 pub(crate) fn with_added(submitted: NodeStatus, stored: &Node) -> NodeStatus {
     let Some(of_agent) = stored.meta().annotations.get(OF_AGENT) else { return submitted };
     let mut added = stored.status().clone();
@@ -29,7 +30,7 @@ pub(crate) fn with_added(submitted: NodeStatus, stored: &Node) -> NodeStatus {
     with_stored(submitted, &added)
 }
 
-/// The status that an agent reports, with the extended resources that only the stored status has.
+/// An agent's reported status, plus the extended resources that exist only in the stored status.
 pub(crate) fn with_stored(mut reported: NodeStatus, stored: &NodeStatus) -> NodeStatus {
     for (new, old) in [(&mut reported.capacity, &stored.capacity), (&mut reported.allocatable, &stored.allocatable)] {
         for (name, amount) in old.iter().filter(|(name, _)| is_extended(name)) {

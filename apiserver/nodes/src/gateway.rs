@@ -1,6 +1,6 @@
 //! Distributes the routing table of the gateway (the built-in ingress proxy) to node agents. An agent gets the full
-//! table when its session starts, and then the changed rows. A node that runs no gateway gets no rows, and therefore no
-//! TLS keys.
+//! table when its session (control stream) starts, and then the changed rows. A node that runs no gateway gets no rows,
+//! and therefore no TLS keys.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,11 +9,11 @@ use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_proto::v1::{GatewayChanges, ServerMessage, server_message};
 use tokio::sync::watch;
 
-/// The size above which the rows go into several messages. gRPC limits a message to 4 MiB.
+/// The size above which the rows are split into several messages. gRPC limits a message to 4 MiB.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// The newest table; `None` until the cache has caught up with the datastore. The task `gateway` changes the table in
-/// place, and must copy it while somebody holds the `Arc`.
+/// The newest table; `None` until the cache has caught up with the datastore. The `gateway` task updates the table in
+/// place, and must copy it if anyone else holds the `Arc`.
 pub type GatewayTables = watch::Receiver<Option<Arc<GatewayTable>>>;
 
 /// The table that an agent has.
@@ -39,7 +39,7 @@ impl SentTable {
     }
 }
 
-/// The messages that bring an agent from the state `old` to the state `new` of this table.
+/// The messages that update an agent's copy of this table from `old` to `new`.
 fn changes(table: &GatewayTable, old: Option<SentTable>, new: SentTable) -> Vec<GatewayChanges> {
     if old == Some(new) {
         return Vec::new();
@@ -89,7 +89,7 @@ impl AgentGateway {
 
     /// Waits for a new table, and returns the messages for it. Cancel safe.
     pub(super) async fn next(&mut self) -> Vec<EncodedMessage> {
-        // The sender of the tables is dropped only when the server shuts down.
+        // The sender is dropped only when the server shuts down.
         if self.tables.changed().await.is_err() {
             return std::future::pending().await;
         }

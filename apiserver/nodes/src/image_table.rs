@@ -1,5 +1,5 @@
-//! Sends a node agent the table of cluster images (from `minictl image load`): all rows when its session starts, and
-//! then the changed ones.
+//! Sends a node agent the table of cluster images (from `minictl image load`): all rows when its session (control
+//! stream) starts, and then the changed ones.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,7 @@ pub(super) struct AgentImages {
     watch: Subscription,
     /// The revision of each object that the agent knows; `None` before the first message.
     sent: Option<BTreeMap<String, i64>>,
-    /// `sent` has all changes of ClusterImages up to this revision.
+    /// `sent` reflects all ClusterImage changes up to this revision.
     sent_until: Option<i64>,
 }
 

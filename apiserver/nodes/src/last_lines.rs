@@ -30,7 +30,7 @@ pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
     ReleaseVerdict::of(deployment)?.failed_pod
 }
 
-/// Stores the lines of a pod that still exists, unless they are stored already.
+/// Saves the log lines of a pod that still exists, unless they are already saved.
 ///
 /// # Errors
 /// When the datastore fails.
@@ -65,7 +65,7 @@ pub(crate) async fn read(
     Ok(lines.into())
 }
 
-/// Deletes the lines of the pods that no Deployment refers to any more.
+/// Deletes the saved lines of pods that no Deployment refers to any more.
 ///
 /// # Errors
 /// When the datastore fails. The next call deletes these lines too.
@@ -86,7 +86,7 @@ pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// `key` is that of the pod.
+/// Finds the Deployment's record that blames the pod with this key for a failed rollout.
 fn find_blamed(registry: &Registry, key: &str) -> Option<FailedPod> {
     let (namespace, name) = key.split_once('/')?;
     let deployments = ClusterView::list(&*registry.cache, Kind::Deployment, namespace);
@@ -97,8 +97,8 @@ async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiEr
     Ok(registry.storage.get_confidential(&format!("{KEY_PREFIX}{key}")).await?)
 }
 
-/// The last lines of a container of the pod with this key. Empty if the container has not run, or if its node does not
-/// respond within 5 s.
+/// Fetches a container's last log lines from its node. `key` identifies the pod. Empty if the container has not run, or
+/// if its node does not respond within 5 s.
 pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
     let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
     let Some(pod) = object.as_ref().and_then(|object| object.as_pod()) else { return Vec::new() };

@@ -1,14 +1,14 @@
 //! Grants leases for movable pods, so that such a pod never runs on two nodes at once.
 //!
-//! A *movable* pod is one that the API server creates again for another node when its node is lost (a *move*). A
+//! A *movable* pod is one that the API server recreates on another node when its node is lost (a *move*). A
 //! *lease* is the API server's promise not to move a node's pods for some time. The node's agent regularly asks for a
 //! renewal on its *session*, its stream to an API server. Without a renewal, the agent stops the pods before the lease
 //! expires.
 //!
-//! A renewal writes the node's lease key in the datastore, waits until this server's cache of the datastore shows that
-//! write, and covers the pods that are then bound to the node. The transaction of a move requires that the lease key is
-//! unchanged (`minipod_apiserver::tasks::lost`). So if the move comes first, the lease does not cover the pod. If the
-//! renewal comes first, the move fails.
+//! A renewal writes the node's lease key in the datastore, waits until this server's cache reflects that write, and
+//! covers the pods that are then bound to the node. A move's transaction requires that the lease key is unchanged
+//! (`minipod_apiserver::tasks::lost`). So if the move comes first, the lease does not cover the pod. If the renewal
+//! comes first, the move fails.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -37,15 +37,15 @@ impl LeaseRenewals {
         LeaseRenewals { boot_id, newest_request: watch::Sender::default() }
     }
 
-    /// Hands a request to [`LeaseRenewals::run`]. It replaces an earlier request that still waits.
+    /// Hands a request to [`LeaseRenewals::run`]. It replaces an earlier request that is still pending.
     pub(super) fn submit(&self, request: LeaseRequest) {
         self.newest_request.send_replace(Some(request));
     }
 
     /// Handles lease requests until the session ends, and sends the responses to the agent through `control`.
     ///
-    /// `session` has the node's name, and a guard that makes writes fail once the node has a newer session. `grace` is
-    /// how long a node may go without a heartbeat before it counts as not ready.
+    /// `session` has the node's name, and a transaction guard that makes writes fail once the node has a newer session.
+    /// `grace` is how long a node may go without a heartbeat before it counts as not ready.
     pub(super) async fn run(
         &self,
         registry: &Registry,
@@ -84,8 +84,8 @@ impl LeaseRenewals {
     }
 }
 
-/// Renews the node's lease. `pods` has the uids of the pods that the agent wants covered. Returns those of them that
-/// the lease covers.
+/// Renews the node's lease. `pods` lists the uids of the pods that the agent wants covered. Returns the subset that the
+/// lease covers.
 async fn renew(
     registry: &Registry,
     (node, session): (&str, &Guard),

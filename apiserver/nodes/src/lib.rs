@@ -19,7 +19,7 @@
 //! | [`sources`] | the ConfigMaps, Secrets and PVCs that those pods use |
 //! | `routes`, [`network`], [`policies`], [`gateway`] | node routes, Services, NetworkPolicies and ingress routes |
 //! | [`virtual_ips`], [`vip_owners`] | virtual IPs and their owners |
-//! | `image_table`, `origins` | cluster images, and metadata for log retention |
+//! | `image_table`, `origins` | images from `minictl image load`, and metadata for log retention |
 //! | `pod_compat` | converts pods for older agents |
 //! | `lease` | leases: promises not to reschedule a node's pods for some time |
 //! | [`volumes`] | mount instructions for PersistentVolumes; also records CSI drivers |
@@ -30,7 +30,7 @@
 //! | [`outage`], `shutdown` | record node outages and shutdowns, and move pods after a shutdown |
 //! | [`pressure`] | taints nodes under memory, disk or PID pressure |
 //! | `extended_resources` | preserves the resources that users add to a node's status |
-//! | `wakes` | wakes sleeping workloads when connections arrive |
+//! | `wakes` | wakes scaled-to-zero workloads when connections arrive |
 //! | [`pod_streams`] | logs, exec, attach, copy and port-forward |
 //! | [`deleted_pods`], [`last_lines`] | logs of deleted pods, and of pods that failed a rollout |
 #![forbid(unsafe_code)]

@@ -1,5 +1,5 @@
-//! The table of Services, and the messages that send it to the agents. An agent gets the whole table when its session
-//! begins, and then the changes.
+//! The Service table, and the messages that distribute it to node agents. An agent gets the full table when its session
+//! (control stream) starts, and then only changes.
 
 use std::{
     collections::BTreeMap,
@@ -22,11 +22,11 @@ pub type RuleTables = watch::Receiver<Option<Arc<RuleTable>>>;
 type Part = BTreeMap<Arc<str>, Bytes>;
 
 /// One row for each Service, by its key: an encoded [`NetworkRules`] message that contains only that Service. Protobuf
-/// merges concatenated messages, so rows can be joined without decoding them. Clones share the unchanged parts.
+/// merges concatenated messages, so rows can be joined without decoding them. Clones share the unchanged shards.
 #[derive(Clone)]
 pub struct ServiceRows {
     parts: Vec<Arc<Part>>,
-    /// A message with only the reserved addresses.
+    /// A message with only the reserved addresses, which no Service may use.
     reserved: Bytes,
     /// The zone of each node that has one. An agent gets only its own.
     zones: Arc<BTreeMap<Arc<str>, Arc<str>>>,
@@ -48,7 +48,7 @@ impl ServiceRows {
         self.parts.iter().flat_map(|part| part.keys())
     }
 
-    /// Sets or removes the row of a Service. Returns whether that has changed anything.
+    /// Sets or removes a Service's row. Returns whether anything changed.
     pub fn set(&mut self, key: Arc<str>, route: Option<ServiceRoute>) -> bool {
         let row = route.map(|route| NetworkRules { services: vec![route], ..NetworkRules::default() });
         let row = row.map(|row| Bytes::from(row.encode_to_vec()));
@@ -71,7 +71,7 @@ impl ServiceRows {
         old != self.reserved
     }
 
-    /// Sets the zone of a node; empty: it has none. Returns whether that has changed anything.
+    /// Sets a node's zone; an empty string clears it. Returns whether anything changed.
     pub fn set_zone(&mut self, node: &str, zone: &str) -> bool {
         if self.zone(node) == zone {
             return false;
@@ -113,7 +113,7 @@ impl ServiceRows {
     }
 }
 
-/// One state of the table.
+/// One version of the table.
 pub struct RuleTable {
     /// The sequence number of this table on this server.
     number: u64,
@@ -123,7 +123,7 @@ pub struct RuleTable {
 }
 
 impl RuleTable {
-    /// The table with this number.
+    /// Creates a table with this sequence number.
     #[must_use]
     pub fn new(number: u64, rows: ServiceRows) -> RuleTable {
         RuleTable { number, rows, last_changes: OnceLock::new() }
@@ -147,7 +147,7 @@ impl AgentRules {
         loop {
             let sent = self.sent.as_ref().map(|sent| sent.number);
             let table = self.tables.wait_for(|table| table.as_ref().map(|table| table.number) != sent).await;
-            // The sender of the tables is dropped only when the server shuts down.
+            // The sender is dropped only when the server shuts down.
             let Some(table) = table.ok().and_then(|table| table.clone()) else { return std::future::pending().await };
             let message = self.advance(&table);
             if !message.is_empty() {
@@ -156,7 +156,7 @@ impl AgentRules {
         }
     }
 
-    /// The message that brings the agent to this table. It is empty if only the zones of other nodes have changed.
+    /// The message that updates the agent to this table. It is empty if only the zones of other nodes have changed.
     fn advance(&mut self, table: &Arc<RuleTable>) -> Bytes {
         let old = self.sent.replace(Arc::clone(table));
         let changes = match &old {

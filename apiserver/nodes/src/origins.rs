@@ -13,20 +13,20 @@ use minipod_proto::{
     v1::{PodOrigins, ServerMessage, pod_origins::Origin, server_message, watch_event::Type},
 };
 
-/// The part of one session that sends [`PodOrigins`]. It keeps no per-pod state.
+/// Sends [`PodOrigins`] on one agent's session (control stream). It keeps no per-pod state.
 pub(super) struct AgentOrigins {
     cache: Arc<Cache>,
     namespaces: Subscription,
 }
 
-/// Whether the agent of this Node keeps logs.
+/// Whether this Node's agent retains logs.
 pub(crate) fn keeps_logs(node: &CachedObject) -> bool {
     let object = node.object.peek();
     object.as_node().is_some_and(|node| node.declares(features::KEPT_LOGS))
 }
 
 impl AgentOrigins {
-    /// `None` if the node keeps no logs.
+    /// `None` if the node does not retain logs.
     pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentOrigins>, ApiError> {
         if !cache.get(Kind::Node, node).is_some_and(|entry| keeps_logs(&entry)) {
             return Ok(None);
@@ -36,7 +36,7 @@ impl AgentOrigins {
         Ok(Some(AgentOrigins { cache: Arc::clone(cache), namespaces }))
     }
 
-    /// The message that comes before these events of the node's pods.
+    /// The message to send before these pod events.
     pub(super) fn before(&self, deliveries: &[Delivery], is_snapshot: bool) -> Option<EncodedMessage> {
         let added = deliveries.iter().filter(|delivery| delivery.kind == Type::Added);
         let pods = added.filter_map(|delivery| self.origin_of(delivery.entry.as_ref()?)).collect();
@@ -45,7 +45,7 @@ impl AgentOrigins {
         message(PodOrigins { pods, all_namespaces, gone_namespaces: Vec::new() })
     }
 
-    /// Waits for a change of the namespaces, and returns the message for it. Cancel safe.
+    /// Waits for a namespace change, and returns the message for it. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<EncodedMessage>, WatchTermination> {
         let deleted = self.namespaces.next().await?.into_iter().filter(|delivery| delivery.kind == Type::Deleted);
         let gone_namespaces = deleted.filter_map(|delivery| Some(delivery.entry?.summary.uid.to_string())).collect();
@@ -54,7 +54,8 @@ impl AgentOrigins {
 
     fn origin_of(&self, pod: &CachedObject) -> Option<Origin> {
         let namespace = self.cache.get(Kind::Namespace, pod.namespace())?;
-        // The session may lag behind the cache. If the pod is gone by now, the name may belong to a new namespace.
+        // The session may lag behind the cache. If the pod has been deleted by now, its namespace's name may belong to
+        // a new namespace.
         self.cache.get(Kind::Pod, &pod.key).filter(|now| now.summary.uid == pod.summary.uid)?;
         let top =
             pod.summary.has_owners.then(|| top_workload(pod.object.peek_metadata().meta(), &*self.cache)).flatten();

@@ -6,7 +6,7 @@ use minipod_proto::{
     v1::{Node, RegisterRequest},
 };
 
-/// Whether the node has pods of another cluster. `cluster` is the cluster id in this datastore, or `None` if the
+/// Whether the node has pods from another cluster. `cluster` is the cluster id in this datastore, or `None` if the
 /// datastore has none. `stored` is the Node in the datastore.
 pub fn is_of_other_cluster(cluster: Option<&str>, stored: Option<&Node>, request: &RegisterRequest) -> bool {
     let Some(cluster) = cluster else { return false };
@@ -30,7 +30,7 @@ mod tests {
         for (cluster, uid, clusters, uids, other) in [
             (Some("a"), Some("u1"), "a", "u1", false),
             (Some("a"), None, "a", "u1", false),
-            // The node has no pods, or its agent has never got a cluster id.
+            // The node has no pods, or its agent has never received a cluster id.
             (Some("a"), None, "", "", false),
             (Some("b"), None, "a", "u1", true),
             (Some("b"), Some("u2"), "a", "u1", true),

@@ -1,7 +1,7 @@
 //! Makes node outages visible to users, through events and the transition times of node conditions.
 //!
-//! A node is unreachable when no API server hears from its agent. An API server then marks it by setting its Ready
-//! condition to `Unknown`.
+//! A node is unreachable when no API server hears from its agent. An API server then marks it as such (*silent*) by
+//! setting its Ready condition to `Unknown`.
 
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{
@@ -20,8 +20,8 @@ pub fn unreachable_seconds(node: &Node, now: Time) -> Option<i64> {
     Some(now.seconds.saturating_sub(since.seconds).max(0))
 }
 
-/// Records the event that an unreachable node is connected again. `seconds` is how long the node was marked; with
-/// `None`, nothing is recorded.
+/// Records an event when an unreachable node reconnects. `seconds` is how long the node was marked; with `None`,
+/// nothing is recorded.
 pub fn record_reconnect(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
     if let Some(seconds) = seconds {
         let message = format!("the node's agent is connected again, {seconds} s after the node was marked as silent");
@@ -48,7 +48,7 @@ pub fn correct_transition_times(reported: &mut NodeStatus, before: &NodeStatus, 
 mod tests {
     use super::*;
 
-    /// Each row has the status and transition time in the datastore, those in the agent's report, and the right
+    /// Each row has the status and transition time in the datastore, those in the agent's report, and the expected
     /// transition time. The current time is 100.
     #[test]
     fn a_condition_is_dated_by_its_last_change() {

@@ -14,7 +14,7 @@ use minipod_proto::{
 
 use crate::{RouteTable, control_plane};
 
-/// The end of each message about two nodes with one key.
+/// The advice appended to every message about two nodes that share a key.
 pub(crate) const SHARED_KEY_REMEDY: &str = "delete the node that does not exist any more, or remove the file \
      wireguard.key from the data directory of one agent and restart that agent";
 /// Maximum length of a string that a node reports, in bytes.
@@ -48,7 +48,7 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
         problems.push(Problem::found(format!("status.network.{field}"), value, wanted));
     };
 
-    // An agent that cannot write its key has none, and reports that as its problem.
+    // An agent that cannot save its key reports an empty one, along with the error.
     if !network.public_key.is_empty() && !is_key(&network.public_key) {
         refuse("publicKey", &network.public_key, "want 32 bytes in base64 that are not all zero");
     }
@@ -91,7 +91,7 @@ fn for_others(address: &str) -> Option<IpAddr> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical()).filter(|address| ip::is_routable(*address))
 }
 
-/// Fills in the API server's fields of a node that registers from the address `source`. `stored` is the stored node.
+/// Fills in the server-owned fields of a node that registers from the address `source`. `stored` is the stored node.
 pub(crate) fn record_registration(
     submitted: &mut Node,
     stored: Option<&Node>,
@@ -150,7 +150,7 @@ pub fn peer(node: &Node) -> Option<WireGuardPeer> {
     let port = u16::try_from(network.port).ok()?;
     let own = network.addresses.iter().map(String::as_str);
 
-    // An operator has stated such an address, so it comes first.
+    // An InternalIP that is not one of the machine's own addresses was configured by an operator, so it comes first.
     let translated = node.address("InternalIP").filter(|named| own.clone().all(|address| address != *named));
     let mut endpoints = Vec::new();
     for address in translated.into_iter().chain([network.seen_address.as_str()]).chain(own).filter_map(for_others) {
@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn the_source_of_a_registration_shows_nat() {
-        // The InternalIP, the machine's addresses, and the source; then the hosts of the endpoints.
+        // Columns: InternalIP, the machine's addresses, the source address, the expected endpoint hosts, and whether
+        // NAT is detected.
         for (named, own, source, hosts, is_behind_nat) in [
             ("203.0.113.1", "203.0.113.1", "203.0.113.1", "203.0.113.1", false),
             ("2001:db8::1", "2001:db8::1", "2001:db8::7:7:7:7", "[2001:db8::1]", false),

@@ -1,4 +1,5 @@
-//! Converts pods for older agents that do not support `spec.additions`.
+//! Converts pods for older agents that do not support `spec.additions`, the record of what the API server added to a
+//! pod.
 //!
 //! Such an agent would mistake the ServiceAccount token volume for an ordinary projected volume, and would ignore a
 //! pod's RuntimeClass. It mounts the token without needing a volume, and refuses to start a pod that has a volume of

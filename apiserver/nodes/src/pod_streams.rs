@@ -28,7 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::last_lines;
 
-/// The outputs that the client of an exec or attach has asked for. Webhooks and policies get them.
+/// The output streams that an exec or attach client requested. Admission webhooks and policies see them.
 #[derive(Clone, Copy, Default)]
 #[expect(missing_docs, reason = "the names are those of Kubernetes' parameters")]
 pub struct Outputs {
@@ -44,7 +44,7 @@ impl Outputs {
     }
 }
 
-/// Says whether an attach may end before its container does.
+/// Whether an attach may finish before its container exits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Detach {
     /// Only the user detaches.
@@ -53,7 +53,8 @@ pub enum Detach {
     AfterInput,
 }
 
-/// Opens streams between users and the containers of pods.
+/// Opens streams between users and containers. `chain` is the write pipeline, used here for admission and to read
+/// objects.
 pub struct PodStreams {
     chain: Arc<WriteChain>,
     tunnels: Arc<Tunnels>,
@@ -163,7 +164,7 @@ impl PodStreams {
             let lines = last_lines::read(&self.chain.registry, &self.tunnels, &request.namespace, &request.pod);
             let chunk = LogChunk { data: Box::pin(lines).await?, missed_lines: 0 };
             let (out, receiver) = mpsc::channel(1);
-            // The channel has capacity for it.
+            // Cannot fail: the channel has capacity for this chunk.
             let _ = out.try_send(Ok(chunk));
             return Ok(ReceiverStream::new(receiver));
         }
@@ -217,7 +218,7 @@ impl PodStreams {
     }
 }
 
-/// Passes on the log that an agent sends.
+/// Forwards the log that an agent sends.
 pub(crate) fn log_chunks(tunnel: Tunnel) -> Output<LogChunk> {
     let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     tokio::spawn(pump_data(tunnel, out, |frame| match frame {
@@ -232,7 +233,7 @@ pub(crate) fn log_chunks(tunnel: Tunnel) -> Output<LogChunk> {
 fn for_webhooks(request: &RequestKind, outputs: Outputs) -> (&'static str, serde_json::Value) {
     let with_streams = |mut options: serde_json::Value, stdin: bool| {
         let Outputs { stdout, stderr, tty } = outputs;
-        // Go leaves out those that are false.
+        // Go omits options that are false.
         for (name, is_on) in [("stdin", stdin), ("stdout", stdout), ("stderr", stderr), ("tty", tty)] {
             if is_on {
                 options[name] = true.into();

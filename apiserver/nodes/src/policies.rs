@@ -1,5 +1,5 @@
-//! The table of NetworkPolicies, and the messages that send it to the agents. An agent gets the whole table when its
-//! session begins, and then the changes. Each message is an encoded [`NetworkRules`].
+//! The NetworkPolicy table, and the messages that distribute it to node agents. An agent gets the whole table when its
+//! session (control stream) starts, and then only changes. Each message is an encoded [`NetworkRules`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,11 +18,11 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use tokio::{sync::watch, time::Instant};
 
-/// Limits of the changes that the table keeps. A session that is further behind sends the whole table again.
+/// Limits on the table's change history. A session that is further behind sends the whole table again.
 const MAX_RECENT: usize = 1024;
 const MAX_RECENT_BYTES: usize = 8 << 20;
-/// The least time between two changes of the table for an agent of version 0.1.1. Its session has to resolve all of
-/// the node's policies each time.
+/// Minimum interval between updates for a version 0.1.1 agent. Its session has to resolve all of the node's policies
+/// each time.
 const OLD_AGENT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The policy table, and the cache listener that feeds it.
@@ -30,15 +30,15 @@ const OLD_AGENT_INTERVAL: Duration = Duration::from_millis(100);
 pub struct PolicyTables {
     /// The current table.
     pub table: watch::Receiver<PolicyTable>,
-    /// Says how many changes of policies the cache has seen.
+    /// Counts the policy changes that the cache has seen.
     pub change_listener: Arc<ChangeListener>,
 }
 
-/// The policies and their last changes.
+/// The policies and their recent changes.
 #[derive(Default)]
 pub struct PolicyTable {
     set: PolicySet,
-    /// The number of changes of `set` so far.
+    /// The table's version: how many times `set` has changed.
     number: u64,
     /// The value of [`ChangeListener::policy_changes`] up to which the table has all policies.
     policy_changes: u64,
@@ -75,7 +75,7 @@ impl PolicyTable {
         true
     }
 
-    /// The changes after the table with this number; `None` if some are forgotten.
+    /// The changes since this table version; `None` if the history no longer has all of them.
     fn since(&self, number: u64) -> Option<impl Iterator<Item = &Change>> {
         let first = self.recent.len().checked_sub(usize::try_from(self.number - number).ok()?)?;
         Some(self.recent.range(first..))
@@ -89,14 +89,14 @@ fn encode(changes: PolicyChanges) -> Bytes {
 /// Tracks what a session has sent to its agent.
 pub(super) struct AgentPolicies {
     tables: PolicyTables,
-    /// The number of the table that the agent has.
+    /// The table version that the agent has.
     sent: Option<u64>,
-    /// Whether the agent waits for `hasSentPods`.
+    /// Whether the agent is waiting for `hasSentPods`, which confirms that it has received all earlier pod changes.
     must_confirm_pods: bool,
     old_agent: Option<OldAgent>,
 }
 
-/// An agent of version 0.1.1, which does not select pods.
+/// A version 0.1.1 agent, which cannot evaluate pod selectors itself.
 pub(super) struct OldAgent {
     cache: Arc<Cache>,
     node: String,
@@ -135,8 +135,8 @@ impl AgentPolicies {
         AgentPolicies { tables, sent: None, must_confirm_pods: false, old_agent }
     }
 
-    /// The messages that must go before the pods that the session has received from the cache. They have all policies
-    /// that the cache has seen by now. This waits only if a policy has changed a moment ago.
+    /// The messages that must precede the pods that the session has received from the cache. They contain all policies
+    /// that the cache has seen by now. This waits only if a policy has just changed.
     pub(super) async fn before_pods(&mut self) -> Vec<Bytes> {
         let wanted = self.tables.change_listener.policy_changes();
         // The sender is dropped only when the server shuts down.
@@ -146,7 +146,7 @@ impl AgentPolicies {
         self.messages()
     }
 
-    /// Waits for the next messages. The caller must prefer changes of pods that are ready. Cancel safe.
+    /// Waits for the next messages. The caller must give priority to pending pod changes. Cancel safe.
     pub(super) async fn next(&mut self) -> Vec<Bytes> {
         if self.must_confirm_pods {
             // Once a task has used up its tokio coop budget, all queues appear empty, although pod changes may be

@@ -9,7 +9,7 @@ use minipod_component_base::lock;
 
 use crate::cidr::{self, RangeChoice};
 
-/// The owner of each range and the revision of the range's key, by number.
+/// Maps each range number to its owner and the revision of its datastore key.
 pub type RangeOwners = BTreeMap<u32, (String, i64)>;
 
 /// The ranges with an owner, as this server remembers them.
@@ -24,7 +24,7 @@ pub struct Ranges {
 pub struct ChosenRange {
     /// The range, or the result that no range is left.
     pub choice: RangeChoice,
-    /// The revision of the chosen range's key; 0: the key does not exist.
+    /// The revision of the chosen range's key; 0 if the key does not exist.
     pub revision: i64,
     /// The former owner of the range, if it is taken over from a node that does not exist any more.
     pub owner: Option<String>,
@@ -42,17 +42,17 @@ impl Ranges {
         lock(&self.known).as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
     }
 
-    /// Forgets all ranges, after they have turned out to be outdated.
+    /// Discards the remembered ranges once they prove stale.
     pub fn forget(&self) {
         *lock(&self.known) = None;
     }
 
-    /// Chooses a range from memory. If the memory is empty, it is first filled from `read`, the ranges that the caller
-    /// has just read from the datastore. Returns `None` if the caller must read the datastore and call again.
+    /// Chooses a range from memory. If no ranges are remembered, they are first loaded from `read`, the ranges that the
+    /// caller has just read from the datastore. Returns `None` if the caller must read the datastore and call again.
     ///
-    /// A free range is reserved in memory, so that no other node gets it. If the memory is outdated, the transaction
-    /// that claims the range fails, so no two nodes get the same range. Any other choice is made only from a fresh
-    /// `read`.
+    /// A free range is reserved in memory, so that no other node gets it. If the remembered state is stale, the
+    /// transaction that claims the range fails, so no two nodes get the same range. Any other choice is made only from
+    /// a fresh `read`.
     pub fn choose(
         &self,
         cidr: ClusterCidr,

@@ -1,4 +1,7 @@
 //! Registers nodes: creates or updates the Node object, and allocates each node its own pod CIDR (*range*).
+//!
+//! A range can be reclaimed once its owner has neither a Node object nor a *ledger*, the datastore's record of the
+//! resources that its pods request.
 
 use std::{
     net::IpAddr,
@@ -36,7 +39,7 @@ use crate::{
 /// Maximum number of attempts to claim a range while other nodes register at the same time.
 const ATTEMPTS: u32 = 64;
 
-/// Registers nodes.
+/// Registers nodes. `chain` admits, validates and stores writes, and `sessions` tracks the agents' control streams.
 pub struct Registrar {
     chain: Arc<WriteChain>,
     registry: Arc<Registry>,
@@ -67,7 +70,7 @@ impl Registrar {
         }
     }
 
-    /// Creates the Node object of an agent, or refreshes it. `source` is the address from which the agent calls.
+    /// Creates the Node object of an agent, or refreshes it. `source` is the address that the agent connects from.
     ///
     /// # Errors
     /// When the node is invalid, another machine has its name, the agent cannot encrypt although the cluster does, no
@@ -96,8 +99,8 @@ impl Registrar {
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
 
-        // A restored datastore may predate network encryption. A node's report must not raise the cluster's encryption
-        // stage.
+        // A restored datastore may predate network encryption. A node's report must not advance the cluster's
+        // encryption stage (the phase of its WireGuard rollout).
         if stage == EncryptionStage::Off && submitted.encryption_stage().sends_encrypted() && !is_of_other_cluster {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
@@ -177,7 +180,8 @@ impl Registrar {
         }
     }
 
-    /// Creates the Node object. The guard `claim` makes the write fail if another node has taken over the range.
+    /// Creates the Node object. The transaction guard `claim` makes the write fail if another node has taken over the
+    /// range.
     async fn create(&self, submitted: &Node, range: &str, claim: Guard) -> Result<Object, ApiError> {
         let mut node = submitted.clone();
         let meta = node.metadata.get_or_insert_default();
@@ -204,7 +208,7 @@ impl Registrar {
             was_shut_down = minipod_proto::node_loss::is_shut_down(old_node);
             let mut node = old_node.clone();
 
-            // Labels and annotations that users have added stay.
+            // Keep the labels and annotations that users have added.
             let meta = node.metadata.get_or_insert_default();
             meta.labels.extend(submitted.meta().labels.clone());
             meta.annotations.extend(submitted.meta().annotations.clone());
@@ -307,7 +311,7 @@ impl Registrar {
         Ok(revision.map(|revision| (cidr.range(index), Guard::new(key, revision))))
     }
 
-    /// Reads all ranges with an owner.
+    /// Reads all allocated ranges.
     async fn allocated_ranges(&self) -> Result<RangeOwners, ApiError> {
         let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
         let mut owners = RangeOwners::new();
@@ -350,8 +354,7 @@ fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> No
     node
 }
 
-/// The new status of a node whose agent has just reported the status `reported`. If the agent reports no Ready
-/// condition, the node is ready.
+/// The status to store after an agent has sent `reported`. If the agent reports no Ready condition, the node is ready.
 pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeStatus>, now: Time) -> NodeStatus {
     if !reported.conditions.iter().any(|condition| condition.r#type == "Ready") {
         // Keeps the transition time of the stored condition.

@@ -1,7 +1,7 @@
-//! The reports of a node's agent, from their arrival until they are written into the datastore.
+//! Queues a node agent's status reports until they are written to the datastore.
 //!
-//! A pod's status stays encoded while its report waits. The write decodes it and frees it at once. So the hundred small
-//! parts of a decoded status stay in the processor's cache, and a long queue takes little memory.
+//! A pod's status stays encoded while it is queued. The write decodes it and frees it immediately. So the hundred small
+//! allocations of a decoded status stay in the CPU cache, and a long queue uses little memory.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -16,7 +16,7 @@ use prost::{DecodeError, Message};
 use tokio::sync::Notify;
 use tonic::Status;
 
-/// Maximum number of pods of one node whose reports are not stored yet. A node runs some hundreds of pods.
+/// Maximum number of pods per node with a report waiting to be stored. A node runs a few hundred pods.
 const MAX_PENDING_REPORTS: usize = 4_096;
 
 /// The messages from an agent.
@@ -48,7 +48,7 @@ pub struct Report {
     pub(super) finished: bool,
 }
 
-/// The part of an [`AgentMessage`] that has the report about a pod.
+/// The subset of an [`AgentMessage`] that contains a pod report.
 #[derive(Message)]
 struct WithReport {
     #[prost(message, optional, tag = "3")]

@@ -1,7 +1,7 @@
 //! The table of pod network routes between nodes, and the messages that send it to the agents.
 //!
 //! With 5,000 nodes, sending the whole table to every node would take a gigabyte. So an agent gets the whole table only
-//! if it lacks the current table when its session begins. After that it gets the changes.
+//! if it lacks the current table when its session (control stream) begins. After that it gets the changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -18,11 +18,11 @@ pub type RouteTables = watch::Receiver<Option<Arc<RouteTable>>>;
 
 /// The routes to all nodes.
 pub struct RouteTable {
-    /// The stage of encryption for which the table was built.
+    /// The WireGuard rollout stage for which the table was built.
     pub(crate) stage: StoredStage,
-    /// In the order of the nodes' names.
+    /// Sorted by node name.
     routes: Vec<Route>,
-    /// The owner of each virtual IP.
+    /// The node that owns each virtual IP (*moving address* in the API).
     moving: BTreeMap<String, String>,
     /// A digest of the fields above, so all API servers give equal tables the same version.
     version: String,
@@ -30,13 +30,13 @@ pub struct RouteTable {
     encoded: Bytes,
     /// The position of each route in `encoded`, and the position after the last one.
     offsets: Vec<usize>,
-    /// Caches the first message with changes that any session has needed, as (version of the older table, message).
-    /// Nearly all sessions need the same message.
+    /// Caches the first delta message that any session has needed, as (version of the older table, message). Nearly all
+    /// sessions need the same message.
     usual_changes: OnceLock<(String, Bytes)>,
 }
 
 impl RouteTable {
-    /// A table of routes that are sorted by their nodes' names.
+    /// Creates a table. `routes` must be sorted by node name.
     #[must_use]
     pub fn new(routes: Vec<Route>, stage: StoredStage, moving: BTreeMap<String, String>) -> RouteTable {
         let mut encoded = Vec::new();
@@ -52,7 +52,7 @@ impl RouteTable {
         RouteTable { stage, routes, moving, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
     }
 
-    /// Whether the table was made from these values.
+    /// Whether the table was built from these values.
     pub fn has<'a>(
         &'a self,
         routes: impl Iterator<Item = &'a Route>,
@@ -109,9 +109,9 @@ fn common_part(stage: StoredStage, moving: &BTreeMap<String, String>) -> Routes 
 
 /// The session's record of the routes that its agent has.
 pub(super) enum AgentRoutes {
-    /// The agent cannot apply changes, and always needs the whole table. Agents of version 0.1.0 are like this.
+    /// The agent cannot apply changes, and always needs the whole table. This applies to version 0.1.0.
     NeedsAll,
-    /// The version of the table that the agent has named in its `Hello`, the first message of the session.
+    /// The table version that the agent reported in its `Hello`, the session's first message.
     Version(String),
     /// The table that this session has sent last.
     Table(Arc<RouteTable>),
@@ -146,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    /// A table from words like `a1`: the node `a` has the address `1`.
+    /// Builds a table from shorthand like `a1`, which means that node `a` has address `1`.
     fn table(words: &str) -> Arc<RouteTable> {
         let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
         Arc::new(RouteTable::new(
@@ -156,7 +156,7 @@ mod tests {
         ))
     }
 
-    /// The message to node `b`, as words. `had` is the table that the changes must start from.
+    /// The message to node `b`, in that shorthand. `had` is the table that the changes must start from.
     fn sent(agent: &mut AgentRoutes, had: &str, new: &Arc<RouteTable>) -> String {
         let message: ServerMessage =
             minipod_apiserver_cache::wire::decoded(&agent.update(Arc::clone(new), "b")).expect("decodes");

@@ -4,11 +4,12 @@
 //! One task runs these loops. When any of them exits, the session closes:
 //! - `read` receives the agent's messages. It echoes heartbeats immediately, even while the datastore is slow.
 //! - `store_reports` writes the agent's status reports to the datastore.
-//! - `send` sends pods (from a watch on the cache), their NetworkPolicies, cluster images and acknowledgements.
+//! - `send` sends pods (from a watch on the cache), their NetworkPolicies, cluster images (from `minictl image load`)
+//!   and acknowledgements.
 //! - `send_tables` sends changes to node routes, Services, ingress routes and API server addresses.
 //! - `renewals` renews the lease under which the node runs pods that can fail over, see [`super::lease`].
 //! - `grant_resizes` grants in-place pod resizes that are waiting for free resources.
-//! - [`wakes::run`] wakes sleeping workloads.
+//! - [`wakes::run`] wakes sleeping (scaled-to-zero) workloads.
 //!
 //! Each loop returns the error to close the stream with, or `None` if there is none to send.
 
@@ -74,14 +75,14 @@ use crate::{
 /// The messages to the agent.
 pub type MessageStream = ReceiverStream<Result<EncodedMessage, Status>>;
 
-/// Maximum number of messages that wait for the connection to the agent. Further changes of pods wait in the cache's
-/// bounded queue.
+/// Maximum number of messages queued for the agent's connection. Additional pod changes wait in the cache's bounded
+/// queue.
 const MAX_QUEUED_MESSAGES: usize = 32;
 /// Maximum number of a node's reports that are written concurrently.
 const MAX_CONCURRENT_WRITES: usize = 8;
 /// How often to check whether a pending resize fits.
 const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum time for which the acknowledgement of a report waits for the pod's change, see [`Session::until_sent`].
+/// How long a report's acknowledgement may wait for the resulting pod update, see [`Session::until_sent`].
 const ACK_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for the first message of a session.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -102,16 +103,16 @@ pub struct SessionContext {
     pub rules: RuleTables,
     /// The NetworkPolicies.
     pub policies: PolicyTables,
-    /// The routes of the gateway.
+    /// The routing table of the gateway (the built-in ingress proxy).
     pub gateway: GatewayTables,
-    /// The virtual IPs.
+    /// The virtual IPs (*moving addresses* in the API).
     pub addresses: VirtualIpLists,
     /// A session closes when its agent sends nothing for this long.
     pub grace: Duration,
 }
 
 impl SessionContext {
-    /// How agents and pods reach the API now.
+    /// The addresses at which agents and pods can currently reach the API.
     pub fn api_servers(&self) -> ApiServers {
         ApiServers {
             addresses: self.sessions.servers.borrow().clone(),
@@ -121,7 +122,7 @@ impl SessionContext {
     }
 }
 
-/// Begins a session. `is_node`: the agent has authenticated with the node's certificate, so the session must end when
+/// Opens a session. `is_node`: the agent has authenticated with the node's certificate, so the session must close when
 /// that certificate is revoked.
 ///
 /// # Errors
@@ -172,7 +173,7 @@ async fn read_hello(inbound: &mut InboundStream) -> Result<AgentHello, ApiError>
     Ok(hello)
 }
 
-/// Writes into the datastore that a node's session begins on this server. Returns a guard that makes transactions fail
+/// Records in the datastore that a node's session begins on this server. Returns a guard that makes transactions fail
 /// once another session of the node has begun, on any API server.
 async fn write_record(shared: &SessionContext, node: &str) -> Result<Guard, ApiError> {
     let write = KeyWrite::Put(keys::session(node), shared.sessions.encoded_record());
@@ -199,7 +200,7 @@ async fn run(
     hello: AgentHello,
 ) {
     let node = slot.node.clone();
-    // This fails only at the shutdown.
+    // This fails only during shutdown.
     let _ = shared.begun_sessions.send(node.clone()).await;
 
     let reports = Reports::default();
@@ -263,7 +264,7 @@ async fn run(
 
     tracing::info!(node, end = end.as_ref().map(Status::message), "session ended");
     if let Some(status) = end {
-        // The server does not wait for an agent that does not read.
+        // Do not block on an agent that has stopped reading.
         let _ = out.try_send(Err(status));
     }
 
@@ -309,19 +310,19 @@ struct Session<'a> {
     guard: &'a Guard,
     /// Notified when `guard` has failed.
     superseded: &'a Notify,
-    /// The revision of the last change of a pod that `send` has passed on.
+    /// The revision of the last pod change that `send` has forwarded.
     sent_revision: watch::Sender<i64>,
     /// The stream to the agent.
     out: &'a MessageSender,
     /// Until this is set, only `send` may write to `out`.
     has_sent_snapshot: AtomicBool,
-    /// Whether the agent knows `spec.additions` of pods.
+    /// Whether the agent supports the pod field `spec.additions`.
     knows_additions: bool,
 }
 
 impl Session<'_> {
     async fn read(&self, mut inbound: InboundStream) -> Option<Status> {
-        // Moving one timer is cheaper than starting a new one for each message.
+        // Resetting one timer is cheaper than starting a new one for each message.
         let mut idle_timeout = pin!(tokio::time::sleep(self.shared.grace));
         loop {
             // Both arms are cancel safe.
@@ -353,7 +354,7 @@ impl Session<'_> {
         }
     }
 
-    /// Handles one message of the agent. An error ends the session.
+    /// Handles one message from the agent. An error closes the session.
     fn receive(&self, message: agent_message::Message) -> Result<(), Status> {
         match message {
             agent_message::Message::Heartbeat(Heartbeat { sequence, .. }) => self.echo(sequence),
@@ -395,7 +396,7 @@ impl Session<'_> {
         let AgentTables { mut routes, mut rules, mut policies, gateway } = tables;
 
         // Routes go first, so that pods can reach other nodes. The table may lag behind the cache, and an outdated
-        // encryption stage would let the agent send unencrypted packets.
+        // encryption stage (WireGuard rollout phase) would let the agent send unencrypted packets.
         let cache = &self.shared.registry.cache;
         let mut route_tables = self.shared.routes.clone();
         let table = route_tables
@@ -442,7 +443,7 @@ impl Session<'_> {
 
         self.has_sent_snapshot.store(true, Relaxed);
 
-        // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
+        // As in `run`, only the loop that was woken is polled. So a pod change does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
         loops.push(Box::pin(self.send_changes(slot, pods, sources, policies, images, origins)));
         loops.push(Box::pin(self.send_tables(route_tables, routes, rules, gateway)));
@@ -558,7 +559,7 @@ impl Session<'_> {
         Some(())
     }
 
-    /// The messages for the next events of the pods' watch.
+    /// Converts the next pod watch events into messages.
     fn messages_of(
         &self,
         next: Result<Vec<Delivery>, WatchTermination>,
@@ -580,7 +581,7 @@ impl Session<'_> {
     /// Writes the newest report of each pod. Runs until it is dropped.
     async fn store_reports(&self) -> Option<Status> {
         if !self.is_stored_as_connected().await {
-            // Writes of the node are rare. They are boxed, so that no session keeps memory for them.
+            // Node writes are rare. Their future is boxed, so that it does not use memory in every session.
             Box::pin(self.retry_write(|| self.store_node(None))).await;
         }
 
@@ -595,8 +596,8 @@ impl Session<'_> {
         }
     }
 
-    /// Whether the Node had a Ready condition and was not marked unreachable after the session record was written. If
-    /// another server was about to mark it unreachable before then, that write can no longer succeed.
+    /// Whether the Node had a Ready condition and was not marked unreachable (*silent*) after the session record was
+    /// written. If another server was about to mark it unreachable before then, that write can no longer succeed.
     async fn is_stored_as_connected(&self) -> bool {
         let cache = &self.shared.registry.cache;
         let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_silent(node);
@@ -604,9 +605,8 @@ impl Session<'_> {
             && cache.get(Kind::Node, self.node).is_some_and(|entry| entry.object.as_node().is_some_and(is_connected))
     }
 
-    /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the waiting
-    /// resizes or the node's ledger (the datastore's record of its used resources) have changed. Runs until it is
-    /// dropped.
+    /// Grants resizes that wait for free resources, in pod priority order. It retries when the waiting resizes or the
+    /// node's ledger (the datastore's record of its used resources) have changed. Runs until it is dropped.
     async fn grant_resizes(&self) -> Option<Status> {
         let registry = &self.shared.registry;
         let mut last_attempt = (0, 0);
@@ -631,7 +631,7 @@ impl Session<'_> {
         }
     }
 
-    /// Repeats a write until it succeeds. Returns an error only if another attempt would give the same error.
+    /// Retries a write until it succeeds. Returns an error only if another attempt would give the same error.
     async fn retry_write<F: Future<Output = Result<(), ApiError>>>(&self, write: impl Fn() -> F) -> Option<ApiError> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         loop {
@@ -647,7 +647,7 @@ impl Session<'_> {
                 ) => tokio::time::sleep(backoff.next_wait()).await,
                 Err(ApiError::Overtaken(_)) => {
                     self.superseded.notify_one();
-                    // The session ends now, which drops this call.
+                    // The session is closing, which drops this future.
                     std::future::pending::<()>().await;
                 }
                 Err(error) => {
@@ -786,7 +786,7 @@ impl Session<'_> {
         let _ = tokio::time::timeout(ACK_DELAY, sent_revision.wait_for(|sent| *sent >= revision)).await;
     }
 
-    /// The pod of the report, if it still exists and is bound to this node.
+    /// The reported pod, if it still exists and is bound to this node.
     fn reported_pod<'p>(&self, object: &'p Object, report: &Report) -> Result<&'p Pod, ApiError> {
         let uid = &object.meta().uid;
         let pod = match object.as_pod() {
@@ -828,7 +828,7 @@ fn next_node_status(old: &Node, reported: Option<&NodeStatus>, table: Option<&Ro
     connected_status(status, Some(old.status()), now)
 }
 
-/// The messages for changes of pods. Objects that a pod refers to come before the pod. Removals of objects that no pod
+/// The messages for pod changes. Objects that a pod refers to come before the pod. Removals of objects that no pod
 /// needs any more come last.
 fn pod_messages(
     sources: &mut Sources,
@@ -918,7 +918,7 @@ impl WaitingResizes {
         lock(&self.waiting).priorities.remove(key);
     }
 
-    /// Waits until there are waiting pods. Returns their keys, by descending priority, and the number of changes.
+    /// Waits until there are waiting pods. Returns their keys, by descending priority, and the queue's version.
     async fn wait(&self) -> (Vec<String>, u64) {
         loop {
             {

@@ -1,10 +1,10 @@
-//! Handles the shutdown of a node's machine: records events about it, and moves the movable pods at once, without
-//! waiting until the node counts as lost.
+//! Handles a node shutdown: records events about it, and reschedules the movable pods immediately, without waiting
+//! until the node counts as lost.
 //!
-//! A *movable* pod, one that is recreated elsewhere when its node is lost, must never run twice. Its agent reports that
-//! the pod is stopped only after it has given up the pod's
-//! *lease*, the permission to run, and that agent never starts the pod again. A later agent needs a new lease, and gets
-//! one only in a new *session*. The transaction of the move fails once such a session has begun.
+//! A *movable* pod, one that is recreated elsewhere when its node is lost, must never run twice. Its agent reports the
+//! pod as stopped only after giving up the pod's *lease* (its permission to run), and never starts it again. A
+//! restarted agent needs a new lease, which it gets only in a new *session* (control stream to an API server). The
+//! move's transaction fails once such a session has started.
 
 use minipod_apiserver_storage::{Guard, error::ApiError};
 use minipod_apiserver_write::{
@@ -17,7 +17,7 @@ use minipod_proto::{
     v1::{Node, Object, Pod},
 };
 
-/// Records an event if a write of the node has begun or ended its shutdown.
+/// Records an event if a Node update marks the start or the end of a shutdown.
 pub(super) fn record_change(recorder: &Recorder, was_shut_down: bool, node: &Object) {
     let (reason, message) = match (was_shut_down, node.as_node().is_some_and(node_loss::is_shut_down)) {
         (false, true) => (SHUTDOWN, "the machine shuts down: the node takes no new pods and ends its pods"),
@@ -27,8 +27,9 @@ pub(super) fn record_change(recorder: &Recorder, was_shut_down: bool, node: &Obj
     recorder.of_node(node.meta(), ("Normal", reason, message.to_owned()));
 }
 
-/// Replaces a pod that its agent has reported as stopped with a new pod that has no node, if the pod may leave at once.
-/// `session` is the guard of the session that brought the report, and `boot_id` identifies the agent's machine.
+/// Replaces a pod that its agent has reported as stopped with a new, unbound pod, if it may be rescheduled immediately.
+/// `session` is the transaction guard of the session that delivered the report, and `boot_id` identifies the agent's
+/// machine.
 pub(super) async fn move_pod(
     (registry, recorder): (&Registry, &Recorder),
     (node, session, boot_id): (&str, &Guard, &str),

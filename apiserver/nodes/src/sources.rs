@@ -18,8 +18,8 @@ use minipod_proto::{
 /// The kind and `namespace/name` of an object.
 type Source = (Kind, String);
 
-/// The sources that one session has sent, and the watches for their changes. Only the kinds and namespaces that the
-/// node's pods refer to are watched.
+/// The sources sent on one agent's session (control stream), and the watches for their changes. Only the kinds and
+/// namespaces that the node's pods refer to are watched.
 pub struct Sources {
     cache: Arc<Cache>,
     /// The objects that each pod refers to, by the pod's uid.
@@ -121,7 +121,7 @@ impl Sources {
         gone.into_iter().map(|(kind, key)| deletion_message(kind, &key)).collect()
     }
 
-    /// Waits for the next changes of needed objects. Cancel safe, as [`Subscription::next`] is.
+    /// Waits for the next changes to referenced objects. Cancel safe, as [`Subscription::next`] is.
     pub async fn changed(&mut self) -> Result<Vec<EncodedMessage>, WatchTermination> {
         if self.watches.is_empty() {
             return std::future::pending().await;
@@ -147,7 +147,7 @@ impl Sources {
         }
 
         if delivery.kind == Type::Deleted {
-            // If the deletion is older than the object that was sent, the object was created again in the meantime.
+            // If the deletion is older than the object that was sent, the object was recreated in the meantime.
             if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision > entry.revision) {
                 return None;
             }
@@ -172,7 +172,7 @@ impl Sources {
             Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let mut claim = claim.clone();
-                // Agents before 0.1.2 would make an empty directory for a lost PVC. Without the uid they cannot.
+                // Agents before 0.1.2 would create an empty directory for a lost PVC. Without the uid they cannot.
                 if claim.is_lost() {
                     claim.metadata.get_or_insert_default().uid.clear();
                 }
@@ -184,7 +184,7 @@ impl Sources {
     }
 }
 
-/// The objects that a pod refers to, including the image pull Secrets of its injected sidecars.
+/// The objects that a pod refers to, including the image pull Secrets of its injected sidecars (`helpers`).
 fn referenced_sources(pod: &CachedObject) -> BTreeSet<Source> {
     let namespace = pod.namespace();
     let mut sources: BTreeSet<Source> =

@@ -1,4 +1,5 @@
-//! Tracks which node owns each virtual IP (VIP), so that other nodes can encrypt packets addressed to it.
+//! Tracks which node owns each virtual IP (VIP; *moving address* in the API), so that other nodes can encrypt packets
+//! addressed to it.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ pub struct VipOwners(BTreeMap<String, HeldAddresses>);
 #[derive(Debug)]
 struct HeldAddresses {
     addresses: Vec<String>,
-    /// A lost owner still lists its VIPs. The new owner wins because it is ready, or else because it reported later.
+    /// An unreachable former owner still lists its VIPs. The new owner wins because it is ready, or else because it
+    /// reported later.
     rank: (bool, i64),
 }
 
@@ -66,7 +68,8 @@ mod tests {
         };
 
         let mut holders = VipOwners::default();
-        // A node, its condition Ready or `None` if it is deleted, and its addresses; then the owners of 1 and 2.
+        // Columns: a node, its Ready status (`None` if it is deleted), its VIPs, and the expected owners of VIPs 1 and
+        // 2.
         for (revision, (name, ready, held, want)) in (1..).zip([
             ("b", Some("True"), "1 3 4", ["b", ""]),
             ("a", Some("True"), "1 2", ["a", "a"]),

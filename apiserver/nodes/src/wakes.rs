@@ -1,5 +1,5 @@
 //! Wakes sleeping (scaled-to-zero) workloads when a node has connections waiting for them. The API server that holds
-//! the node's session writes the new state itself, so waking does not wait for the controller leader.
+//! the node's session (control stream) writes the new state itself, so waking does not wait for the controller leader.
 
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_decisions::sleep::{self, WakeDecision};
@@ -11,7 +11,7 @@ use tonic::Status;
 /// Maximum number of queued wake requests per node. A node resends a dropped request after a second.
 pub(super) const MAX_WAITING: usize = 1_024;
 
-/// Handles the requests of a node until the session ends.
+/// Handles a node's wake requests until the session closes.
 pub(super) async fn run(
     registry: &Registry,
     node: &str,
@@ -44,7 +44,7 @@ async fn write(
 ) {
     let changed = |workload: &Object| change(workload, message, registry.now());
     for (kind, key) in keys {
-        // A client that is denied again and again must not cause reads of the datastore.
+        // A client that is repeatedly denied must not cause datastore reads.
         if registry.cache.get(kind, &key).is_none_or(|cached| changed(&cached.object).is_none()) {
             continue;
         }
@@ -53,7 +53,7 @@ async fn write(
             Ok(changed(workload).map_or(UpdateDecision::Keep, UpdateDecision::put))
         });
 
-        // Boxed, so that no session keeps memory for this rare write.
+        // Boxed, so that this rare write does not use memory in every session.
         if let Err(error) = Box::pin(written).await {
             tracing::debug!(key, %error, "the status of a stopped workload is not written yet");
         }

@@ -1,4 +1,5 @@
-//! Reads metrics for the autoscalers from *adapters*: the servers of the APIServices for custom and external metrics.
+//! Reads metrics for HorizontalPodAutoscalers from *adapters*: the aggregated API servers for custom and external
+//! metrics.
 
 use std::time::Duration;
 
@@ -19,12 +20,12 @@ use crate::{Outbound, aggregated::AggregatedServer, dial};
 
 /// Timeout for one metric, including queueing. It is shorter than the autoscalers' sync period.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of open requests to one adapter: an eighth of the connections that a node gives one tenant.
+/// Maximum number of in-flight requests to one adapter: an eighth of a node's per-tenant connection limit.
 const REQUESTS_AT_ONCE: usize = 64;
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// One API for metrics. Each has its own limit, so that a hanging adapter does not delay the other one.
+/// A metrics API. Each has its own limit, so that a hanging adapter does not delay the other one.
 struct Api {
     group: &'static str,
     /// The preferred version comes first.
@@ -51,7 +52,7 @@ impl Default for Adapters {
     }
 }
 
-/// The fields that the lists of all these APIs share, and the message of a `Status`.
+/// The fields common to all these APIs' lists, plus the message of an error `Status`.
 #[derive(Deserialize)]
 struct MetricsResponse {
     items: Option<Vec<Item>>,
@@ -99,7 +100,7 @@ impl Outbound {
         samples.map_err(|why| format!("unable to fetch metrics from {}: {why}", server.api_version))
     }
 
-    /// The adapter of the first version that is available, or else of the first that has an APIService.
+    /// The adapter for the first available API version, or else for the first version that has an APIService.
     fn adapter(&self, api: &Api) -> Result<AggregatedServer, String> {
         let answering = self.served_resources();
         let servers = api.versions.iter().filter_map(|version| self.server_of(api.group, version));

@@ -31,10 +31,10 @@ pub const USER_HEADER: &str = "x-remote-user";
 pub const GROUP_HEADER: &str = "x-remote-group";
 /// The prefix of headers with extra attributes about the caller. minipod sends none.
 pub const EXTRA_HEADERS: &str = "x-remote-extra-";
-/// The user as whom the API server asks for the list of resources. The name is Kubernetes'.
+/// The user that the API server acts as for discovery requests, as in Kubernetes.
 const AGGREGATOR: &str = "system:kube-aggregator";
 
-/// The server of an APIService.
+/// The extension API server behind an APIService.
 #[derive(Debug)]
 pub struct AggregatedServer {
     /// The API group and version that it serves, such as `custom.metrics.k8s.io/v1beta2`.
@@ -44,7 +44,7 @@ pub struct AggregatedServer {
 }
 
 impl AggregatedServer {
-    /// `None` if the APIService names no Service, or if its group is one that minipod serves itself.
+    /// `None` if the APIService specifies no Service, or if its group is one that minipod serves itself.
     #[must_use]
     pub fn of(spec: &APIServiceSpec) -> Option<AggregatedServer> {
         Some(AggregatedServer {
@@ -55,7 +55,7 @@ impl AggregatedServer {
     }
 }
 
-/// The resources of an [`AggregatedServer`], as it has listed them at the last check.
+/// The resources that an [`AggregatedServer`] listed in the last availability check.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServedResources {
     /// The field `resources` of its APIResourceList.
@@ -71,7 +71,7 @@ pub type ResourcesByVersion = BTreeMap<String, Arc<ServedResources>>;
 pub(crate) type AvailableServers = BTreeMap<String, (String, Arc<ServedResources>)>;
 
 impl Outbound {
-    /// The server for an API group and version, if an APIService names one.
+    /// The server for an API group and version, if an APIService registers one.
     pub fn server_of(&self, group: &str, version: &str) -> Option<AggregatedServer> {
         let entry = self.registry.cache.get(Kind::APIService, &format!("{version}.{group}"))?;
         AggregatedServer::of(&entry.typed::<APIService>()?.spec)
@@ -81,7 +81,7 @@ impl Outbound {
         self.available.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The resources for the discovery.
+    /// The resources to include in discovery.
     pub fn served_resources(&self) -> ResourcesByVersion {
         self.available().values().cloned().collect()
     }
@@ -94,7 +94,7 @@ impl Outbound {
         };
     }
 
-    /// Asks a server for its resources.
+    /// Fetches a server's resource list.
     ///
     /// # Errors
     /// When it cannot be reached, or its response is not a list of resources.
@@ -110,7 +110,7 @@ impl Outbound {
         Ok(ServedResources { resources, has_schemas })
     }
 
-    /// Sends the request of a user to a server.
+    /// Forwards a user's request to a server.
     ///
     /// # Errors
     /// When the server cannot be reached, or its certificate is invalid.

@@ -40,7 +40,7 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
-/// The reason why a call has failed.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages say what the variants are")]
 pub enum CallError {
@@ -67,7 +67,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Kubernetes' reason for an APIService whose check has failed with this error.
+    /// Kubernetes' condition reason for an APIService whose availability check fails with this error.
     #[must_use]
     pub fn unavailable_reason(&self) -> &'static str {
         match self {
@@ -80,7 +80,7 @@ impl CallError {
     }
 }
 
-/// The settings for TLS to a server.
+/// The TLS settings for connecting to a server.
 pub(crate) struct TlsSettings<'a> {
     pub host: &'a str,
     pub trust: &'a Trust,
@@ -119,8 +119,8 @@ impl Outbound {
     }
 }
 
-/// Turns a `caBundle` (PEM certificates in base64) into the CAs to trust. An empty bundle selects the CAs of this
-/// machine.
+/// Turns a `caBundle` (PEM certificates in base64) into the CAs to trust. An empty bundle selects the system's root
+/// CAs.
 pub(crate) fn trust(bundle: &str) -> Trust {
     match base64::decode(bundle).unwrap_or_default().as_slice() {
         [] => Trust::System,
@@ -170,7 +170,7 @@ pub fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
 /// When the connection breaks before the response begins.
 pub async fn send(connection: impl Connection, request: Request<Body>) -> hyper::Result<Response<Incoming>> {
     let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await?;
-    // The task ends when the response has ended or is dropped.
+    // The task exits when the response is complete or dropped.
     tokio::spawn(driver.with_upgrades());
     sender.send_request(request).await
 }

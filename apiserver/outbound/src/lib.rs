@@ -28,7 +28,7 @@ pub use self::{
     pod_connection::{PodConnection, ServicePodError},
 };
 
-/// Makes the calls of one API server.
+/// Sends an API server's outgoing requests.
 pub struct Outbound {
     registry: Arc<Registry>,
     tunnels: Arc<Tunnels>,

@@ -1,5 +1,6 @@
-//! Connects to pods. The machine of an API server may have no route to them. So a connection goes through the tunnel of
-//! the pod's node, as for port-forward. For a Service, the server finds a ready pod by the Service's selector.
+//! Connects the API server to pods. Its host may have no route to them, so connections go through a *tunnel*, a stream
+//! that the pod's node agent opens, as for port-forward. Each tunnel counts against a `Tenant`'s limit. For a Service,
+//! the server uses the selector to find a ready pod.
 
 use std::{
     io,
@@ -26,16 +27,16 @@ use tokio_stream::StreamExt;
 
 use crate::Outbound;
 
-/// Maximum size of a chunk of data on its way to a pod.
+/// Maximum size of a data chunk sent to a pod.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// The reason why the API server finds no pod of a Service.
+/// Why no backend pod was found for a Service.
 #[derive(Debug, thiserror::Error)]
 pub enum ServicePodError {
     /// The API server cannot read the Service, or the Service lacks the port or a selector.
     #[error(transparent)]
     Cluster(#[from] ApiError),
-    /// No pod of the Service with this key is ready.
+    /// The Service with this key has no ready pod.
     #[error("service {0} has no ready pod")]
     NoReadyPod(String),
 }
@@ -50,8 +51,8 @@ impl From<ServicePodError> for ApiError {
 }
 
 impl Outbound {
-    /// Chooses a ready pod of a Service at random. `port` is the number or the name of a port of the Service; empty:
-    /// the first. Returns the pod, and the number or the name of the pod's port.
+    /// Picks one of a Service's ready pods at random. `port` is a Service port's number or name, or empty for the first
+    /// port. Returns the pod, and the target port's number or name.
     ///
     /// # Errors
     /// When the Service lacks the port or a ready pod.
@@ -83,7 +84,8 @@ impl Outbound {
         Ok((Box::new(ready[chosen].clone()), target))
     }
 
-    /// Connects to a pod. `port` is a number, or the name of a container's port; empty: its first port, or 80.
+    /// Connects to a pod. `port` is a number or a container port's name. If it is empty, the pod's first port is used,
+    /// or else 80.
     ///
     /// # Errors
     /// When the pod lacks the port, or its node cannot be reached.
@@ -124,7 +126,7 @@ impl Outbound {
     }
 }
 
-/// Writes the data from a pod, until the pod has no more.
+/// Forwards a pod's data until EOF.
 async fn forward(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin, failure: Arc<OnceLock<String>>) {
     let first = from_pod.next().await;
     if let Some(Err(status)) = &first {
@@ -144,11 +146,11 @@ async fn forward(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpi
     let _ = to.shutdown().await;
 }
 
-/// A connection to a pod, through the tunnel of its node.
+/// A connection to a pod, tunnelled through its node.
 pub struct PodConnection {
     stream: DuplexStream,
-    /// The agent's reason, if the connection has failed before the pod sent anything. Reads and writes then fail with
-    /// this text too, but an HTTP client may replace it with its own.
+    /// The agent's error, if the connection has failed before the pod sent anything. Reads and writes then fail with
+    /// this message too, but an HTTP client may replace it with its own.
     pub failure: Arc<OnceLock<String>>,
 }
 

@@ -20,13 +20,13 @@ use tonic::{
 
 use crate::dial::{CallError, Connection};
 
-/// Maximum number of idle connections to one peer: a small part of the connections that a node gives one tenant.
+/// Maximum number of idle connections per peer: a small fraction of a node's per-tenant connection limit.
 const MAX_IDLE_PER_PEER: usize = 16;
-/// Maximum number of all idle connections. One to a pod has about 100 KiB of buffers.
+/// Maximum total number of idle connections. Each connection to a pod has about 100 KiB of buffers.
 const MAX_IDLE: usize = 128;
-/// Longer than the period of the autoscalers, and shorter than the time after which firewalls forget a connection.
+/// Longer than the autoscalers' sync period, and shorter than firewalls' idle timeouts.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// An older connection is not kept, so that new addresses of a host and the expiry of certificates take effect.
+/// Older connections are not pooled, so that a host's address changes and certificate expiry take effect.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
 /// The pool key: everything that must match for two requests to share a connection.
@@ -35,8 +35,9 @@ pub(crate) struct Peer {
     /// The name that the server's certificate must have.
     pub host: String,
     pub port: String,
-    /// The uid of the pod, and the tenant whose tunnel leads there. `None` for a URL. Only connections of users present
-    /// the front proxy's certificate, so the tenant also keeps these apart from those of webhooks.
+    /// The pod's uid, and the tenant (user or webhook) that the tunnel through its node is opened for. `None` for a
+    /// URL. Only user connections present the front proxy certificate, so the tenant also keeps them apart from webhook
+    /// connections.
     pub tunnel: Option<(String, Tenant)>,
     pub trust: Trust,
 }
@@ -88,7 +89,7 @@ impl Pool {
         };
 
         let (mut sender, driver) = http1::handshake(TokioIo::new(connect.await?)).await?;
-        // The task ends when the sender is dropped, or a response is dropped before its end.
+        // The task exits when the sender is dropped, or when an incomplete response is dropped.
         tokio::spawn(driver);
         sender.ready().await?;
         let opened = Instant::now();

@@ -1,4 +1,4 @@
-//! Posts reviews to webhooks, at a URL or in a pod of a Service.
+//! Posts review requests, such as AdmissionReviews, to webhooks at a URL or behind a Service.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

@@ -45,22 +45,22 @@ pub use tenant::Tenant;
 
 /// Timeout for an agent to open its stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of frames that wait to be sent to an agent. A frame has up to 64 KiB, so the queue holds up to 1 MiB.
+/// Maximum number of frames queued for an agent. A frame has up to 64 KiB, so the queue holds up to 1 MiB.
 const MAX_QUEUED_FRAMES: usize = 16;
 /// How long a request waits for a node without a session. An agent whose API server has died opens its next session in
 /// a fraction of this time.
 const SESSION_WAIT: Duration = Duration::from_secs(3);
-/// How long a request waits for a node that this server's cache lacks. The node may have just registered.
+/// How long a request waits for a node that is not in this server's cache. The node may have just registered.
 const CACHE_DELAY: Duration = Duration::from_millis(500);
 /// Interval between attempts to find the node's session.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum number of requests that wait for agents at the same time.
+/// Maximum number of requests that are waiting for an agent's stream.
 const MAX_WAITING: usize = 1_024;
 /// Each tenant may have this many waiting requests even beyond [`MAX_WAITING`], so that one tenant's requests to a hung
 /// node cannot starve the others.
 const RESERVED_PER_TENANT: usize = 128;
 
-/// A stream from an agent, with both directions.
+/// A bidirectional stream from an agent.
 #[derive(Debug)]
 pub struct Tunnel {
     inbound: Streaming<TunnelFrame>,
@@ -75,7 +75,7 @@ pub struct Tunnels {
     sessions: Arc<Sessions>,
     cache: Arc<Cache>,
     dialer: Dialer,
-    /// The requests that wait for an agent's stream, by the id with which the stream begins.
+    /// The requests waiting for an agent's stream, by stream id.
     waiting: Mutex<HashMap<String, PendingTunnel>>,
 }
 
@@ -93,7 +93,7 @@ fn has_capacity(waiting: &HashMap<String, PendingTunnel>, tenant: &str) -> bool 
         || waiting.values().filter(|expected| expected.tenant == tenant).count() < RESERVED_PER_TENANT
 }
 
-/// Removes the id of a request when dropped, so that the agent's stream is refused if it comes too late.
+/// Unregisters a request's id when dropped, so that a late stream from the agent is rejected.
 struct PendingTunnelGuard<'a> {
     tunnels: &'a Tunnels,
     id: String,
@@ -241,10 +241,10 @@ impl Tunnels {
 }
 
 impl Tunnel {
-    /// The agent's next frame; `None` when the agent has ended the request without an error. Cancel safe.
+    /// The agent's next frame; `None` when the agent has completed the request successfully. Cancel safe.
     ///
     /// # Errors
-    /// When the agent ends the request with an error, or the stream breaks.
+    /// When the agent reports an error, or the stream breaks.
     pub async fn next(&mut self) -> Result<Option<Frame>, Status> {
         loop {
             match self.inbound.message().await {

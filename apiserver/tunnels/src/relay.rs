@@ -2,9 +2,9 @@
 //! never relays it further.
 //!
 //! The datastore has a record for each session ([`SessionRecord`]), with the address, id and key of its API server. API
-//! servers with a replicated embedded datastore use the peer addresses and certificates of the datastore. Other API
-//! servers use the address of the API. The sender must always send the key, which proves that the sender can read the
-//! datastore. The id shows whether the address leads to the right server.
+//! servers with a replicated embedded datastore use its peer addresses and certificates. Other API servers use their
+//! API address. The sender must always send the key, which proves that the sender can read the datastore. The id shows
+//! whether the address leads to the right server.
 
 use std::{pin::Pin, time::Duration};
 
@@ -35,7 +35,7 @@ use crate::{MAX_QUEUED_FRAMES, OPEN_TIMEOUT, Tunnel, Tunnels};
 
 /// Timeout for a connection to another server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between pings, and timeout for their responses. So a dead server is noticed within twice this time.
+/// Keep-alive ping interval and timeout. A dead server is detected within twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The other server waits up to [`OPEN_TIMEOUT`] for its agent. This server waits longer by this margin.
 const MARGIN: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ const MARGIN: Duration = Duration::from_secs(3);
 /// Connects to other API servers.
 #[derive(Clone, Default)]
 pub struct Dialer {
-    /// The certificates of the datastore's members, for connections to their peer addresses.
+    /// The datastore's peer certificates, for connections to members' peer addresses.
     pub tls: Option<PeerTls>,
     /// This server's certificate, for the TLS ports of other API servers.
     pub pki: SharedPki,
@@ -55,14 +55,14 @@ pub(super) enum RelayError {
     /// The other server cannot be reached, or does not hold the session (any more). The agent has not received the
     /// request.
     Elsewhere(String),
-    /// The request failed on the other server. The agent may have begun it.
+    /// The request failed on the other server. The agent may have started processing it.
     Failed(Status),
 }
 
 impl Dialer {
     /// Relays a request to the server that holds the node's session.
     ///
-    /// Each relay has its own connection, like each stream of an agent. So a slow user who leaves data unread blocks
+    /// Each relay has its own connection, as each agent stream does. So a slow user who leaves data unread blocks
     /// nobody else.
     pub(super) async fn relay(
         &self,
@@ -104,7 +104,8 @@ impl Dialer {
         }
     }
 
-    /// Connects to the API server at this address. The error is a string, because nobody acts on its kind.
+    /// Connects to the API server at this address. The error is a string, because no caller distinguishes between
+    /// errors.
     pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Channel, String>> {
         Box::pin(async move {
             let describe = |error: tonic::transport::Error| with_causes(&error);
@@ -135,7 +136,8 @@ fn set_up(endpoint: Endpoint) -> Endpoint {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
-/// The gRPC services Relays and KeyPeers, which other API servers call.
+/// The gRPC services that other API servers call: `Relays`, and `KeyPeers`, which shares the cluster's CA and key
+/// files.
 #[derive(Clone)]
 pub struct RelayApi {
     tunnels: Arc<Tunnels>,
@@ -159,7 +161,7 @@ fn check(replica: &str, key: &str, own: &Identity) -> Result<(), Status> {
         )));
     }
 
-    // The comparison takes the same time wherever the keys differ, so that its duration reveals nothing about the key.
+    // Compare in constant time, so that timing reveals nothing about the key.
     let differ = key.bytes().zip(own.key.bytes()).fold(0, |seen, (a, b)| seen | (a ^ b));
     if key.len() != own.key.len() || differ != 0 {
         return Err(Status::permission_denied("relays are for API servers of this store"));
@@ -225,7 +227,7 @@ impl RelayApi {
     }
 }
 
-/// Copies frames in both directions until one side ends.
+/// Copies frames in both directions until one side closes.
 async fn carry(mut tunnel: Tunnel, mut inbound: Streaming<RelayFrame>, out: mpsc::Sender<Result<TunnelFrame, Status>>) {
     let to_agent = tunnel.outbound.clone();
     // The input has its own task, so that an agent that reads nothing can still send.
@@ -240,7 +242,7 @@ async fn carry(mut tunnel: Tunnel, mut inbound: Streaming<RelayFrame>, out: mpsc
     });
 
     loop {
-        // Both arms are cancel safe. When the user leaves, the relay ends, and the agent notices that.
+        // Both arms are cancel safe. When the user disconnects, the relay closes, and the agent notices that.
         let next = tokio::select! {
             next = tunnel.inbound.message() => next,
             () = out.closed() => break,

@@ -1,4 +1,5 @@
-//! The running API servers: the addresses at which agents and pods reach them, and their flags.
+//! The running API servers: the addresses at which agents and pods reach them, and their flags. The data comes from
+//! each server's *summary*, its heartbeat record in the datastore.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,11 +11,11 @@ use minipod_proto::v1::ServerFlags;
 
 use crate::sessions::Identity;
 
-/// Each API server writes its addresses into the datastore at least every five seconds. A server counts as gone when it
+/// Each API server writes its addresses into the datastore at least every five seconds. A server counts as down when it
 /// has not done so for this long.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The addresses of the TLS ports of all running API servers. This server's address comes first.
+/// The TLS addresses of all running API servers. This server's address comes first.
 pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     let is_other = |address: &String| *address != own.secure;
     let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT);
@@ -22,7 +23,7 @@ pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
 }
 
-/// The last heartbeat record of each other API server that runs. A server that has restarted counts once.
+/// The last heartbeat record of each other running API server. A server that has restarted counts once.
 pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     let mut fresh = Vec::from_iter(cache.replicas().into_values());
     fresh.retain(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT && seen.relay != own.relay);
@@ -31,8 +32,7 @@ pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     fresh
 }
 
-/// The addresses of the TLS ports of all known API servers, also of unreachable ones. This server's address comes
-/// first.
+/// The TLS addresses of all known API servers, including unreachable ones. This server's address comes first.
 pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
     let others = cache.replicas().into_iter().filter(|(id, _)| *id != own.id);
     let all = std::iter::once(own.secure.clone()).chain(others.map(|(_, seen)| seen.secure));
@@ -45,13 +45,14 @@ pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
     found
 }
 
-/// For the TLS port of each known API server that has both IPv4 and IPv6: its address in the other family.
+/// Maps each known dual-stack API server's TLS address to its address in the other IP family.
 pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, String> {
     let others = cache.replicas().into_values().map(|seen| (seen.secure, seen.second));
     others.chain([(own.secure.clone(), own.second.clone())]).filter(|(_, second)| !second.is_empty()).collect()
 }
 
-/// The addresses of running API servers that are too old for encryption between nodes and for machine join tokens.
+/// The addresses of running API servers that are too old for encryption between nodes and for machine join tokens
+/// (which add a host as both API server and node).
 pub fn without_encryption(cache: &Cache) -> Vec<String> {
     let old =
         cache.replicas().into_values().filter(|seen| !seen.knows_encryption && seen.at.elapsed() < SUMMARY_TIMEOUT);
@@ -67,7 +68,7 @@ fn shown(secure: String, address: String) -> String {
 /// Each running API server's values for the flags that should match across servers. This server comes first.
 pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     let mut others = BTreeMap::new();
-    // A server that was killed and has started again has two summaries for a while. The newer one counts.
+    // A server that was killed and restarted has two summaries for a while. The newer one wins.
     let mut fresh: Vec<_> = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT).collect();
     fresh.sort_by_key(|seen| seen.revision);
     for seen in fresh {

@@ -17,24 +17,24 @@ use tokio::sync::{mpsc, watch};
 
 use crate::servers;
 
-/// Maximum number of acknowledgements and other messages that wait to be sent to one agent. A burst of status reports
-/// needs many acknowledgements. Messages about pods have a queue of their own.
+/// Maximum number of acknowledgements and other messages queued for one agent. A burst of status reports needs many
+/// acknowledgements. Messages about pods have a queue of their own.
 const CONTROL_QUEUE_CAPACITY: usize = 256;
 
 /// How clients and other API servers find this API server.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// The server's id. It is generated anew at every start.
+    /// The server's id. It is regenerated at every start.
     pub id: String,
     /// The address at which clients reach this server.
     pub address: String,
     /// The address to which other API servers relay requests.
     pub relay: String,
-    /// The secret that other API servers send with relayed requests. It is generated anew at every start.
+    /// The secret that other API servers send with relayed requests. It is regenerated at every start.
     pub key: String,
     /// The address of the TLS port, `HOST:PORT`; empty if there is none.
     pub secure: String,
-    /// See [`ReplicaSummary::second`].
+    /// The TLS address in the other IP family. See [`ReplicaSummary::second`].
     pub second: String,
     /// See [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
@@ -81,29 +81,29 @@ pub struct Sessions {
     open: Mutex<HashMap<String, Handle>>,
     /// The time of the last contact, by node. The clock is monotonic.
     contacts: Mutex<HashMap<String, Instant>>,
-    /// The addresses of the TLS ports of all running API servers. Sessions send them to the agents.
+    /// The TLS addresses of all running API servers. Sessions send them to the agents.
     pub servers: watch::Sender<Vec<String>>,
     count: Arc<Gauge>,
 }
 
-/// An open session, as the other tasks of this server use it.
+/// The handle through which other tasks use an open session.
 struct Handle {
     /// The revision at which the session began. The next session of the node has a higher one.
     revision: i64,
     /// Whether the agent knows that its Node object was deleted.
     knows_deletion: bool,
     /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
-    /// session began. If that time changes, the session must end. `None`: the agent has presented no node certificate.
+    /// session began. If that time changes, the session must close. `None` if the agent presented no node certificate.
     revoked_before_us: Option<i64>,
     control: mpsc::Sender<Box<ServerMessage>>,
-    /// Receives the reason when the session must end.
+    /// Receives the reason when the session must close.
     end: watch::Sender<Option<CloseReason>>,
 }
 
 /// Why this server closes a session whose agent is still connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseReason {
-    /// Another session of the node has begun here.
+    /// The node has opened a newer session on this server.
     Replaced,
     /// This server cannot reach the datastore. Another API server may reach it.
     NoStore,
@@ -125,12 +125,12 @@ pub struct SessionSlot {
     pub control: mpsc::Receiver<Box<ServerMessage>>,
     /// The sender for `control`.
     pub sender: mpsc::Sender<Box<ServerMessage>>,
-    /// Gets the reason when the session must end.
+    /// Receives the reason when the session must close.
     pub end: watch::Receiver<Option<CloseReason>>,
 }
 
 impl Sessions {
-    /// A list without sessions.
+    /// Creates an empty list.
     pub fn new(identity: Identity, cache: Arc<Cache>, metrics: &Metrics) -> Arc<Sessions> {
         Arc::new(Sessions {
             servers: watch::Sender::new(servers::running(&identity, &cache)),
@@ -149,10 +149,10 @@ impl Sessions {
         record.encode_to_vec()
     }
 
-    /// Adds the session that began at this revision to the list. An earlier session of the node ends.
+    /// Adds the session that began at this revision to the list. Closes the node's previous session.
     ///
     /// # Errors
-    /// When a later session of the node is in the list.
+    /// When the node already has a newer session.
     pub fn open(
         self: &Arc<Sessions>,
         node: &str,
@@ -195,14 +195,14 @@ impl Sessions {
             None => contacts.entry(node.to_owned()).or_insert(now),
         };
 
-        // Remember the other server's contact here, because that server's next summary leaves out a node whose session
-        // has ended. Otherwise the node would seem unreachable at once, for example while its agent restarts.
+        // Remember the other server's contact here, because that server's next summary omits a node whose session has
+        // closed. Otherwise the node would seem unreachable at once, for example while its agent restarts.
         *last = elsewhere.map_or(*last, |at| at.max(*last));
         now.saturating_duration_since(*last)
     }
 
-    /// The known nodes whose last noted contact is older than `age`, in the order of their names. Another server may
-    /// have heard from them since, which [`Sessions::silence`] finds out.
+    /// The known nodes whose last recorded contact is older than `age`, sorted by name. Another server may have heard
+    /// from them since, which [`Sessions::silence`] takes into account.
     pub fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
         let contacts = lock(&self.contacts);
         let quiet = contacts.iter().filter(|(_, last)| now.saturating_duration_since(**last) > age);
@@ -227,7 +227,7 @@ impl Sessions {
         }
     }
 
-    /// The addresses of the TLS ports of the API servers that run now.
+    /// The TLS addresses of the running API servers.
     pub fn running_servers(&self) -> Vec<String> {
         servers::running(&self.identity, &self.cache)
     }
@@ -268,7 +268,7 @@ impl Sessions {
         nodes
     }
 
-    /// If the Node object of an agent with a session here was deleted, tells that agent, once in each session.
+    /// Notifies each connected agent whose Node object was deleted, once per session.
     pub fn notify_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
         let mut open = lock(&self.open);
         for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.knows_deletion && is_deleted(node)) {
@@ -342,14 +342,15 @@ mod tests {
         let there = || SessionLocation::There(record("other"));
         for (here, stored, found) in [
             (None, None, SessionLocation::Nowhere),
-            // The session has ended. Its record stays in the datastore and still names this server.
+            // The session has closed. Its record stays in the datastore and still points to this server.
             (None, Some(("own", 5)), SessionLocation::Nowhere),
             (None, Some(("other", 5)), there()),
             // The session began here, and the cache does not show its record yet.
             (Some(5), None, SessionLocation::Here),
             (Some(5), Some(("other", 4)), SessionLocation::Here),
             (Some(5), Some(("own", 5)), SessionLocation::Here),
-            // The node has a later session on another server, and this server has not noticed the end of its own.
+            // The node has a later session on another server, and this server has not noticed that its own session has
+            // closed.
             (Some(5), Some(("other", 6)), there()),
             // The node's next session on this server is about to replace this one.
             (Some(5), Some(("own", 6)), SessionLocation::Here),

@@ -1,4 +1,5 @@
-//! Copies messages between a user's stream and the tunnel to a node agent, with backpressure in both directions.
+//! Copies messages between a user's stream and a tunnel (the stream that a node agent opens for one request), with
+//! backpressure in both directions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,13 +12,14 @@ use tonic::Status;
 
 use crate::{Tunnel, frame};
 
-/// Maximum number of messages that wait for a user in this server. Additional messages wait in the buffers of the
-/// connections, and finally on the node.
+/// Maximum number of messages queued for a user in this server. Additional messages wait in the connections' buffers,
+/// and finally on the node.
 pub const OUTPUT_QUEUE_CAPACITY: usize = 16;
 /// Timeout for the first message of a user's stream. That message must be the `start` message.
 pub const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of bytes of a user's input that the agent has not passed on to the process yet. The agent's stream
-/// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the process reads nothing.
+/// The flow-control window: how many input bytes may be sent that the agent has not yet delivered to the process. The
+/// agent's stream buffers more than this (1 MiB). So the end of the stream reaches the agent even if the process reads
+/// nothing.
 const INPUT_BYTES: usize = 256 << 10;
 /// When an attach detaches at the end of its input, the process has this long to produce its last output.
 const LAST_OUTPUT: Duration = Duration::from_secs(1);
@@ -32,13 +34,13 @@ pub type Output<T> = ReceiverStream<Result<T, Status>>;
 
 /// A type of message that flows in both directions between a user and an agent.
 pub trait TwoWay: Sized + Send + 'static {
-    /// Takes the message out of a tunnel's frame, if the frame has one of this type.
+    /// Extracts the message from a tunnel frame, if it is of this type.
     fn from_agent(frame: Frame) -> Option<Self>;
     /// Creates a frame for the tunnel, if users may send this message.
     fn into_frame(self) -> Option<Frame>;
     /// Number of input bytes in the message.
     fn weight(&self) -> usize;
-    /// The frame that tells the agent that the user sends nothing more.
+    /// The frame that signals the end of the user's input to the agent.
     fn closed() -> Frame;
 }
 
@@ -101,11 +103,11 @@ impl TwoWay for CopyFrame {
     }
 }
 
-/// Sends the data of a tunnel to a user, until the tunnel ends or the user leaves. `chunk_of` converts a frame to the
-/// user's message, and returns `None` for frames that are not for the user.
+/// Forwards a tunnel's data to a user, until the tunnel closes or the user disconnects. `chunk_of` converts a frame to
+/// the user's message, and returns `None` for frames that are not for the user.
 pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status>>, chunk_of: fn(Frame) -> Option<T>) {
     loop {
-        // Both arms are cancel safe. When the user leaves, the tunnel ends, and the agent notices that.
+        // Both arms are cancel safe. When the user disconnects, the tunnel closes, and the agent notices that.
         let next = tokio::select! {
             next = tunnel.next() => next,
             () = out.closed() => return,
@@ -125,7 +127,7 @@ pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status
     }
 }
 
-/// Starts a task that carries messages in both directions, until the agent or the user ends the request.
+/// Starts a task that forwards messages in both directions, until the agent or the user closes the stream.
 pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
     connect_with_end(tunnel, input, None)
 }
@@ -198,7 +200,7 @@ async fn pump_input<T: TwoWay>(
 ) {
     while let Some(Ok(content)) = inbound.next().await {
         let weight = u32::try_from(content.weight().min(INPUT_BYTES)).unwrap_or(0);
-        // Nobody closes the semaphore. This waits until the agent has passed on more input, or until the task is
+        // The semaphore is never closed. This waits until the agent has delivered more input, or until the task is
         // aborted.
         let Ok(permit) = credit.acquire_many(weight).await else { return };
         permit.forget();
@@ -209,6 +211,6 @@ async fn pump_input<T: TwoWay>(
         }
     }
 
-    // The user sends nothing more, or is gone. A process that still runs gets the end of its input.
+    // The user has finished sending, or has disconnected. A process that is still running gets EOF.
     let _ = to_agent.send(frame(T::closed())).await;
 }

@@ -1,5 +1,5 @@
-//! Identifies the *tenant* on whose behalf a tunnel to a node is opened. Nodes and API servers limit tunnels per
-//! tenant, so that one tenant cannot starve the others.
+//! Identifies the *tenant* on whose behalf a tunnel (a node agent's stream for one request) is opened. Nodes and API
+//! servers limit tunnels per tenant, so that one tenant cannot starve the others.
 
 use minipod_identity::user::{SERVICE_ACCOUNT, User};
 
@@ -11,7 +11,8 @@ impl Tenant {
     /// The API server itself, which measures and inspects nodes and manages their images and PVCs.
     pub const SERVER: Tenant = Tenant(String::new());
 
-    /// All service accounts of a namespace are one tenant, because a user with the role `edit` can make any number.
+    /// All service accounts of a namespace are one tenant, because a user with the `edit` role can create any number of
+    /// them.
     pub fn user(user: &User) -> Tenant {
         match user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':')) {
             Some((namespace, _)) => Tenant(format!("the service accounts of namespace {namespace:?}")),
@@ -19,17 +20,17 @@ impl Tenant {
         }
     }
 
-    /// The moves, backups and standby copies of a namespace.
+    /// A namespace's volume moves, backups and volume replication.
     pub fn claims(namespace: &str) -> Tenant {
         Tenant(format!("the claims of namespace {namespace:?}"))
     }
 
-    /// The nodes that read the blobs of cluster images from a replica holder.
+    /// Nodes that fetch the blobs of images from `minictl image load` from a node that has a replica.
     pub fn blobs() -> Tenant {
         Tenant("the nodes that fetch images".to_owned())
     }
 
-    /// The calls of the API server to the webhooks behind one Service.
+    /// The API server's calls to the webhooks behind one Service.
     pub fn webhook(namespace: &str, service: &str) -> Tenant {
         Tenant(format!("the webhooks of service {:?}", format!("{namespace}/{service}")))
     }

@@ -14,16 +14,16 @@ use tonic::{Code, Status};
 
 use crate::Tunnels;
 
-/// Timeout for the responses of all nodes. It is shorter than the client timeout.
+/// Timeout for querying all nodes. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that measure concurrently. With this number, 5,000 nodes fit into the timeout.
+/// Maximum number of nodes queried concurrently. With this number, 5,000 nodes fit into the timeout.
 const NODES_AT_ONCE: usize = 512;
 
 impl Tunnels {
     /// The usage of the machines that a request selects.
     ///
     /// # Errors
-    /// When the request is invalid, names a node that does not exist, or the datastore cannot be read.
+    /// When the request is invalid, specifies a node that does not exist, or the datastore cannot be read.
     pub async fn usage_of_nodes(&self, storage: &Storage, request: &UsageRequest) -> Result<UsageReport, Status> {
         let nodes = self.to_measure(storage, Kind::Node, request).await?;
         Ok(UsageReport { nodes: self.measure(nodes.iter().map(|node| (node.key.clone(), Vec::new())).collect()).await })

@@ -37,7 +37,7 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
     let _guard = cluster.locks.take(backup_lock_names(job.claims)).await;
     let _step = run.destination.step(namespace, "a node reads claims");
 
-    // The PVCs may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
+    // The PVCs may have moved while earlier groups were saved. If one was deleted, the next attempt skips it.
     let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));
     let claims =
         present.collect::<JobResult<Vec<Claim>>>().map_err(|gone| JobError::Retry(gone.message().to_owned()))?;
@@ -51,7 +51,7 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
         max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
     };
 
-    // A node knows the usage of a PVC's own disk without walking the directory tree.
+    // If a PVC has its own disk image, the node knows its usage without walking the directory tree.
     let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
     let nodes = [node];
     let report = cluster.while_reachable(&nodes, async {
@@ -102,7 +102,8 @@ fn source(run: &BackupRun, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) ->
     }
 }
 
-/// A slow namespace in a cluster backup outlives its job, so it has to detect the deletion of its plan itself.
+/// Waits for the agent's next report. A slow namespace in a cluster backup outlives its job, so this also checks
+/// whether the plan has been deleted.
 async fn until_report(run: &BackupRun, agent: &mut NodeTask) -> JobResult<Option<Report>> {
     let mut seen_bytes = 0;
     let mut since = Instant::now();

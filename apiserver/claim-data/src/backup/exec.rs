@@ -16,7 +16,7 @@ use super::run::BackupRun;
 use crate::error::{JobError, JobResult};
 
 const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
-/// How much of the tail of a failed command's stderr the error message includes.
+/// How many trailing bytes of a failed command's stderr go into the error message.
 const SHOWN_BYTES: usize = 300;
 
 pub async fn run_hook(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> {

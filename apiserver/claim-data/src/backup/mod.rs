@@ -8,7 +8,7 @@
 //! | `objects.rs` | backs up a namespace's API objects |
 //! | `store.rs` | backs up the datastore and the cluster's keys |
 //! | `exec.rs` | runs a hook in a pod |
-//! | `wake.rs` | wakes a sleeping workload for its hooks |
+//! | `wake.rs` | wakes a scaled-to-zero workload for its hooks |
 
 mod claims;
 mod exec;
@@ -39,7 +39,7 @@ const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The event about an overdue backup is repeated this often, because events are kept for an hour.
 const OVERDUE_EVERY: Duration = Duration::from_secs(1_800);
 
-/// Sets the time of the next backup after a change of the plan or of the clock.
+/// Reschedules the next backup after the plan or the clock has changed.
 pub async fn schedule(cluster: &Cluster, object: &Object) -> JobResult<()> {
     // Other objects from the same manifest may be created just after the plan.
     tokio::time::sleep(PROGRESS_EVERY).await;
@@ -59,7 +59,7 @@ async fn read_again(cluster: &Cluster, seen: &Object) -> JobResult<Option<Backup
     Ok(entry.and_then(|entry| BackupPlan::read(&entry.object)).filter(|plan| plan.metadata.uid == seen.meta().uid))
 }
 
-/// A mistake in a plan that would otherwise show only at the time of its first backup.
+/// Detects a misconfigured plan, which would otherwise go unnoticed until its first backup.
 fn configuration_error(cluster: &Cluster, plan: &BackupPlan) -> Option<String> {
     let mut claims = plan.spec.claims.iter().map(|name| cluster.claim(&plan.metadata.namespace, name));
     let error = DestinationClient::check_use(cluster, &plan.spec.destination, &plan.metadata.namespace)

@@ -76,12 +76,12 @@ impl BackupRun {
     /// The bytes read so far, and the total size of all PVCs that have started.
     fn progress(&self) -> (u64, u64) {
         let parts = lock(&self.parts);
-        // A node also counts its second pass.
+        // Cap each counter at its total, because a node also counts the bytes of its second pass.
         let done_bytes = parts.iter().map(|(counter, total)| counter.load(Ordering::Relaxed).min(*total)).sum();
         (done_bytes, parts.iter().map(|(_, total)| total).sum())
     }
 
-    /// Writes what the attempt does, or waits for.
+    /// Writes the attempt's current step, or what it is waiting for, to the plan's status.
     pub async fn show_progress(&self) {
         let mut written = self.status.lock().await;
         let steps = self.destination.steps().into_iter().take(SHOWN_STEPS).map(|(namespace, step)| {

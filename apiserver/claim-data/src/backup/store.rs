@@ -48,7 +48,7 @@ pub async fn save(run: &BackupRun, into: &LockedRepository, manifest: Manifest) 
         }
 
         let _ = store.send(Bytes::new()).await;
-        // The keys are read after the content, so that they include a key that was made meanwhile.
+        // Read the keys after the snapshot, so that they include any key created in the meantime.
         let _ = keys.send(cluster_keys::backup(&cluster.key_manager.export()?).into()).await;
         let _ = keys.send(Bytes::new()).await;
         JobResult::Ok(())

@@ -1,4 +1,5 @@
-//! Wakes a sleeping (scaled-to-zero) workload so that backup hooks can run in its pods, and keeps it awake.
+//! Wakes a sleeping (scaled-to-zero) workload so that backup hooks can run in its pods, and keeps it awake by renewing
+//! a keep-awake request (a *hold*). A *placeholder* pod represents a pod that the workload will get when it wakes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,7 +42,7 @@ async fn wake_and_renew(run: &BackupRun, placeholder: &Pod, renewal: &mut JoinSe
     renewal.spawn(async move {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
-            // The next round tries again.
+            // A failure is retried at the next renewal.
             let _ = hold(&cluster, kind, &held_key).await;
         }
     });
@@ -84,7 +85,7 @@ async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> 
 
 /// The number of expected pods that are not ready yet.
 fn count_missing_pods(view: &dyn ClusterView, workload: &Object) -> usize {
-    // Until the controller has seen the wake, a ready pod may be one that it is about to delete.
+    // Until the controller has seen the wake request, a ready pod may be one that it is about to delete.
     let is_stopped = templates::stopped_state(workload).is_some();
     let listed = if is_stopped { Vec::new() } else { view.list(Kind::Pod, &workload.meta().namespace) };
     let ready: Vec<&Pod> =

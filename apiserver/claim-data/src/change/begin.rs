@@ -1,5 +1,5 @@
-//! Validates a VolumeMove or VolumeRestore, and plans a move or the promotion of a standby copy. Restores are planned
-//! in `restore.rs`.
+//! Validates a VolumeMove or VolumeRestore, and plans a move or a promotion. A *promotion* turns a PVC's standby copy
+//! (its asynchronous replica on a second node) into the primary. Restores are planned in `restore.rs`.
 
 use minipod_apiserver_storage::{Guard, injected_bugs::Bug};
 use minipod_proto::{
@@ -30,9 +30,9 @@ use crate::{
     slots::JobSlot,
 };
 
-/// Timeout for measuring a PVC before its move. A larger PVC shows too small a total at first.
+/// Time budget for measuring a PVC before its move. If it runs out, the progress initially shows too small a total.
 const MEASURE_MS: u64 = 20_000;
-/// All PVCs change in one transaction of the datastore, which has at most 128 operations.
+/// All PVCs are updated in one datastore transaction, which is limited to 128 operations.
 const MAX_CLAIMS: usize = 100;
 
 pub enum ChangeRequest {
@@ -53,7 +53,7 @@ pub struct Change {
     pub ended: Option<Vec<Guard>>,
     /// The role of the current directories after the change.
     pub former: Role,
-    /// The reason and the message of the event.
+    /// The event's reason and message.
     pub event: (&'static str, String),
     /// The concurrency slot for the first copy pass.
     pub slot: Option<JobSlot>,
@@ -91,7 +91,7 @@ impl ChangeRequest {
         }
     }
 
-    /// The PVCs that change together.
+    /// The PVCs that must be moved or restored together.
     pub fn group(&self, cluster: &Cluster, status: &ChangeStatus) -> JobResult<ClaimGroup> {
         let read = |name: &str| {
             let claim = cluster.claim(&status.meta.namespace, name)?;
@@ -308,7 +308,7 @@ impl ChangePlanner<'_> {
         Ok(BeginOutcome::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
     }
 
-    /// The PVCs whose directories their node still has.
+    /// The PVCs whose directories still exist on their node.
     async fn claims_with_data(&self) -> JobResult<Vec<Claim>> {
         let inspection = NodeTask::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
         let claims = self.group.claims.iter().zip(inspection.claims);
@@ -316,7 +316,7 @@ impl ChangePlanner<'_> {
         Ok(claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim.clone()).collect())
     }
 
-    /// A snapshot's number is its time on the clock of its node. Returns 0 if that time cannot be right.
+    /// Converts a snapshot number, which is a timestamp from its node's clock. Returns 0 if the time is implausible.
     pub fn time_of_snapshot_ms(&self, number: Option<u64>) -> i64 {
         number.and_then(|number| i64::try_from(number).ok()).filter(|ms| *ms <= self.cluster.now_ms()).unwrap_or(0)
     }

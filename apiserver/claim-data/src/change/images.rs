@@ -14,9 +14,9 @@ use crate::{
     error::{JobError, JobResult},
 };
 
-/// Timeout for the pulls of a move. A tenant may control the registry.
+/// Timeout for a move's image pulls. The registry may be under a tenant's control.
 pub const MOVE_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Timeout for the pulls of a restore, which then continues without the images.
+/// Timeout for a restore's image pulls. After it, the restore continues without the images.
 pub const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pull policy that never contacts a registry.
 const NEVER: &str = "Never";
@@ -26,7 +26,7 @@ pub struct ImagePuller<'a> {
     pub cluster: &'a Cluster,
     pub namespace: &'a str,
     pub wanted: &'a [WantedImage],
-    /// After this time, only the images that a node has already count.
+    /// After this time, only images that are already on the node count as available.
     pub deadline: Instant,
 }
 

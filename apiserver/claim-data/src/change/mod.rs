@@ -14,7 +14,7 @@
 //! | `begin.rs`, `restore.rs` | validate the request, and open the source |
 //! | `node_selection.rs`, `images.rs` | select the node, and pull the images there |
 //! | `source.rs` | fills the new directories from a node, a standby copy, a backup or a replaced copy |
-//! | `verify.rs` | verifies a standby copy before it replaces good data |
+//! | `verify.rs` | verifies a standby copy (a replica on a second node) before it replaces good data |
 //! | `switch.rs` | the cutover, from the lock to the commit |
 //! | `placement.rs` | warns if the data ends up on the same node as its backups |
 //! | `status.rs` | reports progress |
@@ -58,7 +58,7 @@ const MAX_ATTEMPTS: u32 = 3;
 /// Minimum and maximum delay between attempts, and between PodDisruptionBudget checks.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
-/// The operation waits this long for its pods. A pod that takes longer has a problem of its own.
+/// How long the operation waits for its pods to start. A pod that takes longer has an unrelated problem.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
@@ -86,7 +86,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
 
     match outcome {
         Ok(Some(message)) => {
-            // A second run of the job could repeat a restore, so a lost warning must not keep it from finishing.
+            // Rerunning the job could repeat a restore, so it must finish even if the warning cannot be recorded.
             if let Err(error) = placement::warn_of_shared_node(cluster, &status).await {
                 tracing::warn!(name = status.meta.name, reason = error.message(), "a warning is not recorded");
             }
@@ -106,9 +106,10 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
 /// Returns the final status message. `None` means that the request was automatic and is no longer needed.
 async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> Result<Option<String>, String> {
     let mut first_in_line = None;
-    // After a change of the leader, a request that has committed must notice that before the next one commits.
+    // A request that has already committed skips the queue: after a leader change, it must detect its own commit before
+    // the next request commits.
     if !is_committed(cluster, request, status) {
-        // This records the PVCs and their node before the wait. The first attempt reports an error.
+        // Record the PVCs and their node before waiting. Any error is reported by the first attempt.
         let _ = request.group(cluster, status);
         let category = request.category();
         let name = request_lock_name(&category, &status.meta.namespace, request.first_claim());

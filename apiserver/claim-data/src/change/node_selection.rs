@@ -1,4 +1,7 @@
 //! Selects the target node of a volume move or restore, and prepares it for the copy.
+//!
+//! A PVC's replication state (`claim.data()`) lists its *standby copy*, a replica on a second node, and its *spares*,
+//! such as partial copies. A node's *ledger* records its capacity and its pods' resource requests.
 
 use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase};
 use tokio::time::Instant;
@@ -27,9 +30,9 @@ pub struct ChosenNode {
 /// What to do if no node can get an image.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MissingImagePolicy {
-    /// A move would only stop a pod that works.
+    /// Fail: a move would only stop a working pod.
     Refuse,
-    /// A restore still brings the data back.
+    /// Proceed: a restore still recovers the data.
     Continue,
 }
 
@@ -37,7 +40,7 @@ impl ChangePlanner<'_> {
     /// See [`NodeSearch`] for the arguments.
     pub fn rank(&self, wanted: &str, except: &str, preferred: &[&str]) -> JobResult<NodeRanking> {
         let ChangePlanner { cluster, status, group, .. } = self;
-        // An earlier try or the standby copy has a part of the data already.
+        // A node with a partial copy from an earlier attempt, or with the standby copy, already has some of the data.
         let data = self.first.data();
         let partial = data.spares.iter().filter(|spare| spare.role == Role::Partial).map(|spare| spare.node.as_str());
         let standby = data.standby.iter().map(|copy| copy.node.as_str());

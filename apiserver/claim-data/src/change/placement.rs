@@ -8,7 +8,7 @@ use super::status::ChangeStatus;
 use crate::{Cluster, decide::backup_nodes::shared_node_warning, error::JobResult};
 
 /// Records an event for each such PVC, and annotates the operation so that minictl can print the warning. Tenants
-/// cannot read destinations, so their minictl could not find that out by itself.
+/// cannot read BackupDestinations, so their minictl could not find that out by itself.
 pub async fn warn_of_shared_node(cluster: &Cluster, status: &ChangeStatus) -> JobResult<()> {
     let mut first_warning = None;
     for name in status.get().claims {

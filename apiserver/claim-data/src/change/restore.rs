@@ -1,4 +1,7 @@
 //! Validates and plans a VolumeRestore: a restore from a backup, or the undo of the last restore.
+//!
+//! A PVC's replication state (`claim.data()`) lists its *standby copy*, a replica on a second node, and its *spares*,
+//! such as partial or replaced copies.
 
 use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::ClaimCopy;
@@ -55,7 +58,7 @@ impl ChangePlanner<'_> {
             self.check_standby_is_older(&saved).await?;
         }
 
-        // The restores of two PVCs of one pod must choose the same node.
+        // Restores of two PVCs that belong to the same pod must choose the same node.
         let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
         let names = of_pods.map(|claim| request_lock_name("choice", &status.meta.namespace, claim)).collect();
         let choosing = cluster.locks.take(names).await;
@@ -114,7 +117,7 @@ impl ChangePlanner<'_> {
         Ok(BeginOutcome::Change(Box::new(Change { ended, former, missing_images, ..change })))
     }
 
-    /// Refuses to take a running or stopped app to a node that lacks its image, unless the user has named that node.
+    /// Refuses to move a running or stopped app to a node that lacks its image, unless the user specified that node.
     fn check_no_pod_is_stranded(&self, spec: &RestoreSpec, target: &str, missing_images: &[String]) -> JobResult<()> {
         let is_stopped = self.group.pods.iter().any(|pod| templates::workload_of(pod).is_some());
         let runs = is_stopped || self.group.bound_pods().any(|pod| pod.phase() == minipod_proto::Phase::Running);
@@ -136,7 +139,7 @@ impl ChangePlanner<'_> {
         }
     }
 
-    /// Only a user who could restore a backup in its own namespace may take its data elsewhere.
+    /// Only a user who could restore a backup in its own namespace may restore it into another one.
     fn check_permissions(&self, spec: &RestoreSpec) -> JobResult<()> {
         let author = self.cluster.author(&self.status.meta)?;
         let group = Kind::VolumeRestore.group();
@@ -173,7 +176,8 @@ impl ChangePlanner<'_> {
                 continue;
             }
 
-            // After a restore of the whole cluster, the record is old, and a new machine may have that node's name.
+            // After a full cluster restore, the replication state is stale, and a new machine may be using that node's
+            // name.
             let found = self.cluster.inspect(&copy.node, &[CopyName::of(claim)], 0).await.ok();
             let newest_ms = self.time_of_snapshot_ms(found.as_ref().and_then(|found| found.newest_snapshot));
             let is_gone = found.is_some_and(|found| found.claims.iter().all(|claim| claim.bytes == 0));
@@ -193,7 +197,7 @@ impl ChangePlanner<'_> {
         Ok(())
     }
 
-    /// The node of the other PVCs of the group's pods. The pods can run nowhere else.
+    /// The node that hosts the other PVCs used by the group's pods. The pods cannot run anywhere else.
     fn node_of_siblings(&self) -> Option<String> {
         let names = self.group.names();
         let others = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);

@@ -1,4 +1,6 @@
-//! Fills the new PVC directories on the target node of a move, promotion or restore.
+//! Fills the new PVC directories on the target node of a move, restore or promotion. A *promotion* turns a PVC's
+//! *standby copy* (its replica on a second node) into the primary. Each new directory has an *epoch* (generation
+//! number), and is *sealed* once it is complete and durable.
 
 use std::{
     sync::{
@@ -27,7 +29,7 @@ use crate::{
     standby,
 };
 
-/// After a pass that took less than this, the pods can stop.
+/// Once a copy pass takes less than this, the pods can be stopped.
 const SHORT_PASS: Duration = Duration::from_millis(500);
 /// Maximum number of copy passes while the pods run. If the data changes as fast as it is copied, more would not help.
 const MAX_PASSES: u32 = 8;
@@ -35,7 +37,7 @@ const MAX_PASSES: u32 = 8;
 /// Where the data comes from. Lists are in the order of the group's PVCs.
 pub enum Source {
     Node(Box<FromNode>),
-    /// The numbers of the snapshots of the standby copy.
+    /// The standby copies' snapshot numbers.
     Standby(Vec<u64>),
     Backup(FromBackup),
     /// The copies that the last restore has replaced.
@@ -43,7 +45,7 @@ pub enum Source {
 }
 
 pub struct FromNode {
-    /// `None` for a PVC with a standby copy, which moves as snapshots.
+    /// `None` for a PVC with a standby copy, which is transferred as snapshots.
     pipes: Vec<Option<Pipe>>,
     /// The PVCs with a standby copy.
     disks: ClaimGroup,
@@ -106,7 +108,7 @@ impl Source {
         Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
     }
 
-    /// `namespace` is that of the backup.
+    /// `namespace` is the backup's namespace.
     pub async fn from_backup(
         cluster: &Cluster,
         group: &ClaimGroup,
@@ -149,7 +151,7 @@ impl Source {
         from.restores.iter().find_map(|agent| agent.suspect_parts.clone())
     }
 
-    /// Whether the new directory of this PVC is made from its standby copy.
+    /// Whether this PVC's new directory is created from its standby copy.
     pub fn takes_standby(&self, claim: &Claim) -> bool {
         has_standby(claim) && !self.is_restore()
     }
@@ -159,7 +161,7 @@ impl Source {
         matches!(self, Source::Backup(_) | Source::Replaced)
     }
 
-    /// Copies all that can be copied while the pods run. Another call copies what has changed since.
+    /// Copies as much as possible while the pods run. Calling it again copies what has changed since.
     pub async fn catch_up(&mut self, cluster: &Cluster, target: &str) -> JobResult<()> {
         match self {
             Source::Node(from) => {

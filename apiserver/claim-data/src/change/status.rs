@@ -1,4 +1,5 @@
-//! The status of a running VolumeMove or VolumeRestore. A task of its own writes it, so that no step waits for that.
+//! The status of a running VolumeMove or VolumeRestore. It is written in the background, so that no step waits for the
+//! write.
 
 use std::{
     sync::{
@@ -44,7 +45,7 @@ impl ChangeStatus {
         ChangeStatus { kind, meta, suspect_parts, progress: Mutex::new(stored), changed, counters }
     }
 
-    /// Whether the API server has created the object for this cause.
+    /// Whether the API server created the object automatically for this cause, such as a drain.
     pub fn has_cause(&self, cause: &str) -> bool {
         self.meta.labels.get(data_kinds::CAUSE).is_some_and(|own| own == cause)
     }
@@ -113,7 +114,7 @@ impl ChangeStatus {
                 continue;
             }
 
-            // Thousands of new requests of one tenant must not fill the datastore's queue.
+            // Thousands of new requests from one tenant must not fill the datastore's queue.
             let _guard = cluster.locks.take(vec![format!("status in {}", self.meta.namespace)]).await;
             let present = self.get();
             if cluster.write_status(self.kind, &self.meta, &present).await.is_ok() {

@@ -1,5 +1,8 @@
 //! The cutover of a volume move or restore: copies the data, locks the PersistentVolumeClaims (PVCs) against new pods
 //! (`Hold`), stops the pods, and switches all PVCs to their new directories in one transaction.
+//!
+//! A PVC's replication state (`claim.data()`) may include a *standby copy*, a replica on a second node. *Promoting*
+//! that copy to primary uses the same cutover.
 
 use std::time::{Duration, Instant};
 
@@ -44,19 +47,19 @@ const MAX_POLL: Duration = Duration::from_secs(2);
 /// A move that has waited this long, for example for a disruption budget, verifies the standby copies again.
 const VERIFICATION_LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// The result of a switch.
+/// The result of a cutover.
 pub struct SwitchOutcome {
     /// The number of pods that had to be stopped.
     pub pods: usize,
     pub since: Instant,
-    /// The text for users.
+    /// The status message for users.
     pub message: String,
     /// Whether a pod cannot start for lack of an image.
     pub lacks_images: bool,
 }
 
-/// Removes the `Hold` from the group's PVCs. A running change owns their named locks while its `Hold` is set, so this
-/// one was left by an earlier attempt.
+/// Removes the `Hold` from the group's PVCs. A running change owns their named locks while its `Hold` is set, so any
+/// `Hold` found here was left by an earlier attempt.
 pub async fn release(cluster: &Cluster, group: &ClaimGroup, holds_lock: bool) -> JobResult<()> {
     let is_held = |seen: &Claim| cluster.claim(seen.namespace(), seen.name()).is_ok_and(|it| it.data().hold.is_some());
     if !group.claims.iter().any(is_held) {
@@ -121,7 +124,7 @@ impl Switch<'_> {
         Ok(SwitchOutcome { pods, since, message, lacks_images: !missing_images.is_empty() })
     }
 
-    /// The group's PVCs with the pods that they have now.
+    /// The group's PVCs with their current pods.
     fn present(&self) -> ClaimGroup {
         ClaimGroup::of(self.cluster.cache(), self.change.group.claims.clone())
     }
@@ -149,7 +152,7 @@ impl Switch<'_> {
         }
     }
 
-    /// Copies all that can be copied while the pods run, and releases the concurrency slot.
+    /// Copies as much as possible while the pods run, and releases the concurrency slot.
     async fn copy(&mut self) -> JobResult<()> {
         let cluster = self.cluster;
         let status = self.status;
@@ -201,7 +204,7 @@ impl Switch<'_> {
         let cluster = self.cluster;
         let claims = &self.change.group.claims;
 
-        // A promotion may have come first.
+        // A promotion may have committed in the meantime.
         cluster.check_same_copies(claims).await?;
         let mut refusal = self.disruption_budget_violation().await?;
         if refusal.is_none() {
@@ -310,7 +313,8 @@ impl Switch<'_> {
         }
 
         for pod in present.bound_pods() {
-            // A budget that allows each pod alone, but not all of them, would stop every attempt here.
+            // A disruption budget that allows evicting each pod individually, but not all together, would fail every
+            // attempt here.
             self.evict(pod, false).await.map_err(|error| match error {
                 ApiError::Budget { .. } => JobError::Fail(format!("all pods of the claims must end at once: {error}")),
                 other => other.into(),
@@ -349,7 +353,7 @@ impl Switch<'_> {
         Ok(NodeTask::inspect(&self.cluster.tunnels, node, &copies, 0).await?.claims.iter().any(|it| it.is_used))
     }
 
-    /// Implements the injected bug [`Bug::OldCopyDeletedEarly`].
+    /// Implements the chaos tests' injected bug [`Bug::OldCopyDeletedEarly`].
     async fn delete_old_copies(&self) -> JobResult<()> {
         for claim in &self.change.group.claims {
             let work = Work::Remove { claim: CopyName::of(claim), role: Role::Replaced, present_epoch: None };

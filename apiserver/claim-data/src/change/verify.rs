@@ -20,7 +20,7 @@ use crate::{
     standby::{self, RoundScope},
 };
 
-/// The verification of the copies that `target` has of a group's PVCs.
+/// Verifies the standby copies of a PVC group on node `target`.
 pub struct Verification<'a> {
     pub cluster: &'a Cluster,
     pub group: &'a ClaimGroup,
@@ -30,14 +30,14 @@ pub struct Verification<'a> {
 }
 
 impl Verification<'_> {
-    /// As [`Verification::run`], after a sync round with the result `copied`.
+    /// As [`Verification::run`], after a replication round whose result was `copied`.
     pub async fn run_after(&self, copied: JobResult<()>) -> JobResult<()> {
         let Err(error) = copied else { return self.run().await };
         if matches!(error, JobError::Wait(_)) {
             return Err(error);
         }
 
-        // Damage may be the reason why the round has failed.
+        // The round may have failed because a copy is corrupt.
         match self.find_damaged().await {
             Ok(damaged) if !damaged.is_empty() => self.replace(&damaged).await,
             _ => Err(error),
@@ -58,7 +58,7 @@ impl Verification<'_> {
         if self.holds_lock { None } else { Some(self.cluster.locks.take(uids(&self.group.claims)).await) }
     }
 
-    /// An older agent cannot verify a copy. If it had one before this request, it gets all data again.
+    /// An older agent cannot verify a copy. If it had one before this request, all data is resent.
     async fn bypass_old_blocks(&self) -> JobResult<()> {
         if !self.group.claims.iter().any(|claim| record::has_standby_disk(&claim.data(), self.target)) {
             return Ok(());
@@ -102,7 +102,8 @@ impl Verification<'_> {
         let now = cluster.registry().now();
         cluster.change_records(damaged, |data| record::withdraw_standby(data, target, now)).await?;
 
-        // Delete the whole disk, because the corruption may be in its metadata.
+        // Delete the copy's whole disk image for this epoch (directory generation), because the corruption may be in
+        // its metadata.
         for claim in damaged {
             let claim = CopyName::of(claim);
             let work = Work::Remove { present_epoch: Some(claim.epoch), claim, role: Role::Standby };

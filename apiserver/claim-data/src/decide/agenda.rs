@@ -1,4 +1,8 @@
 //! Computes the *agenda*: every volume and backup job that the cluster's objects require, each with its due time.
+//!
+//! A PVC's jobs depend on its replication state (`DataRecord`): its *standby copy* (a replica on a second node, which a
+//! *promotion* makes the primary), its *spares* (partial or replaced copies), and the `hold` that locks pods out during
+//! a move or restore.
 
 use std::{
     cmp::Reverse,
@@ -29,13 +33,13 @@ use super::{
 const AUTOMATIC_RETRY_SECONDS: i64 = 60;
 /// Maximum number of finished moves and restores kept per namespace, because no quota counts them.
 const MAX_FINISHED: usize = 500;
-/// The interval between maintenance runs of a destination, and the retry delay after a failed run.
+/// The interval between maintenance runs of a BackupDestination, and the retry delay after a failed run.
 const MAINTENANCE_INTERVAL_SECONDS: i64 = 24 * 3_600;
 const MAINTENANCE_RETRY_SECONDS: i64 = 3 * 3_600;
 /// The clocks of two API servers may differ by this much.
 pub(super) const SKEW_MS: i64 = 2_000;
 
-/// The kinds whose changes can change the agenda.
+/// The kinds that the agenda depends on.
 pub const KINDS: [Kind; 7] = [
     Kind::PersistentVolumeClaim,
     Kind::Node,
@@ -55,7 +59,7 @@ pub struct Job {
     pub kind: Kind,
     /// The object's key in the cache.
     pub key: String,
-    /// The object's uid. A new object of the same name gets another job.
+    /// The object's uid. A recreated object gets a separate job.
     pub uid: String,
 }
 
@@ -68,7 +72,7 @@ pub enum Action {
     Expire,
     /// Writes the time of a plan's next backup.
     Schedule,
-    /// Creates a backup of a plan.
+    /// Runs a plan's backup.
     Backup,
     /// Reports that a plan's backup is overdue.
     ReportOverdue,
@@ -76,17 +80,18 @@ pub enum Action {
     Care,
     /// Brings the standby copy of a PVC up to date.
     RenewStandby,
-    /// Checks that an idle volume is still equal to its standby copy.
+    /// Checks that an idle (unchanging) volume still matches its standby copy.
     CheckIdle,
-    /// Stores the time of a standby copy that can no longer count as idle, without waiting for the next check.
+    /// Records when a standby copy was last current, once it stops qualifying as idle, without waiting for the next
+    /// check.
     EndIdle,
     /// Cleanup: releases a stale PVC lock, and retires (renames) or deletes spare copies.
     Tidy,
     /// Records events about writes that promotions have lost.
     TellLosses,
-    /// Creates the promotion of a lost PVC, when its time has come.
+    /// Requests the promotion of a lost PVC's standby copy, once that is due.
     FailOver,
-    /// Creates the move of a PVC whose pod waits because the node is cordoned.
+    /// Requests a move for a PVC whose pod is pending because the node is cordoned.
     Drain,
 }
 
@@ -98,7 +103,7 @@ pub fn is_read_only_check(action: Action) -> bool {
     matches!(action, Action::Drain | Action::FailOver | Action::CheckIdle)
 }
 
-/// All jobs that the objects of the cluster need, now or later.
+/// All jobs that the cluster's objects need, now or later.
 pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<ScheduledJob> {
     let now_ms = timers.now_ms;
     let mut all = Vec::new();

@@ -10,8 +10,8 @@ use minipod_proto::{
     v1::PersistentVolumeClaim as Claim,
 };
 
-/// The nodes that have or will get backups of these PVCs, each with the name of its destination. The PVCs are of one
-/// namespace.
+/// The nodes that store or will store backups of these PVCs, each with the name of its BackupDestination. All PVCs must
+/// be in the same namespace.
 pub fn backup_nodes(view: &dyn ClusterView, claims: &[Claim]) -> BTreeMap<String, String> {
     let objects = view.list(Kind::BackupDestination, "");
     let destinations: Vec<_> = objects.iter().filter_map(|object| BackupDestination::read(object)).collect();
@@ -27,7 +27,8 @@ pub fn backup_nodes(view: &dyn ClusterView, claims: &[Claim]) -> BTreeMap<String
     nodes
 }
 
-/// The destinations of the PVCs' last backups, of the schedules that cover them, and of their running restores.
+/// The destinations used by the PVCs' last backups (recorded in `claim.data()`), by the schedules that cover them, and
+/// by their running restores.
 fn destination_names(view: &dyn ClusterView, claims: &[Claim]) -> BTreeSet<String> {
     let Some(namespace) = claims.first().map(Resource::namespace) else { return BTreeSet::new() };
     let last_backups = claims.iter().filter_map(|claim| claim.data().backup);

@@ -11,14 +11,14 @@ use minipod_proto::{
 
 use super::group::{ClaimGroup, is_ephemeral};
 
-/// The PVCs of one namespace, as a plan sees them.
+/// One namespace's PVCs, classified for a backup plan.
 #[derive(Default)]
 pub struct BackupContent {
     /// The PVCs with data, in groups that are backed up at a single point in time.
     pub groups: Vec<ClaimGroup>,
     /// The PVCs that belong in the backup but currently have no data, each with the reason.
     pub absent: BTreeMap<String, String>,
-    /// A message for each other PVC that the backup lacks.
+    /// A message for each other PVC that the backup omits.
     pub notes: Vec<String>,
 }
 
@@ -97,8 +97,8 @@ impl BackupContent {
 
     /// Keeps only the PVCs that a retry may add to a backup.
     ///
-    /// A retry replaces no copy, because the PVC may be a new, empty one by now. It also skips a PVC whose pod has
-    /// other PVCs in the backup, because their data would be from two instants.
+    /// A retry never replaces a saved copy, because the PVC may be a new, empty one by now. It also skips a PVC whose
+    /// pod has other PVCs in the backup, because their data would be from two points in time.
     pub fn retain_missing(&mut self, earlier: &Manifest) {
         self.groups.retain(|group| group.names().iter().all(|name| earlier.missing.contains(name)));
         self.absent.retain(|name, _| earlier.missing.contains(name));

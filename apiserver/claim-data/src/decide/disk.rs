@@ -10,23 +10,23 @@ use minipod_proto::{
 /// The first sync transfers all data, so it is allowed at least this long.
 const FIRST_COPY_MS: i64 = 60_000;
 
-/// A requested size that the PVC's disks cannot get.
+/// A failure to expand the PVC's disk images to the requested size.
 #[derive(Debug, Clone)]
 pub struct ResizeFailure {
-    /// The size, as the PVC's spec has it.
+    /// The requested size, as written in the PVC's spec.
     pub request: String,
     /// The cause and the remedy, for users.
     pub message: String,
 }
 
-/// Records the size that the PVC's disk enforces. The status gets the fields of Kubernetes (KEP-1790).
+/// Records the size that the PVC's disk enforces. The status uses Kubernetes' standard resize fields (KEP-1790).
 pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFailure>, now: Time) {
     claim.change_data(|data| data.disk_bytes = Some(disk_bytes));
     let capacity = claim.capacity();
     let status = claim.status.get_or_insert_default();
     status.capacity.extend(capacity.map(|size| (STORAGE.to_owned(), size)));
 
-    // The message has a node's free space, and so would change with each attempt.
+    // The message includes a node's free space, and so would change with each attempt.
     if failure.map(|failure| &failure.request) == status.allocated_resources.get(STORAGE) {
         return;
     }

@@ -1,5 +1,6 @@
 //! Fencing: decides whether the pods on a PVC's node are known to have stopped. Only then may another node take over
-//! the PVC.
+//! the PVC, using its *standby copy* (a replica on that node). Pods with failover enabled run under a *lease*: their
+//! node stops them if it cannot renew the lease with an API server.
 
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGr
         return FencingProof::FromAgent;
     }
 
-    // The record also knows of a pod without a lease that a user has deleted by force since.
+    // The PVC's replication state also remembers a pod without a lease that has since been force-deleted.
     let is_leased =
         group.claims.iter().map(|claim| claim.data()).all(|it| it.fails_over() && it.no_failover.is_empty());
     if is_out_of_service(node) || (is_leased && pod_without_lease(node, group).is_none()) {
@@ -57,7 +58,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) 
         ));
     }
 
-    // A sleeping workload needs no lease. But with its PVCs on two nodes it could never wake.
+    // A scaled-to-zero workload needs no lease. But with its PVCs on two nodes it could never wake.
     group.pods.iter().find_map(|pod| {
         let staying = claims::of_pod(pod).into_iter().find(|name| {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));

@@ -13,14 +13,15 @@ use minipod_volume_binding::anchor::HostPathAnchor;
 /// PVCs of one node, and the pods that use them.
 #[derive(Debug, Clone, Default)]
 pub struct ClaimGroup {
-    /// In the order of their names.
+    /// Sorted by name.
     pub claims: Vec<Claim>,
-    /// The pods that have not terminated, bound or not, and placeholder pods for sleeping workloads.
+    /// The pods that have not terminated, bound or not, and placeholders for the pods that sleeping (scaled-to-zero)
+    /// workloads will get.
     pub pods: Vec<Pod>,
 }
 
 impl ClaimGroup {
-    /// The group of a PVC. Leaves out the PVCs of other nodes, and those for which `counts` does not hold.
+    /// The group that contains `first`. Excludes PVCs on other nodes, and those for which `counts` returns false.
     pub fn around(view: &dyn ClusterView, first: &Claim, counts: impl Fn(&Claim) -> bool) -> ClaimGroup {
         let namespace = first.namespace();
         let mut rest = ClaimUsers::new(view, namespace);
@@ -51,7 +52,7 @@ impl ClaimGroup {
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
             let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { continue };
-            // The move stops no pod of another workload.
+            // The move must not stop another workload's pods.
             let is_idle = ClaimGroup::of(view, vec![claim.clone()]).pods.is_empty();
             if is_idle && name != first.name() && claim.is_directory() && claim.node() == first.node() {
                 group.claims.push(claim.clone());
@@ -69,12 +70,12 @@ impl ClaimGroup {
         ClaimGroup { claims: members, pods }
     }
 
-    /// The pods that exist.
+    /// The pods that actually exist, without placeholders.
     pub fn real_pods(&self) -> impl Iterator<Item = &Pod> {
         self.pods.iter().filter(|pod| !is_template(pod))
     }
 
-    /// The pods that have a node.
+    /// The pods that are bound to a node.
     pub fn bound_pods(&self) -> impl Iterator<Item = &Pod> {
         self.real_pods().filter(|pod| pod.node_name().is_some())
     }
@@ -84,8 +85,9 @@ impl ClaimGroup {
         HostPathAnchor::among(&self.claims, &self.pods)
     }
 
-    /// Why host paths keep the group from being promoted on this node. A promotion leaves PVCs without a standby copy
-    /// behind, and the pods would then wait for the PVC that pins them to the old node forever.
+    /// Why hostPath volumes prevent promoting the group's standby copies (replicas) on this node to primary. A
+    /// promotion leaves PVCs without a standby copy behind, and the pods would then wait forever for the PVC that pins
+    /// them to the old node.
     pub fn host_path_blocker(&self, node: &str) -> Option<String> {
         let anchor = self.anchor()?;
         if self.claims.iter().all(has_standby) {
@@ -112,7 +114,7 @@ pub fn has_standby(claim: &Claim) -> bool {
     claim.data().standby_policy().is_some()
 }
 
-/// Whether the PVC is that of a pod's ephemeral volume.
+/// Whether the PVC backs a pod's ephemeral volume.
 pub fn is_ephemeral(claim: &Claim) -> bool {
     claim.meta().controller().is_some_and(|owner| owner.kind == Kind::Pod.name())
 }

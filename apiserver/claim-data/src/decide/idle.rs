@@ -1,5 +1,6 @@
 //! Decisions about idle volumes: PersistentVolumeClaims (PVCs) whose data does not change, so that syncing their
-//! standby copy (the replica on a second node) can be skipped.
+//! standby copy (the replica on a second node) can be skipped. `claim.data()` is a PVC's replication state, and its
+//! `hold` locks pods out during a move or restore.
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
@@ -46,11 +47,11 @@ pub fn with_latest_time(copy: &Standby, confirmed_ms: &[Option<i64>], now_ms: i6
     }
 }
 
-/// Chooses snapshots of one instant for the PVCs of a pod, from those that the standby's node has (in ascending order).
-/// They differ from the recorded ones after a restore of the datastore, and are never older than those.
+/// Chooses snapshots from a single point in time for a pod's PVCs, from those that the standby's node has (in ascending
+/// order). They differ from the recorded ones after a datastore restore, and are never older than those.
 ///
-/// The PVCs may have no number in common, because rounds skip unchanged PVCs. The last round may be incomplete, but
-/// each PVC's oldest snapshot is from a complete one.
+/// The PVCs may have no snapshot number in common, because sync rounds skip unchanged PVCs. The last round may be
+/// incomplete, but each PVC's oldest snapshot is from a complete one.
 pub fn snapshots_of_one_instant(recorded: &[u64], available: &[Vec<u64>]) -> Vec<u64> {
     let complete_round = available.iter().filter_map(|numbers| numbers.first()).max();
 

@@ -10,11 +10,11 @@ use minipod_proto::{
     v1::{Pod, PodHelper, object},
 };
 
-/// Only these keys of a Secret go to a node.
+/// Only these keys of a pull Secret are sent to a node.
 const DOCKER_CONFIG_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
-/// Each image once, with its pod's registry credentials. Optional injected sidecars are left out: the pod starts
-/// without them.
+/// The distinct images, each with its pod's registry credentials. Optional injected sidecars (`helpers`) are left out:
+/// the pod starts without them.
 pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     let mut all = Vec::new();
     for pod in pods {
@@ -36,8 +36,8 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     all
 }
 
-/// An injected sidecar's image, pull policy and pull Secret keys. It gets the same image content as its revision has in
-/// other pods.
+/// An injected sidecar's image, pull policy and pull Secret keys. The image has the same content as in other pods that
+/// run this sidecar revision.
 fn sidecar_image(sidecar: &PodHelper) -> Option<(String, &str, &[String])> {
     let container = sidecar.container.as_ref()?;
     let tag = &container.image;

@@ -6,7 +6,7 @@ use minipod_proto::data_kinds::{BackupDestination, DestinationSpec};
 /// unmounted disk than a new location.
 pub const USED_LOCATION: &str = "minipod.dev/used-place";
 
-/// Whether this cluster has made backups at the destination's current location.
+/// Whether this cluster has written backups to the destination's current location.
 pub fn is_used(destination: &BackupDestination) -> bool {
     destination.metadata.annotations.get(USED_LOCATION) == Some(&to_json(&destination.spec))
 }

@@ -1,4 +1,5 @@
-//! Pure decision logic for volume moves, standby copies and backups. It reads a `ClusterView` and does no I/O.
+//! Pure decision logic for volume moves, standby copies (volume replicas on a second node) and backups. It reads a
+//! `ClusterView` and does no I/O.
 
 pub mod agenda;
 pub mod author;

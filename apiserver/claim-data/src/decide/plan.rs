@@ -36,12 +36,12 @@ pub(super) fn timetable(spec: &PlanSpec) -> serde_json::Value {
     serde_json::json!(times)
 }
 
-/// The schedule's first time after `time`.
+/// The first scheduled run after `time`.
 pub fn next_time(plan: &BackupPlan, time: Time) -> Option<Time> {
     timetable::next_time(&timetable(&plan.spec), time)
 }
 
-/// The jobs of a plan, with their times in Unix milliseconds.
+/// A plan's jobs, with their due times in Unix milliseconds.
 pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) -> Vec<(Action, i64)> {
     let now_ms = timers.now_ms;
     let status = &plan.status;
@@ -85,7 +85,7 @@ fn has_claims_back(view: &dyn ClusterView, plan: &BackupPlan) -> bool {
         && !claims_of(view, "").iter().any(|claim| is_wanted(&plan.spec, claim) && awaits_data(claim))
 }
 
-/// The status after a change of the plan or of the clock. A backup that is due stays due.
+/// The status after the plan or the clock has changed. A backup that is due stays due.
 pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanStatus {
     let mut status = plan.status.clone();
     let due = corrected_due(plan, now.unix_ms()).or(status.due_at);
@@ -117,7 +117,8 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
     status
 }
 
-/// The name of the backup that the plan has begun and not completed. Older versions have it only in the message.
+/// The name of the backup that the plan has begun and not completed. Older versions record it only in the status
+/// message.
 pub fn unfinished(status: &PlanStatus) -> &str {
     let in_message = status.message.strip_prefix("backup ").and_then(|rest| rest.strip_suffix(" is being made"));
     in_message.filter(|_| status.unfinished.is_empty()).unwrap_or(&status.unfinished)
@@ -126,7 +127,7 @@ pub fn unfinished(status: &PlanStatus) -> &str {
 /// The status at the start of an attempt, with the backup's name in `unfinished`. `all` are the backups in the plan's
 /// own repository.
 ///
-/// An attempt adds to an unfinished backup until the schedule's next time, so that it repeats nothing.
+/// Until the next scheduled run, attempts resume the unfinished backup, so that no work is repeated.
 pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
     let mut status = PlanStatus { phase: Phase::Copying, ..plan.status.clone() };
     let name = unfinished(&plan.status);
@@ -144,7 +145,7 @@ pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanSt
         status.unfinished = name.to_owned();
         status.unfinished_at = began;
     } else {
-        // A clock that was set back reaches the same second again.
+        // The name may be taken, because a clock that was set back passes the same second twice.
         let mut names = (now.seconds..).map(|seconds| backup_name(plan, seconds));
         let free = names.find(|new| new != name && all.iter().all(|backup| backup.name != *new));
         status.unfinished = free.unwrap_or_default();
@@ -166,18 +167,18 @@ fn backup_name(plan: &BackupPlan, seconds: i64) -> String {
     format!("{prefix}{}-{day}-{time}", plan.metadata.name)
 }
 
-/// The result of an attempt, or of its part in one namespace.
+/// The result of a backup attempt, overall or for one namespace.
 #[derive(Debug, Default)]
 pub struct AttemptOutcome {
-    /// The manifest that the repository has now.
+    /// The backup's current manifest in the repository.
     pub manifest: Option<Manifest>,
-    /// The reasons for which the attempt counts as failed.
+    /// The errors that make the attempt count as failed.
     pub failures: Vec<JobError>,
     /// Persistent, tenant-caused failures in a scheduled cluster backup. They are counted, but trigger no retry.
     pub tolerated: Vec<JobError>,
     /// The PVCs that have exceeded `maxPauseSeconds` in this attempt, as `NAMESPACE/NAME`.
     pub too_slow: Vec<String>,
-    /// Failures that do not concern the backup's content, each with the reason of its event.
+    /// Failures that do not affect the backup's content, each with its event reason.
     pub warnings: Vec<(&'static str, String)>,
 }
 
@@ -220,7 +221,7 @@ pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> 
         status.phase = Phase::Succeeded;
         status.message = format!("backup {} {state}; claims: {claims}, data: {}", manifest.name, mebibytes(bytes));
 
-        // A late attempt may end after the schedule's next time, at which the other PVCs need their next backup.
+        // A late attempt may finish after the next scheduled run, when the other PVCs are due for another backup.
         let began = status.unfinished_at.filter(|began| status.failures > 0 && began.seconds < now.seconds);
         status.due_at = next_time(plan, began.unwrap_or(now));
         (status.done_bytes, status.total_bytes) = (bytes, bytes);
@@ -235,7 +236,7 @@ pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> 
     status
 }
 
-/// Whether the plan is still in the cluster.
+/// Whether the plan still exists.
 pub fn exists(view: &dyn ClusterView, plan: &BackupPlan) -> bool {
     let key = format!("{}/{}", plan.metadata.namespace, plan.metadata.name);
     view.get(plan.kind(), key.trim_start_matches('/')).is_some_and(|stored| stored.meta().uid == plan.metadata.uid)

@@ -1,8 +1,9 @@
 //! State transitions of a PVC's `DataRecord`, which tracks where copies of its data are.
 //!
-//! Each directory of a PVC has an *epoch*, a generation number that a move, promotion or restore increments. A *spare*
-//! is any copy besides the live directory and the standby copy (its replica on a second node), such as a partial or
-//! replaced one. A `Hold` locks pods out of the PVC while its directory changes.
+//! Each directory of a PVC has an *epoch*, a generation number that every *change* (a move, a restore, or a replica's
+//! promotion to primary) increments. A *spare* is any copy besides the live directory and the standby copy (its replica
+//! on a second node), such as a partial or replaced one. A `Hold` locks pods out of the PVC while its directory
+//! changes.
 
 use minipod_clock::Timers;
 use minipod_proto::{
@@ -24,7 +25,7 @@ pub struct Commit<'a> {
     pub path: &'a str,
     /// The role of the former directory: [`Role::Replaced`] or [`Role::SetAside`].
     pub former: Role,
-    /// Whether the new directory is made from the standby copy.
+    /// Whether the new directory is created from the standby copy.
     pub takes_standby: bool,
     /// The time of the commit.
     pub now: Time,
@@ -50,9 +51,9 @@ pub fn hold(data: &mut DataRecord, hold: &Hold, now: Time) {
     data.hold = Some(hold.clone());
 }
 
-/// As [`hold`]. An undo renames the only copy of the replaced data, so a failure must not make it [`Role::Unused`]. The
-/// record gets an entry for each name. If the undo fails, the API server asks the node to retire both. The node
-/// responds with the one that it has.
+/// As [`hold`], for undoing a restore. An undo renames the only copy of the replaced data, so a failure must not mark
+/// it [`Role::Unused`]. The record gets entries for both the old and the new directory name. If the undo fails, the API
+/// server asks the node to retire both, and the node reports which one exists.
 pub fn hold_for_undo(data: &mut DataRecord, hold: &Hold) {
     let entries = data.spares.extract_if(.., |spare| is_for_undo(&data.undo_epochs, spare));
     let mut entries: Vec<Spare> = entries.map(|spare| Spare { path: String::new(), ..spare }).collect();
@@ -132,7 +133,7 @@ pub fn is_expired(spare: &Spare) -> bool {
     spare.remaining_seconds == Some(0)
 }
 
-/// Records a complete standby copy. One on another node becomes a spare.
+/// Records a complete standby copy. A previous one on another node becomes a spare.
 pub fn renew_standby(data: &mut DataRecord, copy: &Standby, now: Time) {
     let epoch = data.epoch;
     data.spares.retain(|it| !(it.role == Role::Standby && it.node == copy.node && it.epoch == epoch));
@@ -143,7 +144,7 @@ pub fn renew_standby(data: &mut DataRecord, copy: &Standby, now: Time) {
     data.standby_problem.clear();
 }
 
-/// Whether `node` has a standby copy of the PVC's present epoch, complete or not.
+/// Whether `node` has a standby copy of the PVC's current epoch, complete or not.
 pub fn has_standby_disk(data: &DataRecord, node: &str) -> bool {
     data.standby.as_ref().is_some_and(|copy| copy.node == node)
         || data
@@ -161,7 +162,7 @@ pub fn withdraw_standby(data: &mut DataRecord, node: &str, now: Time) {
     announce_copy(data, node, Role::Standby, now);
 }
 
-/// Gives the PVC its new directory.
+/// Switches the PVC to its new directory.
 pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
     let Commit { hold, path, former, takes_standby, now } = *commit;
     let former_node = claim.node().map(str::to_owned);

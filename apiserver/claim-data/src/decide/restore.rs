@@ -1,4 +1,7 @@
 //! Locates the data for a VolumeRestore: in a backup, or on a node for an undo. Error messages are meant for users.
+//!
+//! A restore keeps the directory that it replaces as a *spare* copy. The PVC's replication state (`claim.data()`)
+//! identifies that copy by its *epoch*, a generation number.
 
 use minipod_api_types::ClusterView;
 use minipod_backup::{ClaimCopy, Manifest};
@@ -45,7 +48,7 @@ fn advice(all: &[Manifest], claim: &str) -> String {
     }
 }
 
-/// The named PVCs of one namespace, and all others whose data the same restores have replaced.
+/// The given PVCs, which share a namespace, and all others whose data the same restores replaced.
 pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<Claim> {
     let restores: Vec<String> =
         named.iter().map(|claim| claim.data().restored_by).filter(|by| !by.is_empty()).collect();
@@ -76,7 +79,7 @@ fn node_of_replaced(claim: &Claim) -> JobResult<String> {
     Err(JobError::Fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
 }
 
-/// The namespace that has a restore's backup. `own` is the namespace of the VolumeRestore.
+/// The namespace that the backup belongs to. `own` is the VolumeRestore's namespace.
 pub fn source_namespace<'a>(spec: &'a RestoreSpec, own: &'a str) -> &'a str {
     if spec.from_namespace.is_empty() { own } else { &spec.from_namespace }
 }

@@ -15,8 +15,8 @@ use minipod_proto::{
 
 use super::content::awaits_data;
 
-/// The names of a plan's backups in one repository that nothing needs any more. `all` has the oldest first. `claims`
-/// are those of the repository's namespace. The `pinned` backups stay in any case.
+/// The names of a plan's expired backups in one repository. `all` is sorted oldest first. `claims` are the PVCs in the
+/// repository's namespace. The `pinned` backups are always kept.
 pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &BTreeSet<String>) -> Vec<String> {
     if plan.spec.schedule.is_empty() {
         return Vec::new();
@@ -66,7 +66,7 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
     for (position, backup) in (0..).zip(newest_first) {
         let mut is_kept = position < newest;
         let (day, month) = timetable::local_day(&timetable, Time::from_unix_ms(backup.time_ms));
-        // Day 0 was a Thursday.
+        // Day 0 (1970-01-01) was a Thursday.
         for ((count, seen), period) in rules.iter_mut().zip([day, (day + 3).div_euclid(7), month.into()]) {
             is_kept |= seen.len() < *count && seen.insert(period);
         }
@@ -76,7 +76,7 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
     retained
 }
 
-/// All copies of a PVC with their backups, the newest first. `all` has the oldest first.
+/// All copies of a PVC with their backups, newest first. `all` is sorted oldest first.
 pub fn copies_of<'a>(all: &'a [Manifest], claim: &str) -> Vec<(&'a Manifest, &'a ClaimCopy)> {
     let copies = all.iter().rev().flat_map(|backup| backup.claims.iter().map(move |copy| (backup, copy)));
     let mut copies: Vec<_> = copies.filter(|(_, copy)| copy.name == claim).collect();
@@ -97,18 +97,18 @@ pub fn is_damaged(backup: &Manifest) -> bool {
     backup.damage.is_some() || backup.claims.iter().any(|copy| copy.damage.is_some())
 }
 
-/// Whether the backup has all that its plan asked for, as far as its own repository shows.
+/// Whether the backup contains everything that its plan covers, as far as its own repository shows.
 pub fn is_complete(backup: &Manifest) -> bool {
     let lacks_namespace = backup.is_partial && backup.namespace.is_empty();
     backup.missing.is_empty() && !lacks_namespace && !is_damaged(backup)
 }
 
-/// The plan's kind, name and uid, as its manifests have them.
+/// The plan's kind, name and uid, as recorded in backup manifests.
 pub fn plan_id(plan: &BackupPlan) -> String {
     format!("{}/{}/{}", plan.kind(), plan.metadata.name, plan.metadata.uid)
 }
 
-/// The kind and name of a backup's plan. The manifest has the plan's uid after them.
+/// The kind and name of a backup's plan, without the uid that follows them in the manifest.
 pub fn plan_of(backup: &Manifest) -> &str {
     backup.plan.rsplit_once('/').map_or("", |(plan, _uid)| plan)
 }

@@ -1,5 +1,6 @@
 //! Ranks candidate nodes for a group of PersistentVolumeClaims (PVCs). Data is useless on a node where its pods cannot
-//! run, so this applies the scheduler's hard constraints.
+//! run, so this applies the scheduler's hard constraints. It serves moves, restores, and the placement of *standby
+//! copies* (volume replicas on a second node).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,7 +30,7 @@ const NAMED_NODES: usize = 5;
 
 /// A search for nodes that can host a PVC group.
 pub struct NodeSearch<'a> {
-    /// The objects of the cluster.
+    /// The cluster's objects.
     pub view: &'a dyn ClusterView,
     /// The PVCs and pods that need a node.
     pub group: &'a ClaimGroup,
@@ -63,7 +64,7 @@ impl NodeRanking {
         }
     }
 
-    /// The message if no node is left.
+    /// The error message for when no node fits.
     pub fn why_none(&self) -> String {
         match &self.refusals[..] {
             [] => "no node fits: the cluster has no other node".to_owned(),
@@ -131,7 +132,7 @@ impl NodeSearch<'_> {
             return Err("its agent is too old, and needs an upgrade".to_owned());
         }
 
-        // Without a pod, data may stay where it is, as in a restore in place.
+        // Even without a pod that tolerates the node's taints, data may stay where it is, as in an in-place restore.
         let is_home = self.group.claims.iter().any(|claim| claim.node() == Some(node.name()));
         if self.group.pods.is_empty()
             && !is_home
@@ -197,7 +198,7 @@ impl NodeSearch<'_> {
     }
 }
 
-/// Whether a node has a PVC's data or its standby copy, which may still be incomplete.
+/// Whether a node has a PVC's data or its standby copy, which may still be incomplete (listed in `spares`).
 fn has_data_on(claim: &Claim, node: &str) -> bool {
     let data = claim.data();
     let has_standby = data.standby.as_ref().is_some_and(|copy| copy.node == node)
@@ -209,7 +210,8 @@ fn has_data_on(claim: &Claim, node: &str) -> bool {
 /// The rest of the cluster.
 struct RestOfCluster {
     inventory: Inventory,
-    /// The bound pods and placeholder pods outside the group.
+    /// The bound pods outside the group, and placeholders for the pods that sleeping (scaled-to-zero) workloads will
+    /// get.
     pods: Vec<SharedObject>,
 }
 

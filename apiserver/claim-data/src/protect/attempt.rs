@@ -18,7 +18,7 @@ use crate::decide::{
     retention::{is_complete, plan_id},
 };
 
-/// The API server probes this many PVCs at the same time.
+/// Maximum number of PVCs that are probed concurrently.
 const CONCURRENT_PROBES: usize = 8;
 const SUSPENDED: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
 
@@ -87,7 +87,7 @@ pub fn run_attempt(
     })
 }
 
-/// Gives the backup its name. Returns the backups in the plan's own repository.
+/// Names the backup. Returns the backups in the plan's own repository.
 async fn begin(
     destination: &dyn Destination,
     environment: &dyn BackupEnvironment,
@@ -124,7 +124,8 @@ fn suggests_restore(plan: &BackupPlan) -> bool {
     plan.metadata.namespace.is_empty() && (plan.status.awaits_claims || plan.status.phase == Phase::Copying)
 }
 
-/// Whether the cluster seems to be restored, and the backup would have no data. Records that in the plan's status.
+/// Whether the cluster appears to have been restored, and the backup would have no data. Records that in the plan's
+/// status.
 async fn must_suspend(
     destination: &dyn Destination,
     environment: &dyn BackupEnvironment,
@@ -134,7 +135,7 @@ async fn must_suspend(
     let of_cluster = destination.view().list(Kind::ClusterBackupPlan, "");
     let is_restored = of_cluster.iter().filter_map(|object| BackupPlan::read(object)).any(|any| suggests_restore(&any));
 
-    // A user who asks for a backup now gets one.
+    // A newly requested one-off backup always runs.
     if !is_restored || (is_single && plan.status.unfinished.is_empty()) {
         return false;
     }

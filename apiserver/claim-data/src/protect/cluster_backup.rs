@@ -1,5 +1,5 @@
-//! Runs a cluster backup: all namespaces, the datastore and the cluster images. A slow namespace delays neither the
-//! others, nor the datastore, nor the next scheduled backup.
+//! Runs a cluster backup: all namespaces, the datastore and the cluster images (from `minictl image load`). A slow
+//! namespace delays neither the others, nor the datastore, nor the next scheduled backup.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::decide::plan::{AttemptOutcome, next_time};
 const HEAD_START: Duration = Duration::from_secs(15);
 /// If namespaces are still running this long after the last one started, the datastore is saved without them.
 const STORE_AFTER: Duration = Duration::from_secs(60);
-/// While a slow namespace continues, the failed ones are tried again after this time.
+/// While a slow namespace continues, the failed ones are retried after this time.
 const RETRY_EVERY: Duration = Duration::from_secs(900);
 
 struct ClusterBackup<'a> {
@@ -27,7 +27,7 @@ struct ClusterBackup<'a> {
     parts: BTreeMap<String, AttemptOutcome>,
     /// The namespaces that failed with a transient error.
     to_retry: Vec<String>,
-    /// The manifest that the cluster's repository has.
+    /// The manifest currently in the cluster repository.
     stored: Option<Manifest>,
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
     cluster_backup.wait(STORE_AFTER).await;
     let mut remaining = cluster_backup.timeout.saturating_sub(STORE_AFTER);
     while !cluster_backup.running.is_empty() && !remaining.is_zero() {
-        // The last call reports a failure.
+        // Errors are reported by the final calls, after the loop.
         let _ = cluster_backup.save_store().await;
         let _ = cluster_backup.save_images().await;
         for namespace in std::mem::take(&mut cluster_backup.to_retry) {
@@ -143,7 +143,7 @@ impl ClusterBackup<'_> {
                     continue;
                 }
 
-                // A namespace that is gone before the datastore is saved does not belong in the backup.
+                // A namespace that is deleted before the datastore is saved does not belong in the backup.
                 if self.stored.is_none() && self.attempt.destination.view().get(Kind::Namespace, namespace).is_none() {
                     continue;
                 }

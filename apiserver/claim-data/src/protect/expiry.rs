@@ -1,4 +1,4 @@
-//! Deletes backups, and frees their space.
+//! Deletes backups from a backup destination, on request or when their plan's retention expires, and frees their space.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use crate::decide::{content::claims_of, restore::source_namespace, retention::ex
 /// A repository that is busy for longer keeps its old backups until the plan's next attempt.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Deletes the backups that a schedule no longer keeps. It runs after each attempt, also after a failed one.
+/// Deletes the backups that a schedule no longer keeps. It runs after each attempt, even after a failed one.
 pub(super) async fn apply(attempt: &BackupAttempt) -> JobResult<()> {
     let plan = &attempt.plan;
     if plan.spec.schedule.is_empty() {
@@ -75,7 +75,7 @@ async fn forget(
     report::refresh(destination, locked, namespace, &BTreeMap::new()).await
 }
 
-/// Deletes a backup of a repository. A cluster backup is also deleted from all namespace repositories.
+/// Deletes a backup from a repository. A cluster backup is also deleted from all namespace repositories.
 ///
 /// # Errors
 /// When a repository cannot be changed. The parts are deleted first, so that a second call still finds them.

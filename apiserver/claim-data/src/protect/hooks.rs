@@ -60,7 +60,7 @@ impl Hooks {
         self.attempt.plan.spec.hooks.iter().any(|hook| self.is_here(hook))
     }
 
-    /// Returns the PVCs whose hook has failed. Fails if it is not known which PVCs a failure concerns.
+    /// Returns the PVCs whose hook has failed. Fails if it is not known which PVCs a failure affects.
     pub async fn before(&mut self) -> JobResult<BTreeMap<String, JobError>> {
         let mut failed = BTreeMap::new();
         let attempt = Arc::clone(&self.attempt);
@@ -145,7 +145,7 @@ impl Hooks {
         !self.attempt.plan.metadata.namespace.is_empty() || hook.namespace == self.namespace
     }
 
-    /// Selects a hook's pods, and wakes sleeping workloads if necessary.
+    /// Selects a hook's pods, and wakes sleeping (scaled-to-zero) workloads if necessary.
     async fn pods(&mut self, hook: &Hook) -> JobResult<HookPods> {
         if !self.is_here(hook) {
             return Ok(HookPods::default());

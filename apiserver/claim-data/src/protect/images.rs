@@ -82,7 +82,7 @@ pub(super) async fn save(
     };
     let blobs = match locked.call(move |repository| repository.save_blobs(&wanted, &open)).await {
         Ok(blobs) => blobs,
-        // Images that earlier backups already contain still fit into a full destination.
+        // Images that earlier backups already contain still fit into a full backup destination.
         Err(error) => {
             locked.free_space().await;
             let refuse = move |_: &str| -> io::Result<Box<dyn Read>> { Err(io::Error::other(error.message())) };
@@ -110,7 +110,7 @@ pub(super) async fn save(
     Ok(SavedImages { blobs, lacking, failures })
 }
 
-/// Lets the blocking code of a repository read a blob from a replica holder.
+/// Adapts a blob stream from a node with an image replica to the repository's blocking `Read` interface.
 struct BlobReader {
     chunks: BlobStream,
     rest: Bytes,
@@ -131,7 +131,8 @@ impl Read for BlobReader {
     }
 }
 
-/// A blob from the backups, for a replica holder. The stream ends with an error if the backups lack a part of it.
+/// Streams a blob from the backups to a node that will hold a replica. The stream ends with an error if part of the
+/// blob is missing.
 pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream {
     let (messages, chunks) = mpsc::channel(QUEUED_CHUNKS);
     let found = Arc::clone(found);
@@ -139,7 +140,7 @@ pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream 
     let mut writer = Writer { messages, wrap: Ok, chunk_bytes: BLOB_FRAME_BYTES };
     tokio::task::spawn_blocking(move || {
         if let Err(error) = found.copy(&digest, &mut writer) {
-            // The stream may be gone.
+            // The receiver may have been dropped.
             let _ = writer.messages.blocking_send(Err(Status::failed_precondition(error.to_string())));
         }
     });

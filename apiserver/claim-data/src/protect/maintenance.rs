@@ -1,4 +1,5 @@
-//! Verifies and prunes backup repositories, on request and in each destination's daily maintenance.
+//! Verifies and prunes backup repositories, on request and in each BackupDestination's daily maintenance (*care* in the
+//! API).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,7 +31,7 @@ pub async fn verify(destination: &dyn Destination, namespace: &str, percent: u8)
     report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
 }
 
-/// The same for chosen parts of the stored files.
+/// Like `verify`, but reads the given parts of the stored files.
 ///
 /// # Errors
 /// As [`verify`].

@@ -6,16 +6,16 @@
 //! | `attempt.rs` | runs one attempt of a plan, and computes its next status |
 //! | `namespace_backup.rs` | backs up a namespace's PVCs and objects |
 //! | `cluster_backup.rs` | backs up all namespaces and the datastore |
-//! | `images.rs` | backs up cluster images, and reads them back |
+//! | `images.rs` | backs up images from `minictl image load`, and reads them back |
 //! | `hooks.rs` | runs pre- and post-backup hooks |
-//! | `wake.rs` | wakes the sleeping workloads that hooks need |
+//! | `wake.rs` | wakes the sleeping (scaled-to-zero) workloads that hooks need |
 //! | `expiry.rs` | deletes backups |
 //! | `unknown.rs` | finds PVCs that are newer than a restored datastore |
 //! | `maintenance.rs` | verifies and prunes a destination daily |
 //! | `report.rs` | reports the repositories' state on PVCs and destinations, and in backup lists |
 //!
-//! A destination has one repository per namespace, and one for the cluster. In all functions, the empty namespace means
-//! the cluster repository.
+//! A *destination* (a node directory or S3 bucket) has one repository per namespace, and one for the cluster. In all
+//! functions, the empty namespace means the cluster repository.
 
 mod attempt;
 mod cluster_backup;
@@ -74,9 +74,9 @@ pub trait Destination: Send + Sync {
     fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, JobResult<Vec<Manifest>>>;
     /// Opens or creates a repository as its only writer. Waits at most `timeout` for another writer.
     fn lock<'a>(&'a self, namespace: &'a str, timeout: Duration) -> BoxFuture<'a, JobResult<LockedRepository>>;
-    /// Writes a PVC's newest good backup and its problem into the PVC's record.
+    /// Records a PVC's newest good backup and its backup error on the PVC.
     fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()>;
-    /// Writes the damage of a repository into the destination's record.
+    /// Records a repository's corruption in the destination's maintenance status.
     fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
 }
 
@@ -97,10 +97,9 @@ pub trait BackupEnvironment: Send + Sync {
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
     /// Backs up PVCs of one node at a single point in time.
     fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
-    /// Reads a blob of a cluster image from a node that keeps it.
+    /// Reads a cluster image blob from a node that has a replica.
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream;
-    /// Saves the namespace's objects or the cluster's datastore, and the manifest. Returns the manifest as it is
-    /// written.
+    /// Saves the namespace's objects or the cluster's datastore, and the manifest. Returns the manifest as written.
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, JobResult<Manifest>>;
 }
 
@@ -131,7 +130,7 @@ pub struct LockedRepository {
     pub repository: Arc<Repository>,
     /// The storage to expose to a node. It enforces `limit_bytes`.
     pub files: SharedStorage,
-    /// Its password.
+    /// The repository's password.
     pub password: Password,
     /// The largest size that the destination allows.
     pub limit_bytes: Option<u64>,
@@ -142,10 +141,10 @@ pub struct LockedRepository {
 }
 
 impl LockedRepository {
-    /// Makes blocking calls of the repository.
+    /// Runs blocking repository calls.
     ///
     /// # Errors
-    /// Those of the calls.
+    /// When a call fails.
     pub async fn call<T: Send + 'static>(
         &self,
         calls: impl FnOnce(&Repository) -> Result<T, minipod_backup::Error> + Send + 'static,

@@ -22,7 +22,7 @@ const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPause
 struct NamespaceBackup<'a> {
     attempt: &'a BackupAttempt,
     namespace: &'a str,
-    /// The copies of this attempt, and those that an earlier one has made.
+    /// The PVC copies saved by this attempt and by earlier ones.
     copies: Vec<ClaimCopy>,
     /// The PVCs that this attempt has tried, each with its error message, which is empty on success.
     results: BTreeMap<String, String>,
@@ -52,7 +52,7 @@ impl NamespaceBackup<'_> {
         let earlier = self.attempt.earlier(&all);
 
         if let Some(earlier) = earlier {
-            // Clear the failure that an attempt which could not open the repository has recorded on these PVCs.
+            // Clear any failure recorded on these PVCs by an attempt that could not open the repository.
             self.results.extend(earlier.claims.iter().map(|copy| (copy.name.clone(), String::new())));
             self.outcome.manifest = Some(earlier.clone());
             // A second manifest would drop the damaged copies, whose files may be only temporarily unavailable.
@@ -68,7 +68,7 @@ impl NamespaceBackup<'_> {
             check_limit(&locked).await.inspect_err(|error| self.is_over_limit = matches!(error, JobError::Fail(_)))?;
             hooks.arm(content.groups.iter().flat_map(ClaimGroup::names).collect(), settled);
             if hooks.has_before() {
-                // A hook may take long, and must keep no other plan waiting.
+                // A hook may be slow, and must not block other backup plans.
                 drop(locked);
                 let failed = hooks.before().await?;
                 content.groups.retain(|group| {
@@ -91,7 +91,7 @@ impl NamespaceBackup<'_> {
         report::refresh(&**destination, &locked, self.namespace, &self.results).await
     }
 
-    /// Leaves only the groups that this attempt has to save. Returns the names of the other PVCs.
+    /// Retains only the groups that this attempt has to save. Returns the names of the other PVCs.
     fn retain_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
         let plan = &self.attempt.plan;
         if !plan.spec.claims.is_empty() {
@@ -154,7 +154,7 @@ impl NamespaceBackup<'_> {
         self.count(error, self.is_over_limit);
     }
 
-    /// Writes the manifest, unless it would say nothing new.
+    /// Writes the backup's manifest, unless nothing has changed.
     async fn finish(&mut self, locked: &LockedRepository, content: BackupContent) -> JobResult<()> {
         let mut lacks = content.absent;
         for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
@@ -199,7 +199,7 @@ impl NamespaceBackup<'_> {
     }
 }
 
-/// The limit stops a node's writes by itself. This check also stops backups that have only objects.
+/// The size limit already blocks a node's writes. This check also blocks backups that contain only API objects.
 async fn check_limit(locked: &LockedRepository) -> JobResult<()> {
     let Some(limit_bytes) = locked.limit_bytes else { return Ok(()) };
     if locked.used_bytes().await? < limit_bytes || locked.call(Repository::prune).await?.used_bytes < limit_bytes {

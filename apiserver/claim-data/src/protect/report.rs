@@ -28,8 +28,8 @@ pub(super) fn owner(namespace: &str) -> String {
     if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
 }
 
-/// Brings the records of a destination and of a namespace's PVCs up to date. `results` has the PVCs that an attempt has
-/// just tried, each with its error message or an empty string.
+/// Updates the backup state recorded on a destination and on a namespace's PVCs (`claim.data()`). `results` lists the
+/// PVCs that an attempt has just processed, each with its error message or an empty string.
 pub(super) async fn refresh(
     destination: &dyn Destination,
     locked: &LockedRepository,
@@ -54,7 +54,7 @@ pub(super) async fn refresh(
 pub(super) async fn record_missing_repositories(destination: &dyn Destination, namespaces: &[String]) {
     for claim in claims_of(destination.view(), "") {
         let was_here = claim.data().backup.is_some_and(|last| last.destination == destination.name());
-        // The namespace's first backup may have completed since the list was made.
+        // The namespace's first backup may have completed since the list was read.
         if was_here
             && namespaces.iter().all(|name| name != claim.namespace())
             && destination.backups(claim.namespace()).await.is_ok_and(|all| all.is_empty())
@@ -103,7 +103,7 @@ fn protection(
     (last, problem)
 }
 
-/// The backups in a repository, the oldest first. A backup of the cluster is only as good as its parts.
+/// The backups in a repository, the oldest first. A cluster backup's state includes that of its per-namespace parts.
 ///
 /// # Errors
 /// When the repository cannot be read.
@@ -145,7 +145,7 @@ fn add_part(cluster_backup: &mut BackupSummary, namespace: &str, part: Option<&M
     }
 }
 
-/// A backup as its own repository shows it.
+/// Summarizes a backup from its own manifest alone.
 pub fn summary(backup: Manifest) -> BackupSummary {
     let plan = plan_of(&backup).to_owned();
     let claims = backup.claims.into_iter().map(|copy| backup_summary::Claim {

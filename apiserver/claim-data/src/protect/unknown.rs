@@ -1,5 +1,5 @@
-//! Finds the PersistentVolumeClaims (PVCs) that are newer than a restored datastore. Nobody has deleted them, so their
-//! last backup must stay.
+//! Finds the PersistentVolumeClaims (PVCs) that are newer than a restored datastore. They are missing although nobody
+//! deleted them, so their last backup must be kept.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use minipod_proto::{Kind, data_kinds::BackupPlan};
 use super::{Destination, JobError, JobResult};
 use crate::decide::retention::plan_id;
 
-/// The plan's backups that are newer than its status. `all` are those of its own repository.
+/// The plan's backups that are newer than its status. `all` are the backups in its own repository.
 fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manifest> {
     let status = &plan.status;
     let (last, time) = match status.unfinished.is_empty() {
@@ -25,7 +25,8 @@ fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manife
     own.filter(|backup| backup.time_ms > time.unwrap_or_default().unix_ms()).collect()
 }
 
-/// The next value of `status.unknownClaims`. A PVC leaves it when it exists, or when no backup has it.
+/// The next value of `status.unknownClaims`. A PVC is removed from the list once it exists again, or once no backup
+/// contains it.
 pub(super) async fn claims(
     destination: &dyn Destination,
     plan: &BackupPlan,

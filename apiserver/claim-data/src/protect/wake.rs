@@ -18,7 +18,7 @@ use super::{JobError, WakeOutcome, attempt::BackupAttempt};
 #[derive(Clone, Default)]
 pub(super) struct WokenWorkloads(BTreeMap<String, WakeOutcome>);
 
-/// The part of a hook's pods that belongs to sleeping workloads.
+/// Those of a hook's pods that belong to sleeping workloads.
 #[derive(Default)]
 pub(super) struct SleepingPods {
     /// Whether the hook selects a workload that is still stopped.
@@ -28,7 +28,7 @@ pub(super) struct SleepingPods {
 }
 
 impl WokenWorkloads {
-    /// Wakes each workload with a selected pod for which `needs_hook` holds. It tries each workload only once.
+    /// Wakes each workload with a selected pod for which `needs_hook` returns true. It tries each workload only once.
     pub async fn wake(
         &mut self,
         attempt: &BackupAttempt,
@@ -53,7 +53,7 @@ impl WokenWorkloads {
         let mut found = SleepingPods::default();
         for workload in consumers::workloads_with_sleep(view, namespace) {
             let name = name_of(&workload);
-            // No pod of a sleeping workload is ready, although one may run.
+            // A sleeping workload has no ready pods, although one may still be running.
             let serving = if templates::stopped_state(&workload).is_some() { &[][..] } else { &running[..] };
             let failure = self.0.get(&name).and_then(|outcome| outcome.failure.clone());
             let failure = failure.map(|error| error.context(&format!("{name} has not woken from its sleep")));

@@ -17,15 +17,16 @@ use minipod_routing::control::{AccessLog, AccessLogEntry, GatewayQuery};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-/// Timeout for the responses of all nodes. It is shorter than the client timeout.
+/// Timeout for querying all nodes. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that respond concurrently.
+/// Maximum number of nodes queried concurrently.
 const NODES_AT_ONCE: usize = 32;
 /// Maximum size of one node's response, in bytes.
 const NODE_BYTES: usize = 8 << 20;
-/// Maximum size of all entries of the merged response, in bytes. gRPC limits a message to 4 MiB.
+/// Maximum total size of the entries in the merged response, in bytes. gRPC limits a message to 4 MiB.
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
-/// Maximum length of a cursor, in bytes. The cursor travels in the node's session, which a large message would break.
+/// Maximum length of a cursor, in bytes. The cursor travels on the node agent's control stream, which a large message
+/// would break.
 const CURSOR_BYTES: usize = 200;
 
 /// A node that runs a gateway.
@@ -112,7 +113,7 @@ async fn query_node(tunnels: &Tunnels, node: &str, query: &GatewayQuery) -> Resu
 /// The newest entries of several nodes, as JSON.
 #[derive(Default)]
 struct NewestEntries {
-    /// By the time, the node, and the position in the node's response.
+    /// Keyed by time, node, and position in the node's response.
     entries: BTreeMap<(u64, Arc<str>, usize), Bytes>,
     bytes: usize,
     /// The number of entries that were too old to fit, by node.
@@ -124,7 +125,7 @@ impl NewestEntries {
         let shared: Arc<str> = node.into();
         for (position, entry) in entries.into_iter().enumerate() {
             let key = (entry.time_ms, Arc::clone(&shared), position);
-            // A node must not write entries in the name of another node.
+            // A node must not attribute entries to another node.
             let json = serde_json::to_vec(&AccessLogEntry { node: node.to_owned(), ..entry }).unwrap_or_default();
             self.bytes += json.len();
             self.entries.insert(key, json.into());

@@ -34,7 +34,7 @@ pub struct GatewayApi {
 }
 
 impl GatewayApi {
-    /// Waits until the cache has all earlier writes, and returns the newest table.
+    /// Waits until the cache reflects all earlier writes, and returns the newest table.
     async fn table(&self) -> Result<Arc<GatewayTable>, Status> {
         self.chain.registry.catch_up().await?;
         let table = self.tables.borrow().clone();
@@ -47,7 +47,7 @@ impl GatewayApi {
         stored.ok_or(ApiError::NotFound { kind: Kind::Ingress, key })
     }
 
-    /// The object of the Gateway API that a request refers to; `None` for an Ingress.
+    /// The Gateway API object that a request refers to; `None` for an Ingress.
     fn api_object(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<Source>, Status> {
         if kind.is_empty() {
             return Ok(None);

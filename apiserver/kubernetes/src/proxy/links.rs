@@ -12,13 +12,13 @@ use tonic::{
 
 /// The host that a pod sees in a request.
 pub const HOST: &str = "localhost";
-/// Maximum size of a page, which is in memory as a whole.
+/// Maximum size of an HTML page, which is buffered entirely in memory.
 const MAX_PAGE_BYTES: usize = 16 << 20;
-/// The attributes of HTML whose value is a URL.
+/// The HTML attributes whose value is a URL.
 const URL_ATTRIBUTES: &str =
     "action background cite classid codebase data formaction href icon longdesc manifest poster profile src usemap";
 
-/// Rewrites a response. `prefix` is the path of the proxy, without a final slash.
+/// Rewrites a response. `prefix` is the proxy's path, without a trailing slash.
 pub async fn rewrite(response: HttpResponse, prefix: &str, is_head: bool) -> Result<HttpResponse, HttpError> {
     let (mut head, body) = response.into_parts();
     let location = head.headers.get(header::LOCATION).and_then(|url| rewritten(url.as_bytes(), prefix));
@@ -55,7 +55,7 @@ pub async fn rewrite(response: HttpResponse, prefix: &str, is_head: bool) -> Res
     Ok(HttpResponse::from_parts(head, Body::new(http_body_util::Full::new(page))))
 }
 
-/// The URL through the proxy; `None` if the URL is relative, leads to another host, or has the prefix already.
+/// The proxied form of a URL; `None` if the URL is relative, points to another host, or has the prefix already.
 fn rewritten(url: &[u8], prefix: &str) -> Option<Vec<u8>> {
     let without_host = |scheme: &str| url.strip_prefix(scheme.as_bytes())?.strip_prefix(HOST.as_bytes());
     let path = without_host("http://").or_else(|| without_host("https://")).unwrap_or(url);
@@ -91,7 +91,7 @@ fn rewritten_page(html: &[u8], prefix: &str) -> Vec<u8> {
     page.out
 }
 
-/// A page while it is copied.
+/// An HTML page that is being copied.
 struct Page<'a> {
     rest: &'a [u8],
     out: Vec<u8>,

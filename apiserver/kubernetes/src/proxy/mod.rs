@@ -101,7 +101,7 @@ impl KubernetesApi {
         links::rewrite(while_allowed(request, send).await?, &prefix, is_head).await
     }
 
-    /// The server of the APIService that a request is for, if there is one.
+    /// The aggregated API server that a request is for, if any.
     pub(super) fn aggregated_server_of(&self, request: &Request) -> Option<AggregatedServer> {
         let path = request.uri().path();
         let mut parts = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.splitn(3, '/');
@@ -113,7 +113,7 @@ impl KubernetesApi {
         let is_checked = request.extensions().get::<ResourceRequest>().is_some()
             || (rest.is_empty() && request.method() == Method::GET);
 
-        // The server might resolve `..`, and reach other objects than the auth middleware has allowed.
+        // The server might resolve `..`, and reach objects other than those that the auth middleware has allowed.
         let has_dots =
             || rest.split('/').any(|part| matches!(&*part.to_ascii_lowercase().replace("%2e", "."), "." | ".."));
         self.outbound.server_of(group, version).filter(|_| is_checked && !has_dots())
@@ -153,7 +153,7 @@ where
     Ok(for_client(response).map(|body| recheck.wrap_body(Body::new(body))))
 }
 
-/// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's credentials.
+/// The request to send to a pod: HTTP/1.1, with this path, and without the caller's credentials.
 fn for_pod(mut request: Request, path: &str) -> Result<Request, HttpError> {
     let query = query_of(&request);
     let uri = Uri::builder().path_and_query(format!("{path}{query}")).build();
@@ -163,7 +163,7 @@ fn for_pod(mut request: Request, path: &str) -> Result<Request, HttpError> {
     Ok(request)
 }
 
-/// The query of a request with its question mark; empty if there is none.
+/// The request's query string, including the `?`; empty if there is none.
 fn query_of(request: &Request) -> String {
     request.uri().query().map(|query| format!("?{query}")).unwrap_or_default()
 }
@@ -172,7 +172,7 @@ fn for_client(mut response: Response<Incoming>) -> Response<Incoming> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         dial::keep_headers(response.headers_mut(), |_| true);
     }
-    // In a browser, a page of the pod must not be able to act with the user's credentials at the API server.
+    // In a browser, a page served by the pod must not be able to act with the user's credentials at the API server.
     let policy = HeaderValue::from_static("sandbox allow-scripts allow-forms");
     response.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);
     response

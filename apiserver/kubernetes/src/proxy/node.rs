@@ -1,5 +1,6 @@
 //! Serves `nodes/NAME/proxy/PAGE`, the kubelet-compatible endpoints. The node agent generates the response and sends it
-//! through a tunnel. So the node needs no open port, and the request cannot reach any other process on the machine.
+//! through a tunnel, a stream that it opens to the API server. So the node needs no open port, and the request cannot
+//! reach any other process on the machine.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tonic::{Code, Status, codegen::http::Method};
 
 use crate::{KubernetesApi, Request, user};
 
-/// Timeout for each chunk of a page.
+/// Timeout for each chunk of the response.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl KubernetesApi {
@@ -41,7 +42,7 @@ impl KubernetesApi {
         let tenant = Tenant::user(&*user(&request)?);
         let mut tunnel = self.tunnels.open_for(tenant, node.name(), opening, "").await?;
 
-        // The HTTP code depends on the first frame, which may be the agent's refusal.
+        // The HTTP status depends on the first frame, which may be an error from the agent.
         let first = next_chunk(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
         let Some(first) = first.filter(|_| request.method() == Method::GET) else {
             return Ok(response::buffered(200, page.media_type(), ""));
@@ -86,7 +87,7 @@ fn failure_of(node: &str, status: Status) -> HttpError {
     if status.code() != Code::Unimplemented {
         return Status::new(status.code(), format!("node {node}: {}", status.message())).into();
     }
-    // An old API server that relays the request drops what it does not know.
+    // An older API server that relays the request drops the fields that it does not know.
     let message = format!(
         "node {node} cannot serve this page: its agent, or the API server that it is connected to, is too old; upgrade \
          minipod there"

@@ -1,7 +1,7 @@
 //! Opens a TLS connection to a pod, for `https:NAME:PORT`.
 //!
 //! As in Kubernetes, the pod's certificate is not checked: no CA is known for it. The tunnel through the pod's node
-//! already proves who the peer is, and the pod gets no credentials of the caller or of the API server.
+//! already proves who the peer is, and the pod receives neither the caller's nor the API server's credentials.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 
 use super::links::HOST;
 
-/// Timeout for the handshake. A port that speaks no TLS may wait for more bytes forever.
+/// Timeout for the handshake. A port that does not speak TLS may wait for more bytes forever.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn connect(connection: impl Connection) -> Result<impl Connection, String> {

@@ -11,13 +11,13 @@ use tonic::{
 
 use crate::{MayUpgrade, Request};
 
-/// The protocol that a request wants to switch to, if its connection can do that.
+/// The protocol that a request wants to upgrade to, if its connection supports upgrades.
 pub fn wanted(request: &Request) -> Option<HeaderValue> {
     request.extensions().get::<MayUpgrade>().and(request.headers().get(header::UPGRADE)).cloned()
 }
 
-/// Sends the request. If the pod switches, a task copies the bytes in both directions, until one side closes or
-/// `refused` completes.
+/// Sends the request. If the pod switches protocols, a task copies the bytes in both directions, until one side closes
+/// or `refused` completes.
 pub async fn forward(
     connection: impl Connection,
     mut request: Request,

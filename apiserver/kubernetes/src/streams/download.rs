@@ -16,7 +16,7 @@ const PROTOCOLS: [&str; 3] = ["binary.k8s.io", "base64.binary.k8s.io", UNNAMED];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {
     Log,
-    /// Each event is a message of plain text, whatever the protocol is.
+    /// Each event is a plain text message, regardless of the subprotocol.
     Events,
 }
 
@@ -46,7 +46,7 @@ async fn send(mut body: Body, content: Content, Link { incoming, outgoing }: Lin
         let mut chunk = frame.into_data().unwrap_or_default();
         while !chunk.is_empty() {
             let length = match content {
-                // A chunk of a watch has only whole lines.
+                // A watch chunk contains only whole lines.
                 Content::Events => chunk.iter().position(|byte| *byte == b'\n').map_or(chunk.len(), |at| at + 1),
                 Content::Log => chunk.len().min(OUTPUT_BYTES),
             };

@@ -1,7 +1,7 @@
 //! Serves exec and attach. One connection carries up to five channels, see [`Channel`].
 //!
-//! With WebSocket, the first byte of each message is the number of its channel. With SPDY, the client opens a stream
-//! for each channel that it needs, and the header `streamtype` names it.
+//! With WebSocket, the first byte of each message is its channel number. With SPDY, the client opens a stream for each
+//! channel that it needs, and the `streamtype` header identifies it.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -26,15 +26,15 @@ use crate::{KubernetesApi, Request};
 const V4: &str = "v4.channel.k8s.io";
 /// This version adds [`CLOSE`].
 const V5: &str = "v5.channel.k8s.io";
-/// In these versions, [`Channel::Outcome`] has only the message of an error.
+/// In these versions, [`Channel::Outcome`] carries only an error message.
 const FIRST_VERSIONS: [&str; 3] = ["channel.k8s.io", "base64.channel.k8s.io", UNNAMED];
 const IN_WEBSOCKET: [&str; 6] =
     [V5, V4, "v4.base64.channel.k8s.io", FIRST_VERSIONS[0], FIRST_VERSIONS[1], FIRST_VERSIONS[2]];
-/// A message of this byte and the number of a channel closes that channel.
+/// A message that consists of this byte and a channel number closes that channel.
 const CLOSE: u8 = 255;
 /// Timeout for an SPDY client to open its streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum size of a chunk of input on its way to the node.
+/// Maximum size of an input chunk sent to the node.
 const INPUT_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -44,7 +44,7 @@ enum Channel {
     Stderr = 2,
     /// The server sends one `Status` at the end, with the exit code.
     Outcome = 3,
-    /// The client sends each new size of its terminal, as JSON.
+    /// The client sends its terminal size as JSON whenever it changes.
     Resize = 4,
 }
 
@@ -193,7 +193,7 @@ impl Process {
 }
 
 /// Waits until the client has opened a stream for each channel. Returns the id of each channel's stream; `None` if the
-/// connection ends or a stream has an unknown type.
+/// connection closes or a stream has an unknown type.
 async fn open_streams(reader: &mut SpdyReader, channels: &[Channel]) -> Option<HashMap<Channel, u32>> {
     let mut streams = HashMap::new();
     while channels.iter().any(|channel| !streams.contains_key(channel)) {
@@ -245,7 +245,7 @@ fn exit_status(code: i32) -> Json {
 /// Passes the client's input to the node.
 struct Input {
     to_node: ToNode<ExecFrame>,
-    /// Buffers an incomplete JSON message of the resize channel until the rest arrives.
+    /// Buffers an incomplete JSON message on the resize channel until the rest arrives.
     sizes: Vec<u8>,
 }
 

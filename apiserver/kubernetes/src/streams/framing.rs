@@ -8,10 +8,10 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 /// Used when a client offers no subprotocol. Kubernetes treats it as the endpoint's oldest binary protocol.
 pub const UNNAMED: &str = "";
 
-/// The most output that one message carries, as in Kubernetes. Some clients refuse a message of over 64 KiB.
+/// Maximum output per message, as in Kubernetes. Some clients reject messages over 64 KiB.
 pub const OUTPUT_BYTES: usize = 32 << 10;
 
-/// The messages that carry some output on a channel.
+/// Splits output into messages for a channel.
 pub fn on_channel(channel: u8, output: &[u8]) -> Vec<Bytes> {
     output.chunks(OUTPUT_BYTES).map(|chunk| [&[channel], chunk].concat().into()).collect()
 }
@@ -23,7 +23,7 @@ pub enum Framing {
     /// The bytes are UTF-8.
     Text,
     Base64,
-    /// The first byte is the number of a channel, and becomes a digit. The rest becomes base64.
+    /// The first byte is the channel number, encoded as a digit. The rest is base64-encoded.
     Base64Channels,
 }
 

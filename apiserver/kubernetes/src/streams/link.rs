@@ -30,9 +30,9 @@ use super::framing::{Framing, UNNAMED};
 use crate::{Request, until_refused};
 
 const SPDY: &str = "SPDY/3.1";
-/// The header in which an SPDY client offers protocols, and the server names its choice.
+/// The header in which an SPDY client offers protocols, and the server returns its choice.
 const SPDY_PROTOCOL: &str = "x-stream-protocol-version";
-/// The constant with which a server shows that it speaks WebSocket (RFC 6455, section 1.3).
+/// The GUID for computing `Sec-WebSocket-Accept` (RFC 6455, section 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Maximum size of a WebSocket message from a client. Kubernetes' Python client sends each write as one message,
 /// however large it is.
@@ -49,7 +49,7 @@ pub struct MayUpgrade;
 
 /// A protocol upgrade that a client has requested.
 pub struct Upgrade {
-    /// The protocol within WebSocket; `None` for SPDY.
+    /// The WebSocket subprotocol; `None` for SPDY.
     pub websocket: Option<&'static str>,
     pub framing: Framing,
     response: HttpResponse,
@@ -121,7 +121,7 @@ impl Upgrade {
             };
             let serve = async {
                 serve(Link { incoming, outgoing }).await;
-                // Do not end the `select!` here. `carry` ends it after it has sent the remaining output.
+                // Do not complete the `select!` here. `carry` completes it after sending the remaining output.
                 std::future::pending().await
             };
             tokio::select! {
@@ -159,14 +159,14 @@ fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'st
     common.ok_or_else(|| HttpError::found(name, &theirs.join(", "), ours.join(" or ").trim_end_matches(" or ")))
 }
 
-/// A connection after the switch. With WebSocket each item is a message, and with SPDY a chunk of the byte stream.
-/// Dropping the link closes the connection, after everything has been sent.
+/// An upgraded connection. With WebSocket each item is a message, and with SPDY a chunk of the byte stream. Dropping
+/// the link closes the connection, after everything has been sent.
 pub struct Link {
     pub incoming: mpsc::Receiver<Bytes>,
     pub outgoing: mpsc::Sender<Bytes>,
 }
 
-/// Reads the frames of SPDY from a link. It accepts every stream, and answers pings.
+/// Reads SPDY frames from a link. It accepts every stream, and replies to pings.
 pub struct SpdyReader {
     link: Link,
     decoder: spdy::Decoder,
@@ -178,12 +178,12 @@ impl SpdyReader {
         SpdyReader { link, decoder: spdy::Decoder::default(), encoder: spdy::Encoder::default() }
     }
 
-    /// The next frame that is not a ping; `None` when the connection has ended or is broken.
+    /// The next frame that is not a ping; `None` when the connection is closed or broken.
     pub async fn next(&mut self) -> Option<Frame> {
         loop {
             match self.decoder.next_frame().inspect_err(|error| tracing::debug!(%error, "a client is dropped")).ok()? {
                 None => self.decoder.push(&self.link.incoming.recv().await?),
-                // An even number is the response to a ping of the server.
+                // An even id is the reply to one of the server's own pings.
                 Some(Frame::Ping(number)) if number % 2 == 0 => {}
                 Some(Frame::Ping(number)) => self.link.outgoing.send(spdy::ping(number)).await.ok()?,
                 Some(frame) => {
@@ -251,7 +251,7 @@ async fn carry_bytes(connection: TokioIo<Upgraded>, received: mpsc::Sender<Bytes
             writer.write_all(&next.unwrap_or_else(|_| spdy::ping(2))).await.ok()?;
             writer.flush().await.ok()?;
         }
-        // Give the client time to close first. When the connection ends, kubectl drops the frames that it has not
+        // Give the client time to close first. When the connection closes, kubectl drops the frames that it has not
         // handled yet.
         tokio::time::sleep(LINGER).await;
         writer.shutdown().await.ok()

@@ -1,7 +1,8 @@
 //! Serves exec, attach and port-forward. Their requests upgrade the connection to WebSocket or to SPDY.
 //!
 //! `link.rs` performs the upgrade, and carries the bytes. `exec.rs` and `ports.rs` translate between these bytes and
-//! the messages of the tunnel to the node. `download.rs` sends a log or a watch over WebSocket.
+//! the messages on the tunnel, the node agent's stream for this request. `download.rs` sends a log or a watch over
+//! WebSocket.
 
 mod download;
 mod exec;
@@ -16,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// Sends a client's messages on to a node.
+/// Forwards a client's messages to a node.
 type ToNode<T> = mpsc::Sender<Result<T, Status>>;
 
 /// Creates a channel for messages to a node. The receiving end is for the service that opens the tunnel.

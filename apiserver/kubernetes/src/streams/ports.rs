@@ -1,8 +1,8 @@
-//! Serves port-forward. Each connection to a port of the pod has one channel for data, and one for an error message.
+//! Serves port-forward. Each connection to a pod port has one channel for data, and one for an error message.
 //!
 //! With SPDY, the client opens two streams for each connection, at any time. kubectl may tunnel SPDY through a
-//! WebSocket. Client libraries use WebSocket alone: the URL names the ports, each port gets one connection, and the
-//! first byte of each message is the number of its channel.
+//! WebSocket. Client libraries use WebSocket alone: the URL lists the ports, each port gets one connection, and the
+//! first byte of each message is its channel number.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -26,11 +26,11 @@ use crate::{KubernetesApi, Request, user};
 const IN_SPDY: &str = "portforward.k8s.io";
 const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
 const IN_WEBSOCKET: [&str; 4] = [SPDY_IN_WEBSOCKET, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", UNNAMED];
-/// Maximum number of ports in a URL. Each port takes two channels, and the number of a channel must fit into one byte.
+/// Maximum number of ports in a URL. Each port uses two channels, and a channel number must fit into one byte.
 const MAX_PORTS: usize = 127;
-/// Maximum number of open connections of one SPDY client.
+/// Maximum number of open connections per SPDY client.
 const MAX_CONNECTIONS: usize = 4_096;
-/// Maximum size of a chunk of data on its way to the node.
+/// Maximum size of a data chunk sent to the node.
 const INPUT_BYTES: usize = 32 << 10;
 
 impl KubernetesApi {
@@ -74,7 +74,7 @@ impl Pod {
             inputs.push(to_node);
             connections.spawn(async move {
                 let message = |channel: u8, bytes: &[u8]| Bytes::from([&[channel], bytes].concat());
-                // Both channels begin with the number of the port.
+                // Both channels start with the port number.
                 for channel in [number, number + 1] {
                     outgoing.send(message(channel, &port.to_le_bytes())).await.ok()?;
                 }
@@ -160,7 +160,7 @@ impl Pod {
         stream
     }
 
-    /// Serves one connection until it ends. `encode` creates the client's message from the pod's data. It is called
+    /// Serves one connection until it closes. `encode` creates the client's message from the pod's data. It is called
     /// with `None` when the pod has closed its side, and returns `None` if the protocol has no message for that.
     async fn connect(
         &self,
@@ -176,7 +176,7 @@ impl Pod {
                 Some(Frame::Data(data)) => data.chunks(OUTPUT_BYTES).filter_map(|chunk| encode(Some(chunk))).collect(),
                 Some(Frame::Closed(_)) => {
                     let Some(message) = encode(None) else {
-                        // This protocol cannot close only one direction, so the whole connection ends.
+                        // This protocol has no half-close, so close the whole connection.
                         output.close();
                         continue;
                     };
@@ -196,7 +196,7 @@ impl Pod {
 async fn send_data(to_node: &ToNode<PortFrame>, mut bytes: Bytes) {
     while !bytes.is_empty() {
         let chunk = bytes.split_to(bytes.len().min(INPUT_BYTES));
-        // Sending fails when the connection has ended. The connection's task reports that to the client.
+        // Sending fails when the connection has closed. The connection's task reports that to the client.
         let _ = to_node.send(Ok(PortFrame { frame: Some(Frame::Data(chunk)) })).await;
     }
 }

@@ -1,8 +1,8 @@
-//! Gets the *shared files*, which must be equal on all API servers of a cluster: the certificate and key of the
+//! Obtains the *shared files*, which must be identical on all API servers of a cluster: the certificate and key of the
 //! certificate authority (CA), the key that signs tokens, and the keys that encrypt Secrets.
 //!
-//! The datastore has the certificate of the cluster's CA. The first server writes it there. A server that has the files
-//! of a different CA, or no files, fetches the shared files from another API server.
+//! The datastore holds the cluster's CA certificate. The first server writes it there. A server that has the files of a
+//! different CA, or no files, fetches the shared files from another API server.
 
 use minipod_apiserver_pki::{
     PkiError, create,
@@ -14,14 +14,14 @@ use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use super::{KeyManager, keys_of, warn_unsaved};
 
-/// The next step of a server. It depends on the server's own files and on the CA in the datastore.
+/// What a server must do next. It depends on the server's own files and on the CA in the datastore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Use the server's own files.
     Use,
-    /// Write the CA's certificate into the datastore, unless another server is faster.
+    /// Write the CA certificate to the datastore, unless another server does so first.
     Publish,
-    /// Make new files, and publish them.
+    /// Generate new files, and publish them.
     Create,
     /// Get the files from another API server.
     Fetch,
@@ -102,7 +102,7 @@ impl KeyManager {
     }
 
     /// Makes this server's CA the cluster's CA, unless the cluster has one already. In a new cluster, the same
-    /// transaction turns on the encryption of Secrets.
+    /// transaction enables encryption at rest for Secrets.
     async fn publish(&self, own: &SharedFiles) -> Result<(), ApiError> {
         let mut writes = vec![
             KeyWrite::Put(keys::ca_certificate(), own.authority_certificate.clone().into_bytes()),
@@ -123,7 +123,7 @@ impl KeyManager {
         Ok(())
     }
 
-    /// If `own` lacks the key that signs tokens, adds the copy from the datastore.
+    /// If `own` lacks the token signing key, adds the copy from the datastore.
     async fn with_token_key(&self, own: SharedFiles) -> Result<SharedFiles, ApiError> {
         if !own.token_key.is_empty() {
             return Ok(own);
@@ -154,7 +154,7 @@ impl KeyManager {
 }
 
 /// Derives an encryption key from the CA's private key. The token key in the datastore is encrypted with the derived
-/// key. So servers that get the same CA by flags can read the token key without reaching each other.
+/// key. So servers that are given the same CA through flags can read the token key without reaching each other.
 fn key_of_ca(files: &SharedFiles) -> Result<Key, PkiError> {
     Ok(Key::derive(&CertificateAuthority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
 }

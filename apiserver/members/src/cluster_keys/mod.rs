@@ -8,8 +8,9 @@
 //! | `rotation.rs` | encrypts all Secrets with a new key |
 //!
 //! A *rotation* encrypts all Secrets with a new key. A *purge* then rewrites the datastore's files, so that the old
-//! values leave the disk. The datastore's *encryption record* ([`Encryption`]) names the needed keys and the revision
-//! to purge. Each server follows that record, so a server that was down during a rotation needs no special steps.
+//! values are removed from disk. The datastore's *encryption record* ([`Encryption`]) lists the required keys and the
+//! revision to purge. Each server reconciles with that record, so a server that was down during a rotation needs no
+//! special steps.
 
 mod authority;
 mod peers;
@@ -26,24 +27,24 @@ use minipod_store::replica::run::with_causes;
 
 use crate::Members;
 
-/// The name of the file, in the directory of an embedded datastore, that records the revision of the last purge.
+/// The file in an embedded datastore's directory that records the last purged revision.
 const PURGED: &str = "purged";
 
 /// Keeps this server's keys in sync with the cluster's.
 pub struct KeyManager {
     /// The datastore.
     pub storage: Storage,
-    /// Knows the other API servers, and the Secrets that this one cannot decrypt.
+    /// Tracks the other API servers, and the Secrets that this one cannot decrypt.
     pub cache: Arc<Cache>,
     /// The datastore's members.
     pub members: Members,
-    /// The directory of the embedded datastore; `None` with an etcd.
+    /// The embedded datastore's directory; `None` with etcd.
     pub store_dir: Option<PathBuf>,
     /// Connects to other API servers.
     pub dialer: Dialer,
     /// This server's id and the addresses at which other API servers reach it.
     pub identity: Identity,
-    /// The keys that this server has in memory.
+    /// The shared cell that holds this server's in-memory keys.
     pub slot: SharedPki,
     /// The paths of the key files.
     pub settings: PkiSettings,
@@ -79,10 +80,10 @@ impl KeyManager {
     }
 
     /// Reconciles with the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
-    /// `purge_snapshots` removes former values from this server's snapshots; a rotation waits for that too.
+    /// `purge_snapshots` removes old values from this server's snapshots; a rotation waits for that too.
     ///
     /// # Errors
-    /// When a key is still missing, the purge has failed, or the datastore cannot be read. The caller has to try again.
+    /// When a key is still missing, the purge has failed, or the datastore cannot be read. The caller must retry.
     pub async fn follow(&self, purge_snapshots: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
         let (record, _) = self.storage.encryption().await?;
         let fetched = if self.check_keys(&record).is_err() { self.fetch_keys().await } else { Ok(()) };
@@ -97,7 +98,7 @@ impl KeyManager {
         Ok(self.check_keys(&record)?)
     }
 
-    /// Checks that this server can decrypt all Secrets, and has the keys that `record` names.
+    /// Checks that this server can decrypt all Secrets, and has the keys that `record` lists.
     fn check_keys(&self, record: &Encryption) -> Result<(), StoreError> {
         if let Some(secret) = self.cache.locked().first_in("") {
             return Err(StoreError::locked(secret));
@@ -108,7 +109,7 @@ impl KeyManager {
         }
     }
 
-    /// Loads the keys for Secrets from this server's files, and adds those that the other API servers have.
+    /// Loads the Secret encryption keys from this server's files, and adds those that the other API servers have.
     async fn fetch_keys(&self) -> Result<(), ApiError> {
         let loaded = self.load();
         for files in self.files_of_peers().await {
@@ -143,10 +144,10 @@ impl KeyManager {
         Ok(())
     }
 
-    /// The shared files, for a backup. This works without a quorum of the datastore, as a snapshot does.
+    /// The shared files, for a backup. Like a snapshot, this works without datastore quorum.
     ///
     /// # Errors
-    /// When this server lacks the CA, or the key of a Secret.
+    /// When this server lacks the CA, or a key needed to decrypt a Secret.
     pub fn export(&self) -> Result<SharedFiles, ApiError> {
         self.check_keys(&Encryption::default())?;
         self.slot.get().ok_or_else(|| self.missing_ca_error())?;

@@ -1,8 +1,8 @@
-//! Finds the other API servers (*peers*), and asks them for their keys.
+//! Finds the other API servers (*peers*), and requests their keys.
 //!
-//! Each server regularly writes a *summary* with its addresses into the datastore. The datastore is either an etcd, or
-//! *embedded*: then each API server runs one member of it. Servers of version 0.1.0 cannot read encrypted Secrets, so
-//! this module also detects them.
+//! Each server regularly writes a *summary*, a heartbeat record with its addresses, to the datastore. The datastore is
+//! either etcd or *embedded*, in which case each API server runs one member of it. Servers of version 0.1.0 cannot read
+//! encrypted Secrets, so this module also detects them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::peers::OLD_VERSION_PROBLEM;
 
 /// Timeout for a call. The other server responds from memory.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A running server writes its summary at least three times in this period, whatever its flags are.
+/// A running server writes its summary at least three times in this period, regardless of its flags.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Another API server.
@@ -53,7 +53,7 @@ impl KeyManager {
         others.map(|(id, seen)| Peer { id, seen }).collect()
     }
 
-    /// Writes this server's summary unless the datastore has one already, so that servers without nodes know of each
+    /// Writes this server's summary unless the datastore has one already, so that servers without nodes discover each
     /// other too.
     pub(super) async fn introduce(&self) {
         let key = keys::replica(&self.identity.id);
@@ -90,8 +90,8 @@ impl KeyManager {
             .await
     }
 
-    /// The other API servers that are running. Fails if one of them is unreachable or of version 0.1.0, because such a
-    /// server could not use a new key for Secrets.
+    /// The other API servers that are running. Fails if one of them is unreachable or runs version 0.1.0, because such
+    /// a server could not use a new key for Secrets.
     pub(super) async fn running_peers(&self) -> Result<Vec<Peer>, ApiError> {
         self.cache.wait_for_revision(self.storage.revision().await?).await?;
         self.check_sessions().await?;
@@ -126,7 +126,8 @@ impl KeyManager {
     }
 
     /// Fails if a node is connected to a server of version 0.1.0 that has no summary yet. Such a server writes its
-    /// first summary some seconds after the first node connects. Until then, only the node's session record names it.
+    /// first summary some seconds after the first node connects. Until then, it appears only in the record of that
+    /// node's session (control stream).
     async fn check_sessions(&self) -> Result<(), ApiError> {
         let replicas = self.cache.replicas();
         let sessions = self.cache.all(Kind::Node).into_iter().filter_map(|node| self.cache.session_of(&node.key));
@@ -151,7 +152,7 @@ impl KeyManager {
         response.is_err_and(|status| status.code() == Code::Unimplemented)
     }
 
-    /// Finds out whether a peer is still running. Waits until the peer writes its next summary (returns true) or that
+    /// Determines whether a peer is still running. Waits until the peer writes its next summary (returns true) or that
     /// summary is overdue (returns false). An existing summary is not proof, because the summary of a killed server
     /// stays for a while.
     async fn writes_summaries(&self, peer: &Peer) -> bool {
@@ -165,7 +166,7 @@ impl KeyManager {
         }
     }
 
-    /// The names of the embedded datastore's members that do not respond. Fails if a member is of version 0.1.0.
+    /// The names of the embedded datastore's members that do not respond. Fails if a member runs version 0.1.0.
     pub(super) async fn absent_members(&self) -> Result<Vec<String>, ApiError> {
         let members = if self.members.is_embedded() { self.members.report().await? } else { Vec::new() };
         if let Some(old) = members.iter().find(|member| member.problem == OLD_VERSION_PROBLEM) {

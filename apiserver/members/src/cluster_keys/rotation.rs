@@ -16,10 +16,11 @@ use super::{KeyManager, peers::Peer};
 
 /// Timeout for the other servers to fetch the new key.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a rotation waits for the members of an embedded datastore to purge. A slower purge still runs to its end.
+/// How long a rotation waits for the members of an embedded datastore to purge. A slower purge still runs to
+/// completion.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of Secrets that are written concurrently. They share one disk sync, and stay far below the datastore's limit
-/// for the size of queued writes.
+/// on the size of queued writes.
 const CONCURRENT_WRITES: usize = 16;
 
 const NEW_AUTHORITY: &str =
@@ -28,7 +29,7 @@ const LOG_OF_ETCD: &str = "an etcd keeps former values in its write-ahead log (m
     to remove them now, restore the etcd from a new snapshot";
 
 impl KeyManager {
-    /// Creates a new key, gives it to all servers, encrypts all Secrets with it, and removes their former values.
+    /// Creates a new key, distributes it to all servers, encrypts all Secrets with it, and removes their old values.
     /// `discard_lost`: see [`minipod_proto::v1::RotateKeyRequest`].
     ///
     /// # Errors
@@ -92,8 +93,8 @@ impl KeyManager {
         Ok(self.storage.all(SECRETS, 0).await?.0)
     }
 
-    /// Replaces the datastore's record of the keys in use. Returns a guard that fails once another rotation changes the
-    /// record.
+    /// Replaces the datastore's record of the keys in use. Returns a transaction guard that fails once another rotation
+    /// changes the record.
     async fn record(&self, record: Encryption, unchanged: Guard) -> Result<Guard, ApiError> {
         match self.storage.txn(vec![unchanged], vec![record.write()]).await? {
             CommitOutcome::Done { revision } => Ok(Guard::new(ENCRYPTION, revision)),
@@ -142,7 +143,7 @@ impl KeyManager {
         Ok(())
     }
 
-    /// Writes all Secrets again, encrypted with `key`. Returns their number.
+    /// Rewrites all Secrets, encrypted with `key`. Returns how many there were.
     async fn encrypt_all(&self, key: &Key, is_current: &Guard) -> Result<i64, ApiError> {
         let encrypt = |item: Item| async move {
             if is_locked(&item.key, &item.value) {
@@ -159,8 +160,8 @@ impl KeyManager {
         written.try_fold(0, |count, ()| std::future::ready(Ok(count + 1))).await
     }
 
-    /// Has the compacted values removed from the datastore's files, and waits for that. Returns a warning for each
-    /// place where such values remain.
+    /// Purges the compacted values from the datastore's files, and waits for completion. Returns a warning for each
+    /// location where such values remain.
     async fn purge_all(&self, peers: &[Peer], revision: i64) -> Vec<String> {
         if !self.members.is_embedded() {
             let failed = self.members.defragment().await.into_iter();

@@ -1,4 +1,4 @@
-//! Finds out how a node has to mount one volume of a pod.
+//! Builds the instructions that a node agent needs to mount one of a pod's volumes.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +25,9 @@ pub const TOKENS_ATTRIBUTE: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 pub struct DescribedVolume {
     /// The response for the node.
     pub volume: VolumeDescription,
-    /// The tokens of the pod's service account that the driver asks for.
+    /// The ServiceAccount tokens that the driver requests for the pod.
     pub tokens: Vec<CSITokenRequest>,
-    /// Whether they belong in the secrets. Otherwise they are an attribute.
+    /// Whether the tokens are passed as CSI secrets rather than as a volume attribute.
     pub are_tokens_secrets: bool,
 }
 
@@ -54,7 +54,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<DescribedVo
     claims::check_owner(pod, claim)?;
     let persistent = bound_volume(view, pod, claim)?;
 
-    // A pod may name a PVC twice. It is mounted once, and the mounts of containers may then be read-only.
+    // A pod may reference a PVC twice. It is mounted once, and individual container mounts may then be read-only.
     let mut uses = pod.spec().volumes.iter().filter(|volume| claims::of_volume(pod, volume).as_deref() == Some(name));
     let is_read_only = |volume: &Volume| volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only);
     let base = VolumeDescription {

@@ -8,7 +8,7 @@ use minipod_proto::{Kind, Resource, names};
 
 use crate::labels;
 
-/// The annotation of a Node with each driver's name for the node, as a JSON object. Some drivers still read it.
+/// The Node annotation that maps each driver to its node id, as a JSON object. Some drivers still read it.
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 /// Kubernetes' limits.
 const MAX_NAME_BYTES: usize = 63;
@@ -17,9 +17,9 @@ const MAX_NODE_ID_BYTES: usize = 256;
 /// The result of a node's report.
 #[derive(Debug)]
 pub struct AppliedReport {
-    /// The Node with the labels of its drivers and with the volumes in use. Labels stay when their driver goes.
+    /// The Node with its drivers' labels and the volumes in use. Labels remain after their driver is removed.
     pub node: Node,
-    /// The reasons for the drivers that are left out, by name.
+    /// Why each rejected driver was rejected, by driver name.
     pub refused: BTreeMap<String, String>,
 }
 
@@ -66,7 +66,8 @@ fn refusal(node: &Node, driver: &NodeDriver) -> Option<String> {
     })
 }
 
-/// The CSINode to write; `None` if `stored` is up to date. A node gets one with its first driver, and owns it.
+/// The CSINode to write; `None` if `stored` (the current, JSON-encoded one) is up to date. A node gets one with its
+/// first driver, and owns it.
 #[must_use]
 pub fn csi_node(node: &Node, drivers: &[NodeDriver], stored: Option<&Document>) -> Option<Object> {
     let entry = |driver: &NodeDriver| CSINodeDriver {

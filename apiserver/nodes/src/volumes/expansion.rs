@@ -1,5 +1,5 @@
-//! The node's part in the expansion of a volume. A CSI driver's resizer enlarges the storage and the PersistentVolume.
-//! If the file system has to grow too, the resizer says so in the PVC's status, and a node finishes the work.
+//! Tracks node-side volume expansion. A CSI driver's resizer enlarges the storage and the PersistentVolume. If the file
+//! system has to grow too, the resizer says so in the PVC's status, and a node finishes the work.
 
 use minipod_proto::Resource;
 use minipod_proto::claims::{self, STORAGE};
@@ -15,7 +15,8 @@ const NOT_ON_NODES: &str = "volume.kubernetes.io/node-expansion-not-required";
 /// Maximum length of a driver's error message in a PVC, in characters.
 const MESSAGE_CHARS: usize = 1024;
 
-/// The bytes that a node has to expand the volume to, or 0. The other nodes of a shared volume follow the first one.
+/// The size in bytes that a node must expand the volume to, or 0. For a shared volume, the remaining nodes expand it
+/// after the first one.
 pub(super) fn size_on_nodes(claim: &PersistentVolumeClaim, volume: &Volume) -> i64 {
     let size = if claim.awaits_node_expansion() {
         volume.size()
@@ -27,7 +28,7 @@ pub(super) fn size_on_nodes(claim: &PersistentVolumeClaim, volume: &Volume) -> i
     size.map_or(0, Quantity::value_ceil)
 }
 
-/// Whether the user has changed the size since the resizer has begun. The volume's own size may be rounded up.
+/// Whether the user has changed the size since the resizer started. The volume's own size may be rounded up.
 fn has_new_request(claim: &PersistentVolumeClaim) -> bool {
     let bytes = |text: &str| text.parse().ok().map(Quantity::value_ceil);
     let begun = claim.status.as_ref().and_then(|status| status.allocated_resources.get(STORAGE));
@@ -58,7 +59,7 @@ pub fn record(
     let state = if is_given_up { "NodeResizeInfeasible" } else { IN_PROGRESS };
     let before = status.allocated_resource_statuses.insert(STORAGE.to_owned(), state.to_owned());
     if has_failed_before && before.as_deref() == Some(state) {
-        // A node tries again after each change of the PVC, and a driver's error message may differ each time.
+        // A node retries after every PVC update, and a driver's error message may differ each time.
         return None;
     }
 

@@ -1,3 +1,5 @@
+//! Tests how the API server describes volumes to node agents, and records their CSI drivers and volume expansions.
+
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{ExpansionReport, Node, NodeDriver, NodeVolumesReport, Object, Time, VolumeDescription};
