@@ -1,4 +1,5 @@
-//! Lists the backups in a repository from their manifests, and reads the files stored with them.
+//! Lists the backups in a restic repository, and reads the files stored with them. A backup consists of one snapshot
+//! per volume, plus a final snapshot with the *manifest* that describes the backup.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,7 @@ impl Snapshots {
         files.read_all(SNAPSHOTS, |_| true).map(Snapshots)
     }
 
-    /// The root tree of the snapshot with this id, as recorded in a manifest.
+    /// The root ("top") tree of the snapshot with this id, as recorded in a manifest.
     pub(crate) fn top(&self, id: &str) -> Option<Id> {
         let id = Id::parse(id)?;
         let renamed = || self.0.values().flatten().find(|snapshot| snapshot.original == Some(id));
@@ -121,7 +122,7 @@ fn manifest_json(snapshot: &Snapshot, blobs: &ReloadingReader) -> Result<Vec<u8>
 }
 
 impl Repository {
-    /// The backups with their known damage, the oldest first. Of several with one name, only the last one counts.
+    /// Lists the backups and their known damage, oldest first. If several share a name, only the latest is listed.
     ///
     /// A damaged snapshot file that no manifest references may have been a manifest. It is listed as `unreadable-ID`.
     pub fn backups(&self) -> Result<Vec<Manifest>, Error> {

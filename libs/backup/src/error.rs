@@ -2,7 +2,7 @@
 
 use std::{error::Error as StdError, io};
 
-/// A failed operation. The text is one line, and includes the causes.
+/// A failed operation. The message is one line, and includes the causes.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
@@ -13,7 +13,7 @@ pub struct Error {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Cause {
     Full,
-    /// Holds the first id byte of the bad pack, if known.
+    /// Holds the first byte of the damaged pack file's id, if known.
     Damage(Option<u8>),
     Volume,
     WrongPassword,

@@ -1,4 +1,5 @@
 //! Reads and writes the encrypted, content-addressed files of a restic repository: packs, indexes, snapshots and locks.
+//! A pack bundles many blobs (file chunks and directory listings). "Sealed" means encrypted.
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +36,7 @@ const SMALL_JSON_BYTES: usize = 4000;
 /// Three times the largest index file of restic.
 const MAX_JSON_BYTES: u64 = 64 << 20;
 /// The maximum compression ratio of an index file. A quarter of a real index is incompressible hashes. The limit keeps
-/// a node from exhausting memory with a few small files.
+/// a cluster node from exhausting memory with a few small files.
 const MAX_INDEX_RATIO: u64 = 20;
 /// The size of one ranged read. Packs written by restic can exceed the message limit of `storage::wire`.
 const READ_BYTES: u64 = 32 << 20;

@@ -1,4 +1,5 @@
-//! Completes a backup: checks its volume snapshots, then writes the final snapshot that holds the manifest.
+//! Completes a backup: checks its volume snapshots, then writes the final snapshot that holds the manifest, which
+//! describes the backup and its PersistentVolumeClaims (PVCs).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +46,8 @@ impl Repository {
         self.amend_with_blobs(manifest, SavedBlobs::default())
     }
 
-    /// As [`Repository::amend`], and the backup also gets these blobs. No prune may have run since they were saved.
+    /// Like [`Repository::amend`], but also adds these container image blobs to the backup. No prune may have run since
+    /// they were saved.
     pub fn amend_with_blobs(&self, manifest: &Manifest, blobs: SavedBlobs) -> Result<Manifest, Error> {
         let amend = || {
             let catalog = Catalog::load(&self.files)?;
@@ -62,7 +64,8 @@ impl Repository {
         amend().context(format_args!("add to backup {}", manifest.name))
     }
 
-    /// The snapshot also gets the files of the directory `base`, and those in `stored`, whose content is saved already.
+    /// The snapshot also includes the files in the `base` directory, and those in `stored`, whose content is already
+    /// saved.
     fn write_manifest(
         &self,
         catalog: &Catalog,

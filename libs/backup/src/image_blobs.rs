@@ -1,7 +1,8 @@
 //! Backs up container image blobs (layers and configs) and reads them back.
 //!
-//! Each blob is a file, named after its digest, in the root of a backup's manifest snapshot. A later backup can thus
-//! reuse it without reading it, and every minipod version verifies and prunes it like any other file.
+//! Each blob is a file, named after its digest, in the root of the restic snapshot that holds a backup's manifest. A
+//! later backup can thus reuse it without reading it, and every minipod version verifies and prunes it like any other
+//! file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +33,7 @@ pub type OpenBlob<'a> = &'a dyn Fn(&str) -> io::Result<Box<dyn Read>>;
 #[derive(Default)]
 pub struct SavedBlobs {
     pub(crate) files: Vec<Node>,
-    /// The reason for each digest that is not saved.
+    /// Why each failed blob could not be saved, by digest.
     pub failures: BTreeMap<String, String>,
 }
 
@@ -70,7 +71,7 @@ impl Repository {
         save().context("save the images")
     }
 
-    /// Looks for these blobs in all backups. It needs no lock.
+    /// Searches all backups for these blobs. Needs no lock.
     pub fn find_blobs(&self, digests: &BTreeSet<String>) -> Result<FoundBlobs, Error> {
         let chunks = ReloadingReader::new(&self.files);
         let files = Catalog::load(&self.files).and_then(|catalog| newest_files(&catalog, &chunks, digests));

@@ -1,4 +1,5 @@
-//! The repository index, which maps blobs to the packs that contain them. It uses 60 bytes of memory per blob.
+//! The index of a restic repository, which maps blobs (file chunks and directory listings) to the pack files that
+//! contain them. It uses 60 bytes of memory per blob.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +75,7 @@ impl<L> IndexFile<L> {
 #[derive(Default)]
 pub(crate) struct PackListings {
     pub packs: Vec<PackListing>,
-    /// The damage records, by index file.
+    /// The damage records (lists of unrestorable snapshots), by index file.
     pub records: BTreeMap<Id, DamageRecord>,
     /// The index files that existed at load time.
     pub loaded: Vec<Id>,
@@ -118,7 +119,7 @@ impl PackListings {
         self.stale.extend(removed.filter_map(|listing| listing.file));
     }
 
-    /// Stores the listings that are in no file yet.
+    /// Writes the listings that are not in an index file yet.
     pub(crate) fn store_new(&mut self, files: &RepositoryFiles) -> Result<(), Error> {
         let positions: Vec<_> = (0..self.packs.len()).filter(|position| self.packs[*position].file.is_none()).collect();
         self.write(files, &positions)
@@ -227,7 +228,8 @@ impl Index {
     /// Loads only the blobs that a new backup may rely on: those in the stored index whose pack exists with the right
     /// size.
     pub(crate) fn reliable(files: &RepositoryFiles) -> Result<Index, Error> {
-        // A save writes its packs before their index. So a running save looks sound only if the index is read first.
+        // A save writes its packs before their index. So a save in progress appears consistent only if the index is
+        // read first.
         let mut listings = PackListings::load(files)?;
         let sizes = files.list(PACKS)?;
         listings.packs.retain(|listing| listing.file.is_some() && sizes.get(&listing.id) == Some(&listing.size()));

@@ -17,7 +17,7 @@ use crate::{
 const COST: u32 = 4096;
 /// The maximum scrypt memory that a key file may require. Key files written by rustic need 128 MiB.
 const MAX_MEMORY_BYTES: u64 = 256 << 20;
-/// scrypt's p multiplies the time. restic chooses about 10 on a fast machine.
+/// scrypt's run time is proportional to p. restic chooses about 10 on a fast machine.
 const MAX_PARALLELISM: u32 = 256;
 
 #[derive(Deserialize, Serialize)]

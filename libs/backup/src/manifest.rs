@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Error};
 
-/// The name of the manifest in the last snapshot of a backup.
+/// The manifest's file name in the backup's final restic snapshot.
 pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 pub(crate) const FORMAT: u32 = 1;
 /// The prefix of an image name in [`Manifest::missing`]. PVC names cannot contain spaces.
@@ -21,9 +21,9 @@ pub struct Manifest {
     pub format: u32,
     /// The backup's name.
     pub name: String,
-    /// The plan that started the backup, if one did.
+    /// The backup plan (schedule) that started the backup, if any.
     pub plan: String,
-    /// Empty for a backup of the cluster.
+    /// Empty for a cluster backup.
     pub namespace: String,
     /// The user who requested the backup.
     pub author: String,
@@ -35,7 +35,7 @@ pub struct Manifest {
     pub claims: Vec<ClaimCopy>,
     /// The number of saved objects.
     pub objects: u64,
-    /// The namespaces that a backup of the cluster covers.
+    /// The namespaces that a cluster backup covers.
     pub namespaces: Vec<String>,
     /// Messages that describe what the backup omits.
     pub left_out: Vec<String>,
@@ -45,8 +45,8 @@ pub struct Manifest {
     pub sequence: u64,
     /// For an amended backup, the `sequence` of its first manifest. It determines the order of the backups.
     pub first_sequence: Option<u64>,
-    /// The PVCs whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
-    /// `NAMESPACE/` for a whole namespace, or [`MISSING_IMAGE`] and a name. `left_out` has the reasons.
+    /// The PVCs whose data the backup should contain, but lacks. A cluster backup lists `NAMESPACE/NAME` here, or
+    /// `NAMESPACE/` for a whole namespace, or [`MISSING_IMAGE`] and a name. `left_out` gives the reasons.
     pub missing: Vec<String>,
     /// The `left_out` message for each image in `missing` and, in a namespace backup, for each PVC.
     pub reasons: BTreeMap<String, String>,
@@ -69,7 +69,7 @@ pub struct ClaimCopy {
     pub name: String,
     /// The PVC's UID.
     pub uid: String,
-    /// The node that had the volume.
+    /// The node that held the volume.
     pub node: String,
     /// The id of the snapshot.
     pub snapshot: String,
@@ -83,16 +83,17 @@ pub struct ClaimCopy {
     pub group: u32,
     /// The [`Manifest::sequence`] of the first manifest that had this copy.
     pub sequence: u64,
-    /// The space that a restore needs: without holes, and with each hard link once. Earlier releases did not record it.
+    /// The space that a restore needs, excluding holes and counting hard-linked files once. Earlier releases did not
+    /// record it.
     pub disk_bytes: Option<u64>,
-    /// The patterns of the paths that are left out.
+    /// The glob patterns of excluded paths.
     pub excluded: Vec<String>,
     /// Why the copy cannot be restored. Only `Repository::backups` sets it.
     #[serde(skip)]
     pub damage: Option<String>,
 }
 
-/// The one field that every format has.
+/// The only field common to all format versions.
 #[derive(Deserialize)]
 struct Version {
     #[serde(default)]

@@ -1,7 +1,7 @@
 //! Restricts what a cluster node may write to a backup repository.
 //!
-//! A node knows the repository key. If it could forge manifests, it could make a schedule's retention delete all
-//! genuine backups.
+//! A node knows the repository key. If it could forge manifests (the records of completed backups), it could make a
+//! schedule's retention delete all genuine backups.
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -20,7 +20,7 @@ const MAX_SNAPSHOT_BYTES: u64 = 16 << 10;
 
 impl Repository {
     /// The storage to give to a node that backs up volumes. It is [`append_only`], and rejects manifests, non-minipod
-    /// snapshots and damage records.
+    /// snapshots and damage records (lists of unrestorable snapshots).
     pub fn for_node(&self) -> SharedStorage {
         append_only(Arc::new(NodeStorage(self.files.clone())))
     }

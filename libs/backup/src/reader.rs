@@ -1,4 +1,5 @@
-//! Reads and verifies blobs from the packs of a repository, with a cache for small reads.
+//! Reads and verifies blobs (file chunks and directory listings) from the pack files of a restic repository, with a
+//! cache for small reads.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -27,7 +28,7 @@ use crate::{
 /// fetches the aligned window around it, which takes about as long as one round trip. Most packs of directories fit.
 const WINDOW_BYTES: usize = 512 << 10;
 const SMALL_BLOB_BYTES: u32 = 128 << 10;
-/// A tree mixes the packs of many backups, of which most are small.
+/// A tree references packs from many backups, and most of them are small.
 const WINDOWS: usize = 256;
 const ALL_WINDOWS_BYTES: usize = 16 << 20;
 
@@ -50,7 +51,7 @@ pub(crate) trait BlobSource {
         Nodes::new(self.get(Key(directory, Kind::Tree))?)
     }
 
-    /// The node with this name in a directory.
+    /// Looks up a directory entry (a restic node) by name.
     fn child(&self, directory: Option<Id>, name: &str) -> Result<Node, Error> {
         let missing = || Error::damage(format!("the snapshot has no {name:?}"));
         let mut nodes = self.nodes(directory.ok_or_else(missing)?)?;
@@ -179,7 +180,7 @@ impl ReloadingReader {
         ReloadingReader { files: files.clone(), reader: Mutex::new(Arc::new(reader)) }
     }
 
-    /// Whether a read of this chunk takes a request of its own.
+    /// Whether reading this chunk needs its own storage request.
     pub(crate) fn is_large(&self, id: Id) -> bool {
         lock(&self.reader).index.copies(Key(id, Kind::Data)).any(|(_, slot)| slot.length > SMALL_BLOB_BYTES)
     }

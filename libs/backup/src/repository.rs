@@ -1,4 +1,5 @@
-//! Opens and creates restic repositories. A backup destination has one for the cluster and one per namespace.
+//! Opens and creates restic repositories. A backup destination (a directory or S3 bucket) has one for the cluster and
+//! one per namespace.
 
 use std::{
     io,

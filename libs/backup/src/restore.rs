@@ -1,4 +1,4 @@
-//! Restores a volume from a snapshot. Background threads prefetch the large blobs.
+//! Restores a volume from a restic snapshot. Background threads prefetch the large blobs (file chunks).
 
 use std::{
     collections::{HashMap, VecDeque},

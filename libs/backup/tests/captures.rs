@@ -1,4 +1,5 @@
-//! Tests point-in-time captures: changes that size and timestamps do not reveal, and changes made after the capture.
+//! Tests point-in-time captures: changes that size and timestamps do not reveal, and changes made after the capture. A
+//! backup first makes a *pre-copy* of a volume in use, then *captures* the differences while the pod is frozen.
 
 use std::{
     fs,
@@ -74,7 +75,7 @@ fn swapped_files_with_equal_size_and_times_are_detected() {
     let fixture = Fixture::new();
     let volume = fixture.path("volume");
 
-    // Two files get one ctime when they change within one tick of the clock.
+    // Two files get the same ctime if they change within one clock tick.
     let twins = "
 import os
 os.mkdir('a'); os.mkdir('b')

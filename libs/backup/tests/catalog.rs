@@ -1,4 +1,5 @@
-//! Tests of listing and amending backups, and of reading their files.
+//! Tests of listing and amending backups, and of reading their files. Each backup is described by a *manifest*, which
+//! hides any earlier manifest with the same name.
 
 use std::{fs, io::Cursor, sync::Arc};
 

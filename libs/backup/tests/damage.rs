@@ -1,4 +1,5 @@
-//! Tests that repository damage is detected and reported, and that the next backup is intact.
+//! Tests that damage to a restic repository is detected and reported, and that the next backup is intact. A *pack* is a
+//! file of blobs: either file chunks (data) or directory listings (trees).
 
 use std::{fs, path::PathBuf, sync::Arc};
 
@@ -44,7 +45,7 @@ fn the_next_backup_stores_the_blobs_of_a_missing_or_short_pack_again() {
 
 #[test]
 fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
-    // In a blob, and in the header.
+    // Flip a bit in a blob, then one in the pack header.
     for (position, damaged) in [(70_000, &["first"][..]), (100_100, &[])] {
         let fixture = Fixture::new();
         let (first, [_, pack]) = first_backup(&fixture);
@@ -58,7 +59,7 @@ fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
         fixture.repository.repair_index().unwrap();
         assert_eq!(fixture.damaged(), damaged);
 
-        // restic can read an index that contains a damage record.
+        // restic can read an index that contains minipod's record of damaged snapshots.
         assert_eq!(fixture.restic(&["--no-lock", "dump", "latest", "/objects"]), "the objects");
         assert_eq!(fixture.back_up("second", Some(&first)).added_bytes / 50_000, damaged.len() as u64);
         assert_eq!(fixture.damaged(), [""; 0]);
@@ -190,7 +191,7 @@ fn an_unreadable_directory_that_the_index_has_is_saved_again() {
         let (first, [pack, _]) = first_backup(&fixture);
         fs::write(&pack, vec![0; pack.metadata().unwrap().len() as usize]).unwrap();
 
-        // Without a parent the node reads no directory, and only the walk at the end finds the damage.
+        // Without a parent snapshot the save reads no stored directory, so only the final check finds the damage.
         if !has_parent {
             assert_eq!(fixture.finish("second", &fixture.save("second", None)).missing, ["data"]);
             assert_eq!(fixture.damaged(), ["first"]);

@@ -20,7 +20,7 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn new() -> Fixture {
-        // /tmp may be a tmpfs, where ctimes are never trusted.
+        // /tmp may be a tmpfs, where ctimes are never trusted for change detection.
         Fixture::inside(Path::new(env!("CARGO_TARGET_TMPDIR")))
     }
 
@@ -76,7 +76,7 @@ impl Fixture {
             .unwrap()
     }
 
-    /// A complete backup.
+    /// Creates a complete backup.
     pub fn back_up(&self, backup: &str, parent: Option<&SavedVolume>) -> SavedVolume {
         let saved = self.save(backup, parent);
         assert_eq!(self.finish(backup, &saved).left_out, [""; 0]);
@@ -112,7 +112,7 @@ impl Fixture {
         all.into_iter().map(|backup| backup.name).collect()
     }
 
-    /// The files of a directory of the repository, the smallest first.
+    /// The files in a repository directory, smallest first.
     pub fn files(&self, dir: &str) -> Vec<PathBuf> {
         let mut files = self.storage().list(dir).unwrap();
         files.sort_by_key(|(_, size)| *size);
@@ -127,7 +127,7 @@ impl Fixture {
     }
 }
 
-/// Changes one bit. A second call changes it back.
+/// Flips one bit. A second call flips it back.
 pub fn flip(file: &Path, position: usize) {
     let mut content = fs::read(file).unwrap();
     content[position] ^= 1;
@@ -159,7 +159,7 @@ pub fn python(dir: &Path, script: &str) -> String {
     run(Command::new("python3").args(["-c", script]).current_dir(dir))
 }
 
-/// One line for each entry. restic 0.14 does not restore the time of a symbolic link.
+/// Describes a tree with one line per entry. restic 0.14 does not restore symlink timestamps.
 pub fn describe(root: &Path) -> Vec<String> {
     let script = "
 import hashlib, os, stat

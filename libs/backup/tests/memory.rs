@@ -20,7 +20,7 @@ pub struct State {
     /// The files after each change: what a crash at that moment would leave.
     pub history: Vec<Files>,
     pub capacity_bytes: Option<usize>,
-    /// The part of the capacity that only a prune gets for packs.
+    /// The reserved capacity, in which only a prune may write pack (data) files.
     pub reserve_bytes: usize,
     /// After this many lists and reads, these files replace the current ones.
     pub switch: Option<(usize, Files)>,
@@ -35,7 +35,7 @@ pub fn size(files: &Files) -> usize {
 
 impl Memory {
     pub fn with_fixture() -> (Arc<Memory>, Fixture) {
-        // Each restore syncs its file system, which takes no time there.
+        // Each restore syncs its file system, which is instant on a tmpfs.
         let memory = Arc::new(Memory::default());
         let mut fixture = Fixture::inside("/dev/shm".as_ref());
         fixture.repository = Repository::open_or_create(memory.clone(), PASSWORD).unwrap();
@@ -46,7 +46,7 @@ impl Memory {
         self.0.lock().unwrap()
     }
 
-    /// The files before the work, and after each of its changes.
+    /// Returns the files as they were before `work`, and after each change that it makes.
     pub fn record(&self, work: impl FnOnce()) -> Vec<Files> {
         let before = self.state().files.clone();
         self.state().history = vec![before];

@@ -10,7 +10,8 @@ use crate::{
 const FILE_BYTES: usize = 20_000;
 const ROUNDS: usize = 4;
 
-/// Each backup adds a file that stays and one that the next one lacks, in one pack. Returns all names but the last.
+/// Each backup stores two new files in one restic pack: one that is kept, and one that the next backup lacks. Returns
+/// the names of all backups but the last.
 fn make_backups(fixture: &Fixture) -> Vec<String> {
     for round in 0..ROUNDS {
         fixture.write(&round.to_string(), noise(round as u64, FILE_BYTES));

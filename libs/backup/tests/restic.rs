@@ -20,7 +20,7 @@ use crate::fixture::{Fixture, PASSWORD, all_id_prefixes, describe, fill, later, 
 fn restic_checks_and_restores_a_backup_also_after_a_prune() {
     let fixture = Fixture::new();
     fill(&fixture);
-    // This is also the blob of an empty directory.
+    // This content is identical to the blob of an empty directory.
     fixture.write("twin", "{\"nodes\":[]}\n");
     fixture.write("old", noise(2, 400_000));
     let first = fixture.save("first", None);

@@ -15,11 +15,12 @@ use reqwest::Url;
 
 use crate::fixture::{Fixture, PASSWORD};
 
-/// Has the bucket `bucket`, and lists one key on each page. It requires checksums, as a bucket with Object Lock does.
+/// Serves a bucket named `bucket`, and lists one key per page. It requires checksums, as a bucket with Object Lock
+/// does.
 #[derive(Default)]
 struct Server {
     objects: BTreeMap<String, Vec<u8>>,
-    /// The attributes of the root element of a list.
+    /// The XML attributes of a listing's root element.
     xmlns: &'static str,
     uploads: usize,
 }

@@ -1,4 +1,5 @@
-//! Tests the remote storage protocol and the wrappers that restrict a storage.
+//! Tests the remote backup storage protocol and the wrappers that restrict a storage. A backup *destination* contains
+//! several restic repositories, whose data files are called *packs*.
 
 use std::{
     fs,

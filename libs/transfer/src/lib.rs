@@ -34,24 +34,24 @@ pub const MAX_DATA_BYTES: usize = 64 << 10;
 /// copy.
 pub const MAX_DIRECTORIES: usize = 1_000_000;
 
-/// The reason why a transfer has failed.
+/// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// A system call has failed.
+    /// A system call failed.
     #[error("{operation} {path}")]
     Io {
         /// The operation that failed.
         operation: &'static str,
-        /// The path, as the user knows it.
+        /// The user-visible path.
         path: String,
-        /// The system's error.
+        /// The OS error.
         #[source]
         source: io::Error,
     },
     /// The source is neither a file nor a directory.
     #[error("{path} is neither a file nor a directory")]
     UnsupportedFileType {
-        /// The path, as the user knows it.
+        /// The user-visible path.
         path: String,
     },
     /// An existing file blocks the copy.
@@ -65,7 +65,7 @@ pub enum TransferError {
     /// The stream is malformed, or has an entry whose path is outside of the copied tree.
     #[error("refused entry {path:?}: {why}")]
     Refused {
-        /// The path as the sender has sent it.
+        /// The path as received from the sender.
         path: String,
         /// The reason.
         why: &'static str,
@@ -73,7 +73,7 @@ pub enum TransferError {
     /// The source or the destination is on a pseudo file system, such as proc.
     #[error("{path} lies on a file system of the kernel's, whose files are not copied: use exec")]
     PseudoFileSystem {
-        /// The path, as the user knows it.
+        /// The user-visible path.
         path: String,
     },
     /// The tree has more directories than [`MAX_DIRECTORIES`].

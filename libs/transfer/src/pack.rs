@@ -22,8 +22,8 @@ use crate::{MAX_DATA_BYTES, MAX_DIRECTORIES, TransferError};
 /// link of an additional file as a separate file.
 const MAX_LINKED: usize = 100_000;
 
-/// Sends a file, or a directory with everything below it, and then the frame `Complete`. `emit` gets the frames, and
-/// returns `false` when the receiver has disconnected.
+/// Sends a file, or a directory with everything below it, and then a `Complete` frame. `emit` is called with each
+/// frame, and returns `false` when the receiver has disconnected.
 ///
 /// For a file that cannot be read, and for a pipe, socket or device, it sends a [`CopyLeft`] instead.
 ///
@@ -172,8 +172,8 @@ impl Packer<'_> {
                     }
                     Ok((_, true, _)) => self.report_skipped(path, "it lies on a file system of the kernel's"),
                     Ok((opened_stat, false, file)) => {
-                        // The link count is that of the opened file, because another file may have got the name since
-                        // `stat` was read.
+                        // Use the opened file's link count, because the name may refer to another file than when `stat`
+                        // was read.
                         if opened_stat.st_nlink > 1 {
                             let id = (opened_stat.st_dev, opened_stat.st_ino);
                             if let Some(first) = self.linked.get(&id).cloned() {
@@ -206,8 +206,8 @@ impl Packer<'_> {
                     self.send(Frame::Data(data.into()))?;
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                // The receiver has a part of the file. The transfer fails, so that nobody mistakes the truncated file
-                // for a complete one.
+                // The receiver already has part of the file. The transfer fails, so that nobody mistakes the truncated
+                // file for a complete one.
                 Err(error) => return Err(TransferError::io("read", path, error)),
             }
         }

@@ -32,7 +32,7 @@ pub fn symlink_escapes(path: &[u8], target: &[u8]) -> bool {
 }
 
 /// Splits a user's path into its directory and its file name: `/a/b` gives `/a` and `b`. The name is empty if the path
-/// means a directory's content, such as `/` or `a/.`.
+/// refers to a directory's content, such as `/` or `a/.`.
 pub(crate) fn split(path: &[u8]) -> (&[u8], &[u8]) {
     let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |index| index + 1);
     let path = path.get(..end).unwrap_or_default();
@@ -44,7 +44,7 @@ pub(crate) fn split(path: &[u8]) -> (&[u8], &[u8]) {
     if matches!(name, b"" | b"." | b"..") { (if path.is_empty() { b"/" } else { path }, b"") } else { (dir, name) }
 }
 
-/// The name that a copy of this path gets in a directory; empty if the path means a directory's content (`/`, `.`,
+/// The name that a copy of this path gets in a directory; empty if the path refers to a directory's content (`/`, `.`,
 /// `a/.`).
 #[must_use]
 pub fn copy_name(path: &[u8]) -> &[u8] {

@@ -59,7 +59,7 @@ impl UnpackPolicy {
 #[derive(Debug)]
 pub struct Unpacker {
     dir: OwnedFd,
-    /// The path of the tree's root as the user knows it, for error messages.
+    /// The user-visible path of the tree's root, for error messages.
     root_path: Vec<u8>,
     /// Name of the tree's root in `dir`; empty if `dir` itself is the root.
     name: Vec<u8>,
@@ -68,7 +68,7 @@ pub struct Unpacker {
     file: Option<(File, CopyEntry)>,
     /// Path and descriptor of the last entry's directory, which the next entry often needs too.
     parent: Option<(Vec<u8>, OwnedFd)>,
-    /// The created directories. They get their permissions and times at the end.
+    /// The created directories. Their permissions and timestamps are set last.
     directories: Vec<CopyEntry>,
     has_root: bool,
     complete: bool,
@@ -147,7 +147,7 @@ impl Unpacker {
                 self.finish_file()?;
                 self.complete = true;
             }
-            // The sender has left out this file. The caller tells the user.
+            // The sender skipped this file. The caller reports that to the user.
             Frame::Left(left) => return Ok(Some(left)),
             Frame::Start(_) | Frame::Done(_) => return Err(refused(b"", "it is no part of a tree")),
         }
@@ -371,7 +371,7 @@ fn refused(path: &[u8], why: &'static str) -> TransferError {
     TransferError::Refused { path: lossy(path), why }
 }
 
-/// Puts the path of the tree's root before the path of an entry in an error, so that the user can find the file.
+/// Prefixes the entry path in an error with the tree's root path, so that the user can find the file.
 fn with_root_path(root_path: &[u8], mut error: TransferError) -> TransferError {
     if let TransferError::Io { path, .. }
     | TransferError::Blocked { path, .. }

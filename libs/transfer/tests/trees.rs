@@ -208,7 +208,7 @@ fn a_hostile_stream_creates_nothing_outside_the_destination() {
         assert!(!dir.path().join("x").exists(), "{what}");
     }
 
-    // A file over a link replaces the link.
+    // A file that is unpacked over a link replaces the link.
     let dir = tempfile::tempdir().expect("tempdir");
     let over = vec![
         root(),

@@ -55,7 +55,7 @@ impl Applier {
         };
 
         let Some(file) = file else { return Ok(()) };
-        // Setting an equal size would change the ctime, and the file would be read again.
+        // Setting the same size would change the ctime, and the file would be read again.
         if file.metadata().at("inspect", &entry.path)?.len() != entry.size {
             file.set_len(entry.size).at("set the size of", &entry.path)?;
         }
@@ -90,8 +90,8 @@ impl OpenFile {
         let end = offset + length;
         let waiting_bytes = end.saturating_sub(self.writeback_offset);
 
-        // This advice starts the writing of dirty pages and drops only clean ones. An updated file has clean pages,
-        // which the scan after the pass needs.
+        // This advice starts writeback of dirty pages and drops only clean ones. An updated file has clean pages, which
+        // the scan after the pass needs.
         if self.existing_content == ExistingContent::Hole && waiting_bytes >= WRITEBACK_BYTES {
             fs::fadvise(&self.file, self.writeback_offset, NonZeroU64::new(waiting_bytes), Advice::DontNeed)?;
             self.writeback_offset = end;

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use std::io;
 use std::os::fd::AsFd;
 
-/// The label belongs to the policy of the machine, and not to the data.
+/// The SELinux label is part of the host's policy, not of the data.
 const SELINUX: &[u8] = b"security.selinux";
 /// The kernel's limit for one value, and for the list of names.
 const XATTR_BYTES: usize = 64 << 10;
@@ -56,8 +56,8 @@ fn read_xattrs(path: &str) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     Ok(xattrs)
 }
 
-/// Sets the attributes that differ, so that an equal file keeps its ctime. Call it after the last write to the file,
-/// because a write removes `security.capability`.
+/// Sets the attributes that differ, so that an unchanged file keeps its ctime. Call it after the last write to the
+/// file, because a write removes `security.capability`.
 pub(crate) fn set(handle: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     // The kernel reads these values as "unchanged" or "now".
     if wanted.uid == u32::MAX || wanted.gid == u32::MAX || wanted.mtime.nanos.max(wanted.atime.nanos) > 999_999_999 {
@@ -68,7 +68,7 @@ pub(crate) fn set(handle: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     let stat = fs::fstat(&handle)?;
     let mut present = read(&handle, &stat)?;
 
-    // The owner comes first: a change of it removes the setuid bit and the capabilities.
+    // Set the owner first, because changing it clears the setuid bit and the file capabilities.
     let is_new_owner = present.uid != wanted.uid || present.gid != wanted.gid;
     if is_new_owner {
         let owner = Some(Uid::from_raw(wanted.uid));

@@ -29,7 +29,7 @@ impl Builder {
     }
 
     /// Creates an entry with its path, kind and attributes, and returns a regular file for the caller to fill. Entries
-    /// with one `inode` and several `links` become hard links, and only the first is returned.
+    /// with the same `inode` and several `links` become hard links, and only the first is returned.
     pub fn add<'a>(&mut self, entry: &'a Entry) -> Result<Option<NewFile<'a>>, Error> {
         if let Some(first) = self.links.earlier_name(entry) {
             return self.target.link(&entry.path, &first).map(|()| None);

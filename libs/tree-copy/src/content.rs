@@ -6,9 +6,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The unit of hashing and sending. The index has 29 bytes for each block.
+/// The unit of hashing and sending. The index of block hashes uses 29 bytes per block.
 pub(crate) const BLOCK_BYTES: u64 = 64 << 10;
-/// The smallest hole of common file systems.
+/// The minimum hole size on common file systems.
 pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
@@ -26,7 +26,7 @@ pub(crate) fn next_data_block(file: &File, number: u64) -> io::Result<Option<u64
     }
 }
 
-/// Fills the buffer, with zeros where the file has become shorter.
+/// Fills the buffer, padding it with zeros if the file has shrunk.
 pub fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {
         match file.read_at(buffer, offset) {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 /// agent's.
 pub const MAX_DEPTH: usize = 500;
 
-/// A time since 1970.
+/// A time since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Timestamp {
     /// Whole seconds.
@@ -37,7 +37,7 @@ pub enum FileKind {
     BlockDevice(u64),
 }
 
-/// The properties of a file that a copy keeps beside its content.
+/// The file metadata that a copy preserves.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Attributes {
     /// The permissions, at most `0o7777`.
@@ -50,7 +50,7 @@ pub struct Attributes {
     pub mtime: Timestamp,
     /// When the content was last read.
     pub atime: Timestamp,
-    /// Names and values of extended attributes, sorted. ACLs are among them, and `security.selinux` is not.
+    /// Names and values of extended attributes, sorted. Includes ACLs, but not `security.selinux`.
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -63,9 +63,9 @@ pub struct Entry {
     pub kind: FileKind,
     /// Owner, mode, times and extended attributes.
     pub attributes: Attributes,
-    /// The bytes of a regular file, holes included. 0 for other kinds.
+    /// The size of a regular file, holes included. 0 for other kinds.
     pub size: u64,
-    /// The number of the inode.
+    /// The inode number.
     pub inode: u64,
     /// The hard link count.
     pub links: u64,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// A failed operation on a tree or on the stream of a copy. Its source is the cause.
+/// A failed operation on a tree or on the copy stream. `source` is the cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation}")]
 pub struct Error {
@@ -52,7 +52,7 @@ impl<T, E: Into<io::Error>> Context<T> for Result<T, E> {
 }
 
 fn quote(path: &[u8]) -> String {
-    // A path can have 128 KB, and errors end up in the status of an object.
+    // A path can be 128 KB long, and errors end up in an API object's status.
     const SHOWN_BYTES: usize = 300;
     match path.len() {
         0 => "\".\"".to_owned(),

@@ -7,7 +7,8 @@
 //! 2. In each pass, the sender sends `Item`, `Block` and `Remove` in walk order, then `EndLive` or `EndLast`. It also
 //!    sends `Check` periodically. The receiver responds to `Check` and to the end of the pass.
 //!
-//! A response is `Done` or `Failure`.
+//! A response is `Done` or `Failure`. An `Item` is a directory entry. The tree may change during a *live* pass, but not
+//! during the *last* one.
 
 use crate::content::BLOCK_BYTES;
 use crate::error::invalid;

@@ -1,8 +1,8 @@
 //! Access to files without following links.
 //!
-//! A handle is an `O_PATH` descriptor. Opening one has no effect on a pipe or a device, and it stays the same inode
-//! whatever happens to the name. Calls that refuse such a descriptor go through `/proc/self/fd`, which leads to the
-//! inode itself, also for a symbolic link.
+//! A handle is an `O_PATH` descriptor. Opening one has no effect on a pipe or a device, and it refers to the same inode
+//! whatever happens to the name. Calls that refuse such a descriptor go through `/proc/self/fd`, which resolves to the
+//! inode itself, even for a symbolic link.
 
 use crate::error::{Context, Error, invalid};
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags, Stat};
@@ -18,7 +18,7 @@ pub(crate) fn open_root(root: &Path) -> Result<OwnedFd, Error> {
         .at("open the directory", root.as_os_str().as_bytes())
 }
 
-/// The handle of a name in a directory, or None if there is no such name.
+/// Opens a handle to a directory entry. Returns `None` if it does not exist.
 pub(crate) fn open_child(directory: impl AsFd, name: &[u8]) -> io::Result<Option<OwnedFd>> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match fs::openat2(directory, name, flags, Mode::empty(), ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS) {
@@ -74,7 +74,7 @@ pub(crate) fn file_type(stat: &Stat) -> FileType {
     FileType::from_raw_mode(stat.st_mode)
 }
 
-/// The bytes of a regular file without its holes.
+/// The size of a regular file, excluding holes.
 pub(crate) fn data_bytes(stat: &Stat) -> u64 {
     match file_type(stat) {
         FileType::RegularFile => (stat.st_size as u64).min((stat.st_blocks as u64).saturating_mul(512)),

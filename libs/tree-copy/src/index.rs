@@ -57,7 +57,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// Takes the next item if it is `wanted`. Skips the remaining hashes of the item before.
+    /// Consumes the next item (directory entry) if it is `wanted`. Skips the previous item's remaining hashes.
     pub(crate) fn item_if(&mut self, wanted: impl FnOnce(&Item) -> bool) -> Result<Option<Item>, Error> {
         while self.hash_if(|_| true)?.is_some() {}
         if !matches!(&self.next, Frame::Item(item) if wanted(item)) {
@@ -70,7 +70,7 @@ impl Index {
         })
     }
 
-    /// Takes the next block of the latest item if its number is `wanted`.
+    /// Consumes the next block hash of the latest item if its number is `wanted`.
     pub(crate) fn hash_if(&mut self, wanted: impl FnOnce(u64) -> bool) -> Result<Option<(u64, BlockHash)>, Error> {
         match self.next {
             Frame::Hash { number, hash } if wanted(number) => {

@@ -1,4 +1,5 @@
-//! The protobuf form of a directory entry, used in the copy stream and in the index.
+//! The protobuf form of a directory entry, used in the copy stream and in the index that detects changes between copy
+//! passes.
 
 use crate::entry::{Attributes, Entry, FileKind, Timestamp};
 use crate::error::invalid;
@@ -32,7 +33,8 @@ pub(crate) struct Item {
     /// Set only in a local index, and only if the ctime is trusted (see `SyncPoint`).
     #[prost(message, optional, tag = "12")]
     pub stamp: Option<Stamp>,
-    /// Only in a pass: the receiver has this regular file, and the blocks that follow are differences.
+    /// Set only in the copy stream: the receiver already has this regular file, and the blocks that follow are
+    /// differences.
     #[prost(bool, tag = "13")]
     pub is_update: bool,
 }

@@ -16,11 +16,11 @@ const SEND: &str = "send to the sender";
 
 /// Applies the passes of a [`Sender`](crate::Sender) to the existing directory `root`, which nobody else may change.
 ///
-/// It returns Ok only after a last pass that left both sides equal and this side synced. `complete` runs then, before
+/// It returns Ok only after a final pass that left both sides equal and this side synced. `complete` runs then, before
 /// the response that completes the sender's pass. Indexes are anonymous files in the directory `scratch`.
 ///
-/// The input cannot reach anything outside of `root`. Inside it can create devices and setuid binaries, so keep `root`
-/// where other users cannot enter. `input` and `output` need no buffers.
+/// The input cannot reach anything outside of `root`. Inside `root` it can create devices and setuid binaries, so keep
+/// `root` inaccessible to other users. `input` and `output` need not be buffered.
 pub fn receive(
     root: &Path,
     scratch: &Path,
@@ -106,7 +106,7 @@ fn sync_and_rescan(root: &OwnedFd, scratch: &Path, previous: Index, end: &PassEn
 }
 
 fn rescan(root: &OwnedFd, scratch: &Path, previous: Index) -> Result<Index, Error> {
-    // The only writer of this tree uses no mmap, so ctimes are right without a sync.
+    // The only writer of this tree uses no mmap, so ctimes are reliable without a sync.
     scan(root, scratch, previous, SyncPoint::now(), &mut DiscardChanges).map(|(index, _)| index)
 }
 

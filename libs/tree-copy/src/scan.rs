@@ -1,4 +1,5 @@
-//! Compares a tree with its previous index, reports the differences and writes the next index.
+//! Compares a tree with its previous index (a list of its entries and block hashes), reports the differences and writes
+//! the next index.
 //!
 //! The next index describes exactly what was reported, even where the tree changed during the scan.
 
@@ -20,7 +21,7 @@ use std::path::Path;
 pub struct Totals {
     /// The number of non-directory entries.
     pub files: u64,
-    /// The data of all files, changed or not, as [`measure`](crate::measure) counts it.
+    /// The total size of all files, changed or not, as [`measure`](crate::measure) counts it.
     pub bytes: u64,
     /// The data that was read, because its file may have changed.
     pub read_bytes: u64,
@@ -98,8 +99,8 @@ impl Scan<'_> {
         self.last_removed = Some(entry.path.clone());
         self.totals.files += 1;
 
-        // Every hard link is reported, because its first path may have become a new inode at the receiver. Only a first
-        // path is ever updated in place, so no two files of this tree write to one inode there.
+        // Every hard link is reported, because the inode's first path may have become a new inode at the receiver. Only
+        // a first path is ever updated in place, so no two files of this tree write to one inode there.
         if let Some(first) = self.links.earlier_name(entry) {
             return self.report(Item::hard_link(entry.path.clone(), first), None);
         }

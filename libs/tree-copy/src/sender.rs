@@ -42,7 +42,7 @@ pub struct Sender<R, W: Write> {
 impl<R: Read, W: Write> Sender<R, W> {
     /// Reads the receiver's index of what it has already, so that a retry sends only differences.
     ///
-    /// Indexes are anonymous files in the directory `scratch`. `input` and `output` need no buffers.
+    /// Indexes are anonymous files in the directory `scratch`. `input` and `output` need not be buffered.
     pub fn start(root: &Path, scratch: &Path, input: R, output: W) -> Result<Self, Error> {
         let root = handle::open_root(root)?;
         let output = BufWriter::with_capacity(BUFFER_BYTES, output);
@@ -51,8 +51,8 @@ impl<R: Read, W: Write> Sender<R, W> {
         Ok(Sender { root, scratch: scratch.to_owned(), stream, index })
     }
 
-    /// Runs one pass, and returns when the receiver has applied and synced it. `progress` gets the totals after each
-    /// file and each block. After an error, close the stream and start a new copy.
+    /// Runs one pass, and returns when the receiver has applied and synced it. `progress` is called with the totals
+    /// after each file and each block. After an error, close the stream and start a new copy.
     pub fn pass(&mut self, kind: Pass, progress: &mut dyn FnMut(&Totals)) -> Result<Totals, Error> {
         let previous = self.index.take().ok_or_else(|| invalid("the copy has ended")).during("start a pass")?;
         let sync = match kind {

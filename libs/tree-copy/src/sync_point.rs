@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// Two ticks of the slowest kernel clock, which has 100 Hz.
+/// Two ticks of the slowest kernel clock, which runs at 100 Hz.
 pub(crate) const GRANULARITY: Duration = Duration::from_millis(20);
 /// For file systems with a timestamp resolution of one or two seconds.
 const COARSE_GRANULARITY: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const COARSE_GRANULARITY: Duration = Duration::from_secs(2);
 const UNRELIABLE_FILE_SYSTEMS: [u32; 7] =
     [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x6969, 0x6573_5546, 0xff53_4d42, 0xfe53_4d42];
 
-/// A moment after which every write, also through mmap, changes a ctime.
+/// A point in time after which every write, even through mmap, updates the ctime.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncPoint {
     /// If `None`, no ctime is trusted.
@@ -34,7 +34,7 @@ impl SyncPoint {
     }
 
     pub(crate) fn make_at(root: &OwnedFd) -> Result<SyncPoint, Error> {
-        // A page that becomes dirty during the sync may stay dirty, so the moment is its start.
+        // A page that becomes dirty during the sync may stay dirty, so use the time at which the sync starts.
         let start = SyncPoint::now();
         handle::sync_file_system(root)?;
         let magic = rustix::fs::fstatfs(root).during("inspect the file system")?.f_type as u32;

@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 
-/// Only root can use a file until it has its attributes.
+/// Only root can access a file until its attributes are set.
 const PRIVATE: Mode = Mode::RUSR.union(Mode::WUSR);
 
 pub(crate) struct Target {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The amount of data in a tree.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Usage {
-    /// The data of regular files, without holes. An inode with several hard links counts once.
+    /// The total size of regular files, without holes. An inode with several hard links counts once.
     pub bytes: u64,
     /// The number of non-directory entries.
     pub files: u64,

@@ -65,7 +65,7 @@ impl Walker {
         handle::reopen(file, OFlags::RDONLY).map(Some).at("open", &entry.path)
     }
 
-    /// The size without holes of the last entry.
+    /// The size of the last entry, excluding holes.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes
     }
@@ -143,7 +143,7 @@ impl Walker {
 
         self.data_bytes = handle::data_bytes(&stat);
         match entry.kind {
-            // A btrfs subvolume is not a mount, but its inode numbers repeat those of the tree.
+            // A btrfs subvolume is not a mount, but its inode numbers can collide with those of the tree.
             FileKind::Directory if stat.st_dev != self.device => return Err(handle::other_file_system()),
             FileKind::Directory => {
                 let names = handle::names(&handle)?.into_iter();

@@ -1,4 +1,5 @@
-//! Tests of successful copies between a sender and a receiver.
+//! Tests of successful copies between a sender and a receiver. A copy runs in incremental passes: *live* ones while the
+//! tree may change, then a *last* one.
 
 use crate::random_tree::{change, fill};
 use crate::support::{Fixture, age, random_bytes};

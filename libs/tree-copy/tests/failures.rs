@@ -77,12 +77,12 @@ fn a_tree_that_is_too_deep_is_refused() {
 
 #[test]
 fn damaged_input_fails_or_gives_an_equal_copy_and_stays_inside() {
-    // Hello and Done of an empty receiver, and Done for the pass.
+    // The `Hello` and `Done` frames of an empty receiver, then `Done` for the copy pass.
     const RESPONSES: [u8; 19] = [1, 4, 0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 0, 9, 0, 0, 0, 0];
     let fixture = Fixture::new();
     let outside = fixture.outside_times();
 
-    // Without a disk, the sync of each round costs nothing.
+    // On a tmpfs, the sync in each round is free.
     let _fast = Tmpfs::mount(&fixture.copy, "16m");
     fs::create_dir(fixture.source.join("b")).unwrap();
     fs::write(fixture.source.join("b/secret"), "content").unwrap();
@@ -107,7 +107,7 @@ fn damaged_input_fails_or_gives_an_equal_copy_and_stays_inside() {
         }
     }
 
-    // Each path of the stream in turn leads through the symbolic link.
+    // Redirect each path in the stream, one at a time, through the symbolic link.
     for position in (0..valid.len()).filter(|position| valid[*position..].starts_with(b"b/secret")) {
         let mut input = valid.clone();
         input[position] = b'a';

@@ -17,7 +17,7 @@ const CAPABILITY: [u8; 20] = [1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 const XATTRS: [&str; 5] =
     ["user.note", "trusted.note", "security.capability", "system.posix_acl_access", "system.posix_acl_default"];
 
-/// An ACL in the kernel's format that names one more user.
+/// An ACL in the kernel's format with an entry for one additional user.
 fn acl(user: u32) -> Vec<u8> {
     let mut acl = vec![2, 0, 0, 0];
     for (tag, id) in [(1, u32::MAX), (2, user), (4, u32::MAX), (0x10, u32::MAX), (0x20, u32::MAX)] {

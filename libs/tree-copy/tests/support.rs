@@ -85,7 +85,7 @@ impl Connection {
         totals
     }
 
-    /// Makes a last pass that must fail on both sides, and returns the sender's error.
+    /// Runs the final copy pass, which must fail on both sides, and returns the sender's error.
     pub fn fail(mut self) -> Error {
         let error = self.sender.pass(Pass::Last, &mut |_| {}).unwrap_err();
         drop(self.sender);
@@ -94,7 +94,7 @@ impl Connection {
     }
 }
 
-/// Waits until the existing files are old enough for a sync point to trust their ctimes.
+/// Waits until the existing files are old enough for their ctimes to be trusted for change detection.
 pub fn age() {
     thread::sleep(Duration::from_millis(30));
 }

@@ -1,4 +1,4 @@
-//! Compresses and encrypts restic blobs, which are file chunks or directory listings.
+//! Compresses and encrypts ("seals") restic blobs, which are file chunks or directory listings.
 
 use std::{
     io::{self, Read},
@@ -16,9 +16,9 @@ use super::{
 
 /// zstd's fastest regular level.
 pub(crate) const LEVEL: i32 = 1;
-/// The largest chunk of a file. Only a directory can be a larger blob.
+/// The maximum size of a file chunk. Only directory blobs can be larger.
 pub(crate) const MAX_CHUNK_BYTES: usize = 8 << 20;
-/// The JSON of a directory with three million entries.
+/// Large enough for the JSON listing of a directory with three million entries.
 pub(crate) const MAX_BLOB_BYTES: usize = 1 << 30;
 /// Compression gains nothing below this size.
 const TINY_BYTES: usize = 128;
@@ -64,8 +64,8 @@ impl BlobContent {
         SealedBlob { key, bytes: cipher.seal(&bytes).into(), uncompressed_length }
     }
 
-    /// Decrypts a blob. Returns `None` if it does not match the slot: authentication alone proves only that it is some
-    /// valid blob.
+    /// Decrypts a blob. Returns `None` if it does not match its index entry `slot`: authentication alone proves only
+    /// that it is some valid blob.
     pub(crate) fn open(sealed: &[u8], slot: &Slot, cipher: &Cipher) -> Option<BlobContent> {
         let bytes = cipher.open(sealed)?;
         let Some(length) = slot.uncompressed_length else {

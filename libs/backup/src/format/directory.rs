@@ -37,7 +37,7 @@ impl Encoder {
         Encoder { json: START.to_vec(), may_compress, earlier_bytes: 0, hasher: Hasher::new(), compressed: None }
     }
 
-    /// Nodes must come in the order of their names.
+    /// Nodes must be pushed in name order.
     pub(crate) fn push(&mut self, node: &impl Serialize) -> io::Result<()> {
         if self.earlier_bytes + self.json.len() > START.len() {
             self.json.push(b',');

@@ -19,7 +19,7 @@ impl Id {
         hasher.finish()
     }
 
-    /// Accepts only the text that `Display` gives.
+    /// Accepts only the format that `Display` produces.
     pub(crate) fn parse(text: &str) -> Option<Id> {
         hex::FromHex::from_hex(text).ok().filter(|_| !text.bytes().any(|byte| byte.is_ascii_uppercase())).map(Id)
     }

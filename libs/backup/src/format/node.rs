@@ -119,7 +119,7 @@ impl Node {
             device,
             mode: attributes.mode & 0o777 | special_bits | type_bits,
             mtime: Some(to_stored(attributes.mtime)),
-            // As in restic: with the true atime, each read of a file would make its directory a new blob.
+            // As in restic: recording the real atime would create a new directory blob whenever a file had been read.
             atime: Some(to_stored(attributes.mtime)),
             ctime: Some(to_stored(if kind == Type::File {
                 change_marker(entry, is_ctime_trusted)
@@ -129,7 +129,7 @@ impl Node {
             uid: attributes.uid,
             gid: attributes.gid,
             inode: entry.inode,
-            // A volume is on one device, whose true number may change with each boot.
+            // A volume is on one device, whose real number may change with each boot.
             device_id: 1,
             size: entry.size,
             links: if kind == Type::Dir { 0 } else { entry.links },

@@ -9,7 +9,7 @@ use super::id::Id;
 
 /// The header's encryption overhead plus the length field.
 const TRAILER_BYTES: u64 = 36;
-/// The bits of the first byte of an entry in the header.
+/// Flags in the first byte of a header entry.
 const TREE: u8 = 1;
 const COMPRESSED: u8 = 2;
 
@@ -47,7 +47,7 @@ impl Slot {
     }
 }
 
-/// The size of a pack that has just these blobs.
+/// The size of a pack that contains exactly these blobs.
 pub(crate) fn size(slots: &[Slot]) -> u64 {
     let with_entry = |slot: &Slot| u64::from(slot.length) + if slot.uncompressed_length.is_some() { 41 } else { 37 };
     slots.iter().map(with_entry).sum::<u64>() + TRAILER_BYTES

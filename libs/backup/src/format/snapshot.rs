@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::id::Id;
 
-/// The directory of the volumes in a snapshot.
+/// The snapshot directory that contains the volumes, named after their PersistentVolumeClaims.
 pub(crate) const CLAIMS: &str = "claims";
 const MINIPOD_TAG: &str = "minipod";
 const BACKUP: &str = "backup=";
@@ -23,7 +23,7 @@ pub(crate) struct Snapshot {
     /// The snapshot's original id. `restic tag` and `restic copy` give it a new one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub original: Option<Id>,
-    /// A copy of the manifest, so that listing backups needs no index.
+    /// A copy of the backup's manifest (its JSON description), so that backups can be listed without the index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! The damage record, which lists the snapshots of a repository that cannot be restored. This is a stored format.
+//! The damage record, which lists the snapshots of a restic repository that cannot be restored. This is a stored
+//! format.
 //!
 //! It is written as an index file without packs, because restic and older node agents accept that. It is padded to a
 //! multiple of 1,024 bytes, so that listing backups can find it without reading the whole index.
@@ -64,7 +65,7 @@ impl DamageRecord {
         *self == DamageRecord::default()
     }
 
-    /// Replaces the `former` records. A repository without damage has none.
+    /// Replaces the previous records, `former`. An undamaged repository has none.
     pub(crate) fn store(&self, files: &RepositoryFiles, former: &BTreeMap<Id, DamageRecord>) -> Result<(), Error> {
         if former.values().eq([self]) {
             return Ok(());

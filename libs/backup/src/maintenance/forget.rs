@@ -1,4 +1,5 @@
-//! Deletes backups by removing their snapshot files, like `restic forget`.
+//! Deletes backups by removing their snapshot files, like `restic forget`. A backup has one snapshot per volume, and
+//! one for the *manifest* that lists them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Plans a prune: decides which packs to delete and which to repack.
+//! Plans the pruning of a restic repository: decides which packs (files of blobs) to delete and which to repack.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ const SMALL_PACKS: usize = 16;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum BlobUsage {
     Unused,
-    /// A snapshot needs the blob, and another copy of it stays.
+    /// A snapshot needs the blob, but another copy of it is kept.
     Duplicate,
     Needed,
 }

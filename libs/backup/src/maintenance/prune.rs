@@ -1,4 +1,4 @@
-//! Prunes a backup repository: deletes or repacks packs to free the blobs that no snapshot references.
+//! Prunes a restic repository: deletes or rewrites pack files to free the blobs that no snapshot references.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +28,11 @@ const FRESH_LOCK_SECONDS: u64 = 30 * 60;
 /// The result of [`Repository::prune`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct PruneReport {
-    /// By how much the repository has shrunk.
+    /// The space that was freed.
     pub freed_bytes: u64,
-    /// Its size afterwards.
+    /// The repository size after the prune.
     pub used_bytes: u64,
-    /// The bytes that stay only because a damaged backup may need them. Deleting that backup frees them.
+    /// The bytes that are kept only because a damaged backup may need them. Deleting that backup frees them.
     pub held_bytes: u64,
 }
 
@@ -96,7 +96,7 @@ fn decide(CheckedIndex { reader, used_blobs, record, .. }: &CheckedIndex) -> Res
     let packs = &index.listings().packs;
     let is_used = |slot: &Slot| index.number(slot.key()).is_some_and(|number| used_blobs.is_used[number]);
 
-    // Of several copies, the first one that can be read stays. The index alone may be wrong.
+    // If a blob has several copies, keep the first readable one. The index alone may be wrong.
     let mut chosen = BTreeMap::new();
     for (pack, slot) in packs.iter().flat_map(|listing| listing.blobs.iter().map(|slot| (listing.id, slot))) {
         let needs_choice =
@@ -106,7 +106,7 @@ fn decide(CheckedIndex { reader, used_blobs, record, .. }: &CheckedIndex) -> Res
         }
     }
 
-    // A damaged pack may be one that somebody is just copying back.
+    // A pack may only look damaged because somebody is copying it back right now.
     let mut held = record.held.clone();
     held.extend(packs.iter().filter(|listing| listing.is_damaged && !record.is_empty()).map(|listing| listing.id));
     Ok(plan(packs, &held, |pack, slot| match chosen.get(&slot.key()) {
@@ -166,7 +166,7 @@ impl Repacker<'_> {
         Ok(source.kept.iter().map(take).collect())
     }
 
-    /// Writes a pack and its listing. On a full disk it leaves neither.
+    /// Writes a pack and its index entry. If the disk is full, neither is left behind.
     fn write(&mut self, blobs: Vec<SealedBlob>) -> Result<(), Error> {
         if blobs.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Verifies a backup repository: repairs the index to match the packs, and records which snapshots are damaged.
+//! Verifies a restic repository: repairs the index to match the pack files, and records which snapshots are damaged.
 //!
 //! Backups share blobs, and deduplication trusts the index. A lost blob must therefore be removed from the index. The
 //! next backup then stores it again, which also heals older backups. Nothing here deletes a pack.
@@ -26,11 +26,11 @@ use crate::{
 /// The result of [`Repository::verify`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct VerifyReport {
-    /// The size of the packs that the call has read.
+    /// The total size of the packs that were read.
     pub read_bytes: u64,
     /// The size of all packs.
     pub stored_bytes: u64,
-    /// The files that the call has found damaged or missing.
+    /// The number of damaged or missing files found.
     pub damaged_files: u64,
 }
 
@@ -84,7 +84,7 @@ impl Repository {
         verify().context("verify the repository")
     }
 
-    /// As [`Repository::verify`], for these packs.
+    /// Like [`Repository::verify`], for these packs.
     pub(crate) fn verify_packs(&self, suspects: BTreeSet<Id>) -> Result<(), Error> {
         let mut index_check = IndexCheck::begin(&self.files)?;
         index_check.examine(suspects)?;
@@ -92,7 +92,7 @@ impl Repository {
     }
 }
 
-/// Builds a corrected index in memory, with one listing per pack. Writes nothing to the storage.
+/// Builds a corrected index in memory, with one entry (listing) per pack. Writes nothing to the storage.
 pub(super) struct IndexCheck<'a> {
     files: &'a RepositoryFiles,
     listings: PackListings,
@@ -158,7 +158,7 @@ impl IndexCheck<'_> {
         Ok(())
     }
 
-    /// Reads the damaged packs again, because somebody may have put good copies in their place.
+    /// Reads the damaged packs again, because somebody may have replaced them with good copies.
     pub(super) fn recheck_damaged(mut self) -> Result<Self, Error> {
         let damaged = self.listings.packs.iter().filter(|listing| listing.is_damaged);
         self.examine(damaged.map(|listing| listing.id).collect()).map(|()| self)
@@ -188,7 +188,7 @@ impl IndexCheck<'_> {
     }
 }
 
-/// Lists the blobs of a pack that can be read. Without a header, the `known` listings say where to look.
+/// Lists a pack's readable blobs. If its header is unreadable, the `known` listings provide their offsets.
 fn read_pack(files: &RepositoryFiles, id: Id, size: u64, known: &[PackListing]) -> Result<Option<PackListing>, Error> {
     let Some((content, has_its_hash)) = files.read_checked(PACKS, id, size)? else { return Ok(None) };
     let header = pack::sealed_header(&content).and_then(|sealed| pack::decode_header(&files.cipher.open(sealed)?));

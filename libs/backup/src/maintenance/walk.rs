@@ -1,5 +1,5 @@
-//! Checks that every blob a snapshot references is in the index. Reads each directory once, however many snapshots
-//! share it, and never reads file content.
+//! Checks that every blob a restic snapshot references is in the index. Reads each directory once, however many
+//! snapshots share it, and never reads file content.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -36,7 +36,7 @@ pub(crate) struct SnapshotWalker<'a> {
     pub used_blobs: UsedBlobs,
 }
 
-/// The fields of a node that reference blobs.
+/// The fields of a directory entry (a restic node) that reference blobs.
 #[derive(Deserialize)]
 struct References {
     #[serde(rename = "type")]

@@ -49,7 +49,8 @@ impl Item {
 /// The result of the first pass over a volume, made while its pod runs.
 pub struct PreCopy {
     tree: SourceVolume,
-    /// The path and state of each non-directory entry with a trusted ctime, in walk order.
+    /// The path and state of each non-directory entry with a trusted ctime, in walk order. A ctime is trusted if any
+    /// later change is guaranteed to update it.
     states: RecordReader,
     /// The path and item of the same entries. Not read while the pod is frozen.
     items: RecordReader,
@@ -70,7 +71,7 @@ impl PreCopy {
     /// Walks the volume, and copies each file that may differ from the pre-copy into the scratch directory. An
     /// unchanged file costs one `stat`.
     ///
-    /// Nothing must write to the volume meanwhile. The call does not use the storage, and fails after `deadline`.
+    /// Nothing may write to the volume meanwhile. The call does not use the storage, and fails after `deadline`.
     pub fn capture(self, deadline: std::time::Instant) -> Result<VolumeCapture, Error> {
         let operation = format!("capture the volume of claim {}", self.tree.claim);
         let captured = self.copy_differences(deadline).context(operation);

@@ -17,7 +17,7 @@ use crate::format::blob::MAX_CHUNK_BYTES;
 const MIN_CHUNK_BYTES: usize = 512 << 10;
 
 pub(crate) trait Source {
-    /// Appends the next bytes. They are fewer than `count` only at the end.
+    /// Appends the next `count` bytes, or fewer at the end of the input.
     fn append(&mut self, buffer: &mut Vec<u8>, count: usize) -> io::Result<()>;
 
     /// Skips `length` bytes if they are all in a hole. The first `given` of them have already been returned.
@@ -131,7 +131,7 @@ impl Chunker {
 
     fn read_to_boundary(&self, source: &mut dyn Source, bytes: &mut Vec<u8>) -> io::Result<usize> {
         let rabin = self.rabin.get_or_init(|| Box::new(Rabin::new(self.polynomial)));
-        // The first windows leave out the last byte of the smallest chunk, as they did in earlier releases.
+        // The first hash windows skip the last byte of a minimum-size chunk, as they did in earlier releases.
         let first = [&[0], &bytes[MIN_CHUNK_BYTES - WINDOW_BYTES..MIN_CHUNK_BYTES - 1], &bytes[MIN_CHUNK_BYTES..]];
         if let Some(position) = rabin.find_boundary(&first.concat()) {
             return Ok(MIN_CHUNK_BYTES + position);
@@ -156,7 +156,7 @@ mod tests {
 
     use super::*;
 
-    /// The length of the first chunk, with the library that earlier releases used.
+    /// The length of the first chunk, according to the library that earlier releases used.
     fn first_length(content: &[u8], rabin: &mut Rabin64) -> usize {
         let mut length = MIN_CHUNK_BYTES.min(content.len());
         rabin.reset_and_prefill_window(&mut content[length.saturating_sub(64)..].iter().copied());
@@ -186,7 +186,8 @@ mod tests {
         check(&noise, "noise");
         check(&vec![1; 9 << 20], "no border");
 
-        // A window of zeros is a boundary. Put one near the first window, and near the ends of lanes and blocks.
+        // A window of zeros is a boundary. Put one near the first window, and near the ends of the lanes and blocks
+        // into which `rabin.rs` divides its search.
         for around in [0, 64, 64 + BLOCK_BYTES / 4, 64 + BLOCK_BYTES] {
             for end in MIN_CHUNK_BYTES + around - 2..MIN_CHUNK_BYTES + around + 3 {
                 let mut content = noise[..700_000].to_vec();

@@ -71,7 +71,7 @@ pub struct SavedVolume {
     pub snapshot: String,
     /// The size of all files.
     pub bytes: u64,
-    /// The space that a restore needs: without holes, and with each hard link once.
+    /// The space that a restore needs, excluding holes and counting hard-linked files once.
     pub disk_bytes: u64,
     /// The number of entries that are not directories.
     pub files: u64,
@@ -89,7 +89,8 @@ impl SourceVolume {
         format!("save the volume of claim {}", self.claim)
     }
 
-    /// Walks the volume, and stores its files' content. `take` gets each entry, its node and its size without holes.
+    /// Walks the volume, and stores its files' content. Calls `take` with each entry, its restic metadata (node) and
+    /// its size without holes.
     fn scan(
         &self,
         reader: &Reader,

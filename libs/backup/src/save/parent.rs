@@ -14,13 +14,13 @@ use crate::{
 pub(super) struct ParentSnapshot<'a> {
     reader: &'a Reader,
     root: Option<Node>,
-    /// The open directories of the walk, as far as the parent has them.
+    /// The walk's open directories, as far as they exist in the parent snapshot.
     levels: Vec<Level>,
 }
 
 struct Level {
     nodes: Nodes,
-    /// The first node that the walk has not passed.
+    /// The first directory entry (restic node) that the walk has not passed yet.
     next: Option<Node>,
 }
 

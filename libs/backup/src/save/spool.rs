@@ -64,7 +64,7 @@ pub(crate) fn check_deadline(deadline: Instant) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::TimedOut, "the time for which the pod may be frozen is over"))
 }
 
-/// The contents of many files in one file.
+/// A temporary file that holds the contents of many files.
 pub(crate) struct ContentSpool {
     pub(crate) file: File,
     end: u64,
@@ -75,7 +75,7 @@ impl ContentSpool {
         Ok(ContentSpool { file: tempfile::tempfile_in(scratch)?, end: 0 })
     }
 
-    /// Copies the first `size` bytes of a file, and returns their offset. Holes stay holes.
+    /// Copies the first `size` bytes of a file, and returns their offset. Holes are preserved.
     pub(crate) fn push(
         &mut self,
         mut source: &File,

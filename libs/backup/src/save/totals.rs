@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The apparent size that is always allowed. Holes and hard links cost a pod nothing, but each TiB of them adds 9 to 50
-/// MB to a snapshot's tree blobs.
+/// MB to a snapshot's directory listings.
 const FREE_BYTES: u64 = 8 << 40;
 /// Beyond `FREE_BYTES`, the maximum ratio of apparent size to actual data.
 const MAX_RATIO: u64 = 100;
@@ -22,7 +22,7 @@ pub(super) struct VolumeTotals {
 }
 
 impl VolumeTotals {
-    /// `data_bytes` is the node's size without holes.
+    /// `data_bytes` is the file's size, excluding holes.
     pub(super) fn add(&mut self, node: &Node, data_bytes: u64) -> Result<(), Error> {
         self.files += u64::from(node.kind != Type::Dir);
         self.bytes = self.bytes.saturating_add(node.size);

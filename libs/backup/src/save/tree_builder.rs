@@ -1,4 +1,5 @@
-//! Builds a snapshot's tree blobs from directory entries (nodes) that arrive in depth-first order.
+//! Builds a restic snapshot's tree blobs (directory listings) from directory entries (nodes) that arrive in depth-first
+//! order.
 
 use super::writer::Writer;
 use crate::{

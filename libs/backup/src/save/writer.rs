@@ -1,4 +1,5 @@
-//! The write pipeline of a backup: deduplicates blobs, packs them and uploads the packs.
+//! The write pipeline of a backup: deduplicates blobs (file chunks and directory listings), bundles them into restic
+//! pack files and uploads those.
 //!
 //! The calling thread reads and hashes, worker threads compress and encrypt (seal), and others upload. The last batch
 //! of each stage runs inline, so a small save starts no threads.
@@ -57,12 +58,12 @@ impl<T> Batch<T> {
 pub(crate) struct Writer<'a> {
     files: &'a RepositoryFiles,
     index: &'a Index,
-    /// Stores each directory, even if the index has it.
+    /// Whether to store every directory, even if it is already indexed.
     pub rewrites_directories: bool,
     progress: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
     chunker: Chunker,
-    /// The ids of the chunks of holes, by length.
+    /// The ids of the all-zero chunks that represent holes, by length.
     zeros: BTreeMap<usize, Id>,
     added: BTreeSet<Key>,
     added_bytes: u64,

@@ -31,7 +31,7 @@ impl Directory {
         checked.map_err(|error| io::Error::other(format!("the directory {:?} must exist: {error}", self.root)))
     }
 
-    /// Creates the directories of a file, and returns the innermost one.
+    /// Creates a file's parent directories, and returns the innermost one.
     fn create_parents(&self, name: &str) -> io::Result<PathBuf> {
         let mut dir = self.root.clone();
         for part in Path::new(name).parent().into_iter().flatten() {
@@ -76,7 +76,7 @@ impl Directory {
         // On a file system without locks, another writer may remove the file from a full disk. This write then fails.
         let _ = file.as_file().try_lock();
 
-        // A pack of small files has thousands of parts.
+        // A restic pack file that bundles small files has thousands of parts.
         let mut writer = io::BufWriter::with_capacity(256 << 10, file.as_file());
         content.iter().try_for_each(|part| writer.write_all(part))?;
         writer.into_inner()?.sync_all()?;
@@ -153,7 +153,7 @@ impl Storage for Directory {
         self.check_root()?;
         let path = self.root.join(name);
         match (unless_missing(fs::remove_file(&path))?, path.parent()) {
-            // A deleted manifest must not reappear after a crash, when its snapshots are already deleted.
+            // A deleted backup manifest must not reappear after a crash, when its snapshots are already deleted.
             (Some(()), Some(dir)) => File::open(dir)?.sync_all(),
             _ => Ok(()),
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{SharedStorage, Storage, names, total_bytes};
 
-/// The size of the files in the directories of one repository.
+/// The total size of one repository's files.
 pub fn used_bytes(storage: &dyn Storage) -> io::Result<u64> {
     let mut sum = 0;
     for dir in names::DIRECTORIES {
@@ -19,8 +19,8 @@ pub fn used_bytes(storage: &dyn Storage) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// Rejects packs that would grow the repository beyond `limit_bytes`. Other files are allowed, because a prune needs
-/// them.
+/// Rejects packs (restic's data files) that would grow the repository beyond `limit_bytes`. Other files are allowed,
+/// because a prune needs them.
 pub fn limited(storage: SharedStorage, limit_bytes: u64) -> SharedStorage {
     Arc::new(SizeLimit { storage, limit_bytes, counted_bytes: Mutex::default() })
 }

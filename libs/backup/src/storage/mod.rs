@@ -16,7 +16,7 @@ use bytes::Bytes;
 /// The hint in the error message when the storage is full.
 const FREE_SPACE_HINT: &str = "delete backups, and run minictl backup prune";
 
-/// The files of one repository, or of a destination, which is a tree of repositories.
+/// The files of one restic repository, or of a backup destination, which is a tree of repositories.
 ///
 /// Names are relative, such as `config` or `data/ab/ab…`.
 pub trait Storage: Send + Sync + 'static {
@@ -30,7 +30,8 @@ pub trait Storage: Send + Sync + 'static {
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes>;
     /// Writes a file atomically and durably. Fails with `StorageFull` if there is not enough space.
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()>;
-    /// Like `write`, but may use the reserved space of a full disk. A prune uses it for packs that replace larger ones.
+    /// Like `write`, but may use the reserved space of a full disk. A prune uses it for pack files that replace larger
+    /// ones.
     fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
         self.write(name, content)
     }
@@ -42,5 +43,5 @@ fn total_bytes(content: &[Bytes]) -> u64 {
     content.iter().map(|part| part.len() as u64).sum()
 }
 
-/// A storage that several threads use.
+/// A storage shared between threads.
 pub type SharedStorage = Arc<dyn Storage>;

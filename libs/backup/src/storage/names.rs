@@ -6,16 +6,16 @@ use crate::format::id::Id;
 
 /// The directories of a restic repository.
 pub(super) const DIRECTORIES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
-/// The directory of a destination that has the repositories of the namespaces.
+/// The subdirectory of a backup destination that contains the per-namespace repositories.
 pub(super) const NAMESPACES: &str = "namespaces";
 
-/// Whether a name ends with `data/ab/ab…`. A namespace can have the name `data` too.
+/// Whether a name is that of a restic pack file, ending in `data/ab/ab…`. A namespace may be called `data` too.
 pub(super) fn is_pack(name: &str) -> bool {
     let mut dirs = name.rsplit('/').skip(1);
     dirs.next().is_some_and(|dir| dir.len() == 2) && dirs.next() == Some("data")
 }
 
-/// Joins two paths, of which either may be empty.
+/// Joins two paths, either of which may be empty.
 pub(crate) fn join(dir: &str, name: &str) -> String {
     if dir.is_empty() || name.is_empty() { format!("{dir}{name}") } else { format!("{dir}/{name}") }
 }

@@ -15,7 +15,7 @@ use super::{SharedStorage, Storage, total_bytes};
 #[derive(Debug)]
 pub struct RateLimiter {
     bytes_per_second: u64,
-    /// The time at which all transfers so far would end at this rate.
+    /// The time at which all transfers so far would finish at this rate.
     busy_until: Mutex<Instant>,
 }
 

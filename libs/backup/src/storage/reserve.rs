@@ -14,7 +14,7 @@ use crate::CLUSTER_REPOSITORY;
 
 /// A preallocated file whose blocks neither backups nor other processes can use.
 const RESERVE_FILE: &str = ".reserve";
-/// Enough for a pack and two large index files. A small disk reserves a thirty-second of its size.
+/// Enough for a restic pack (data file) and two large index files. A small disk reserves 1/32 of its size.
 const RESERVE_BYTES: u64 = 16 << 20;
 /// The name prefix of files that are still being written.
 pub(super) const TEMPORARY: &str = ".tmp";
@@ -25,7 +25,7 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 
 /// Ensures that a pack of this size leaves the reserve intact. NFS cannot preallocate, so free space counts too.
 pub(super) fn keep_reserve(root: &Path, pack_bytes: u64) -> io::Result<()> {
-    // Some network file systems do not know their size.
+    // Some network file systems do not report their size.
     let Some(disk) = rustix::fs::statvfs(root).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
     let reserve_bytes = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 32);
     let is_kept = allocate(&root.join(RESERVE_FILE), reserve_bytes).is_ok()
@@ -50,7 +50,7 @@ pub(super) fn reclaim_space(root: &Path, may_take_reserve: bool) {
         let _ = fs::remove_file(root.join(RESERVE_FILE));
     }
 
-    // The other directories of the disk may belong to other programs.
+    // Other directories on the disk may belong to other software.
     let mut pending = vec![root.join(CLUSTER_REPOSITORY), root.join(names::NAMESPACES)];
     while let Some(dir) = pending.pop() {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -63,7 +63,7 @@ pub(super) fn reclaim_space(root: &Path, may_take_reserve: bool) {
     }
 }
 
-/// Whether the writer of a temporary file has died. A writer locks its file before the first byte.
+/// Whether the writer of a temporary file has died. A writer locks its file before writing the first byte.
 fn is_left_over(entry: &fs::DirEntry) -> bool {
     let is_free = |file: File| !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     entry.file_name().to_string_lossy().starts_with(TEMPORARY)

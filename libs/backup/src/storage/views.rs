@@ -12,14 +12,14 @@ pub fn subdirectory(storage: SharedStorage, dir: &str) -> SharedStorage {
     Arc::new(Subdirectory { storage, dir: dir.to_owned() })
 }
 
-/// Refuses every change.
+/// Rejects all writes and deletions.
 pub fn read_only(storage: SharedStorage) -> SharedStorage {
     Arc::new(Restricted { storage, may_append: false })
 }
 
-/// Permits only new packs, indexes and snapshots of one repository.
+/// Permits only adding pack, index and snapshot files to one restic repository.
 ///
-/// A file's name must be the SHA-256 of its content, so a write cannot change a file that exists.
+/// A file's name must be the SHA-256 of its content, so a write cannot change an existing file.
 pub fn append_only(storage: SharedStorage) -> SharedStorage {
     Arc::new(Restricted { storage, may_append: true })
 }

@@ -17,9 +17,9 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::{SharedStorage, Storage, names};
 
-/// Four times the largest pack, and enough for a list of 800,000 packs.
+/// Four times the largest pack (restic data file), and enough for a list of 800,000 packs.
 const MAX_BODY_BYTES: usize = 64 << 20;
-/// The longest name in a repository has 74 bytes.
+/// The longest name in a repository is 74 bytes long.
 const MAX_NAME_BYTES: usize = 255;
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -110,7 +110,7 @@ pub fn serve(storage: &dyn Storage, input: impl Read, output: impl Write + Send)
     serve_names(storage, check_in_repository, input, output)
 }
 
-/// As [`serve`], for the files of all repositories of a destination.
+/// Like [`serve`], but for a whole backup destination, which contains several repositories.
 pub fn serve_destination(storage: &dyn Storage, input: impl Read, output: impl Write + Send) -> io::Result<()> {
     serve_names(storage, check_in_destination, input, output)
 }
@@ -218,7 +218,7 @@ pub fn remote(input: impl Read + Send + 'static, output: impl Write + Send + 'st
 struct Remote {
     input: Mutex<Option<BufReader<Box<dyn Read + Send>>>>,
     output: Mutex<Option<BufWriter<Box<dyn Write + Send>>>>,
-    /// After an error of the stream every call fails: the next byte may be in the middle of a message.
+    /// After a stream error every call fails, because the next byte may be in the middle of a message.
     failure: OnceLock<String>,
 }
 

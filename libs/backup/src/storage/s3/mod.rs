@@ -34,11 +34,11 @@ const CHECKSUM: &str = "content-md5";
 pub struct S3Config {
     /// A URL with `https` or `http`, without the bucket.
     pub endpoint: String,
-    /// The region in signatures. Empty means `us-east-1`.
+    /// The region used to sign requests. Empty means `us-east-1`.
     pub region: String,
-    /// The name of a bucket that exists.
+    /// The name of an existing bucket.
     pub bucket: String,
-    /// The directory in the bucket. It may be empty.
+    /// The key prefix within the bucket. May be empty.
     pub prefix: String,
     /// The access key ID.
     pub access_key: String,
@@ -81,7 +81,7 @@ fn client(endpoint: &Url, ca_pem: &str) -> Result<Client, Error> {
     let client = Client::builder().tls_backend_preconfigured(tls);
     let client = client.redirect(redirect::Policy::none()).connect_timeout(CONNECT_TIMEOUT);
 
-    // The proxy of HTTPS_PROXY cannot reach a server on this machine's loopback.
+    // A proxy set in HTTPS_PROXY cannot reach a server on this machine's loopback.
     let client = match endpoint.host_str().unwrap_or_default() {
         "localhost" | "127.0.0.1" | "[::1]" => client.no_proxy(),
         // Not every resolver maps `*.localhost` to loopback.

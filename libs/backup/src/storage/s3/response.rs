@@ -15,12 +15,12 @@ use crate::{error::Error, storage::FREE_SPACE_HINT};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The HTTP client reports no upload progress, so the upload timeout assumes this minimum rate.
 const SLOWEST_UPLOAD_BYTES_PER_SECOND: u64 = 32 << 10;
-/// Twice the largest pack that restic writes.
+/// Twice the largest pack file that restic writes.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 pub(super) struct S3Response {
     pub(super) status: StatusCode,
-    /// The bucket's region, if a header names it.
+    /// The bucket's region, if a response header reports it.
     region: Option<String>,
     body: Bytes,
 }
@@ -127,8 +127,8 @@ impl S3Response {
         Err(io::Error::new(kind, format!("{}: {advice}", response.trim_end()).trim_end_matches(": ")))
     }
 
-    /// Parses one page of a listing. The parser expects Amazon's XML namespace, but Google has another one, and some
-    /// have none.
+    /// Parses one page of a listing. The parser expects Amazon's XML namespace, but Google uses a different one, and
+    /// some servers use none.
     pub(super) fn into_page(self) -> io::Result<ListObjectsV2Response> {
         const ROOT: &str = "<ListBucketResult";
         let body = self.into_body()?;
@@ -171,7 +171,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_connection_points_to_the_endpoint() {
-        // The socket holds its port, and does not listen.
+        // The socket is bound to the port but does not listen.
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let url = format!("http://{}", socket.local_addr().unwrap()).parse().unwrap();
