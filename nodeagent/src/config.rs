@@ -243,9 +243,9 @@ pub enum ResetExtent {
 /// How long pods get to terminate when the machine shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShutdownPeriods {
-    /// The time for all pods that are not critical.
+    /// The grace period for non-critical pods.
     pub ordinary_ms: u64,
-    /// The time for the critical pods, after the others have terminated.
+    /// The grace period for critical pods, after the others have terminated.
     pub critical_ms: u64,
 }
 
@@ -281,7 +281,7 @@ impl Config {
         self.kubeconfig.clone().unwrap_or_else(|| self.data_dir.join("node.conf"))
     }
 
-    /// The path of a helper binary: from the flag, or else `name` in the directory of this executable.
+    /// The path of a companion binary: from the flag, or else `name` in the directory of this executable.
     ///
     /// # Errors
     /// When the file does not exist.
@@ -400,8 +400,8 @@ fn parse_quantity(text: &str) -> Result<(String, Quantity), String> {
     Ok((name.to_owned(), quantity))
 }
 
-/// Reads the size at which a log is rotated. It must be at least 128 KiB, because the supervisor writes up to 128 KiB
-/// of lines at once.
+/// Parses the size at which a log is rotated. It must be at least 128 KiB, because the pod supervisor (shim) writes up
+/// to 128 KiB of lines at once.
 fn parse_log_size(text: &str) -> Result<u64, String> {
     let size: Quantity = text.parse().map_err(|error| format!("{error}"))?;
     u64::try_from(size.value_ceil())

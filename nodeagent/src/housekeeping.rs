@@ -4,8 +4,8 @@
 //! A single task works in rounds, one every few seconds. The task measures the "signals": the free memory, disk space,
 //! inodes and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's
 //! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes the
-//! retained logs of deleted pods and unused images, and evicts pods. To evict a pod, this task asks the pod's worker to
-//! terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
+//! logs retained from deleted pods, deletes unused images, and evicts pods. To evict a pod, this task asks the pod's
+//! worker task to terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -128,10 +128,10 @@ impl Housekeeper {
         // Unused images are removed before any pod is evicted.
         let freed = self.remove_images(has_disk_pressure);
 
-        // Evict no more pods while the shortage may end without another eviction. An eviction above may have ended the
-        // shortage, which only the next round can measure. Removing images may also end a shortage of disk: either some
-        // images were just removed (`freed` is `Some(true)`), or the agent does not know yet which images are unused
-        // (`None`).
+        // Evict no more pods while the shortage may resolve without another eviction. An eviction above may have
+        // resolved the shortage, which only the next round can measure. Removing images may also relieve disk pressure:
+        // either some images were just removed (`freed` is `Some(true)`), or the agent does not know yet which images
+        // are unused (`None`).
         let Some(crossed) = crossed.filter(|_| !(evicted || has_disk_pressure && freed != Some(false))) else { return };
 
         // The agent removes a pod's data directory after the pod's processes have exited. So an evicted pod without
@@ -157,9 +157,9 @@ impl Housekeeper {
         self.pending.record(eviction, boot_ms());
     }
 
-    /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure
-    /// (`has_disk_pressure`). Also removes images that were unused for longer than their maximum age. Returns whether
-    /// that freed anything, or `None` while the agent does not know which images are in use.
+    /// Removes unused images if the disk usage is above the limit in `settings.images`, or if the node has disk
+    /// pressure (`has_disk_pressure`). Also removes images that were unused for longer than their maximum age. Returns
+    /// whether that freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&mut self, has_disk_pressure: bool) -> Option<bool> {
         let dropped_blobs = has_disk_pressure && self.host.images.puller.drop_retained_blobs();
         if self.host.states.images_in_use().is_none() {
@@ -191,7 +191,7 @@ impl Housekeeper {
         }
     }
 
-    /// The pod's use of the node's resources. Disk use is slow to measure, so it is 0 unless `with_disk` is set.
+    /// The pod's resource usage. Disk usage is slow to measure, so it is 0 unless `with_disk` is set.
     fn pod_use(&self, uid: &Uid, pod: &Pod, with_disk: bool) -> PodUsage {
         let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(self.host.cgroup_root(), &uid.0));
         let disk = if with_disk { self.disk_use(uid, pod) } else { PodDiskUsage::default() };
@@ -225,7 +225,7 @@ impl Housekeeper {
         }
     }
 
-    /// Measures the pod's disk use.
+    /// Measures the pod's disk usage.
     fn disk_use(&self, uid: &Uid, pod: &Pod) -> PodDiskUsage {
         let paths = self.host.paths.pod(uid);
         let logs = self.host.paths.logs_of(pod, uid);

@@ -2,7 +2,7 @@
 //! of plugins, and `/var/log/pods` and `/var/log/containers` for log collectors.
 //!
 //! An installed node uses the machine's directories. A node that shares its machine with other nodes or with a kubelet
-//! has its own below `DATA-DIR/var`, and hostPath volumes lead there.
+//! has private ones (its *own view*) below `DATA-DIR/var`, and hostPath volumes are redirected there.
 
 mod log_links;
 mod log_location;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use crate::paths::Paths;
 
-/// The kubelet's directory, as pods know it.
+/// The kubelet's directory, as pods see it.
 pub const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// The directories in [`KUBELET_DIR`] that plugins mount.
 pub const PLUGIN_DIRS: [&str; 4] = ["plugins", "plugins_registry", "pods", "device-plugins"];
@@ -49,7 +49,7 @@ pub struct KubeletDirs(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The directory that stands for `/`. `None`: the node uses the machine's directories.
+    /// The directory that acts as `/`. `None`: the node uses the machine's directories.
     root: Option<PathBuf>,
     /// See [`Paths::kubelet_mount_marker`].
     mount_marker: PathBuf,
@@ -99,11 +99,11 @@ impl KubeletDirs {
         self.on_machine(Path::new(CONTAINER_LOGS))
     }
 
-    /// Sets up the log directory, and prepares the directories of plugins if the node has them already. The agent calls
-    /// this when it starts.
+    /// Sets up the log directory, and prepares the plugin directories if they already exist. The agent calls this when
+    /// it starts.
     ///
     /// # Errors
-    /// When a directory or a mount cannot be made.
+    /// When a directory or a mount cannot be created.
     pub fn open(&self, paths: &Paths) -> Result<(), FileError> {
         let plugins = if self.kubelet().exists() { self.prepare() } else { Ok(()) };
         log_location::establish(paths, &self.pod_logs())?;
@@ -126,7 +126,7 @@ impl KubeletDirs {
     /// node without plugins never needs this. Blocks.
     ///
     /// # Errors
-    /// When a directory or the mount cannot be made.
+    /// When a directory or the mount cannot be created.
     pub fn prepare(&self) -> Result<(), FileError> {
         let _guard = self.0.preparing.lock().unwrap_or_else(PoisonError::into_inner);
         let top = self.kubelet();
@@ -188,7 +188,7 @@ fn below(root: &Path, path: impl AsRef<Path>) -> PathBuf {
     root.components().chain(path.as_ref().components().skip(1)).collect()
 }
 
-/// Whether a kubelet has used the directories below `root`. Some kubelets keep only their logs in the usual place.
+/// Whether a kubelet has used the directories below `root`. Some kubelets keep only their logs in the usual location.
 fn has_kubelet(root: &Path, own_logs: &Path) -> bool {
     let logs = below(root, POD_LOGS);
     let has_other_logs = entries(&logs).next().is_some() && !log_location::is_same(own_logs, &logs);
@@ -218,7 +218,7 @@ fn is_on_shared_mount(dir: &Path) -> io::Result<bool> {
     Ok(mountinfo::parse(&mounts).any(|mount| mount.id == id && mount.is_shared))
 }
 
-/// A short path to a socket. A socket's address has at most 107 bytes, and a path in a node's own view can be longer.
+/// A short path to a socket. A socket address is limited to 107 bytes, and a path in a node's own view can be longer.
 #[derive(Debug)]
 pub struct SocketPath {
     /// Keeps `path` valid.

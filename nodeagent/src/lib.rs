@@ -80,7 +80,7 @@ pub mod streams;
 pub mod volumes;
 pub mod warnings;
 
-// Modules of other crates, under the names that the agent's own modules use.
+// Re-exports from other crates, under the names that the agent's modules use.
 pub use minipod_component_base::{clock, report};
 pub use minipod_nodeagent_image as image;
 pub use minipod_nodeagent_logs as logs;

@@ -21,7 +21,7 @@ pub struct Paths {
 /// A pod's directories.
 #[derive(Debug, Clone)]
 pub struct PodPaths {
-    /// The directory for the pod's saved spec and state, and for the files of its supervisor process. A reboot deletes
+    /// The directory for the pod's saved spec and state, and for the files of its supervisor (shim). A reboot deletes
     /// it.
     pub run: PathBuf,
     /// The directory for volumes, the pod's files in /etc, and root file systems. It survives a reboot.
@@ -78,7 +78,7 @@ impl Paths {
         self.run.join("pods")
     }
 
-    /// The saved ConfigMaps, Secrets and volume claims of the pods, see [`crate::api::sources`].
+    /// The saved ConfigMaps, Secrets and PersistentVolumeClaims of the pods, see [`crate::api::sources`].
     #[must_use]
     pub fn sources(&self) -> PathBuf {
         self.run.join("sources")
@@ -90,7 +90,8 @@ impl Paths {
         self.data.join("pods")
     }
 
-    /// The mount point of the tmpfs with the generated files of all pods, see [`crate::volumes::generated`].
+    /// The mount point of the tmpfs with the generated files (ConfigMap, Secret and token volumes) of all pods, see
+    /// [`crate::volumes::generated`].
     #[must_use]
     pub fn generated(&self) -> PathBuf {
         self.data.join("generated")
@@ -120,13 +121,14 @@ impl Paths {
         self.data.join("kept-logs")
     }
 
-    /// The directory that stands for `/var` if the node has private kubelet directories, see [`crate::kubelet_dirs`].
+    /// The directory that acts as `/var` if the node has private kubelet directories, see [`crate::kubelet_dirs`].
     #[must_use]
     pub fn own_var(&self) -> PathBuf {
         self.data.join("var")
     }
 
-    /// An empty file which says that the mount on the kubelet's directory is the agent's, and not the administrator's.
+    /// An empty marker file which records that the agent, not an administrator, created the mount on the kubelet
+    /// directory.
     #[must_use]
     pub fn kubelet_mount_marker(&self) -> PathBuf {
         self.run.join("kubelet-mount")
@@ -156,7 +158,7 @@ impl Paths {
         self.run.join("dns.lock")
     }
 
-    /// The directory of the gateway, see [`crate::node::gateway`]. It has private keys.
+    /// The directory of the gateway (ingress proxy), see [`crate::node::gateway`]. It contains private keys.
     #[must_use]
     pub fn gateway(&self) -> PathBuf {
         self.run.join("gateway")
@@ -186,13 +188,13 @@ impl Paths {
         self.data.join("starts")
     }
 
-    /// The user ids of the node that are assigned to pods, see [`crate::security::users`].
+    /// The host user ids that are assigned to pods, see [`crate::security::users`].
     #[must_use]
     pub fn users(&self) -> PathBuf {
         self.data.join("users")
     }
 
-    /// The file with the devices that containers hold, see [`crate::devices`].
+    /// The file with the device allocations, see [`crate::devices`].
     #[must_use]
     pub fn devices(&self) -> PathBuf {
         self.data.join("devices.json")
@@ -255,8 +257,7 @@ impl Paths {
     pub fn logs_of(&self, pod: &Pod, uid: &Uid) -> PathBuf {
         let namespace = pod.namespace();
         let name = pod.name();
-        // The uid alone identifies the pod. The names are there for people, and the pod's name is cut to the space that
-        // is left.
+        // The uid alone identifies the pod. The names are there for people, and the pod's name is truncated to fit.
         let max_len = MAX_NAME_BYTES.saturating_sub(namespace.len() + uid.0.len() + "__".len());
         let name: String = sanitize(name).chars().take(max_len).collect();
         self.logs().join(format!("{}_{name}_{uid}", sanitize(namespace)))
@@ -324,7 +325,8 @@ impl PodPaths {
         self.roots().join(sanitize(container))
     }
 
-    /// The directory with the `files` of an injected sidecar. The name of each file is its position among them.
+    /// The directory with the `files` of an injected sidecar (a container that a Sidecar object adds). Each file is
+    /// named after its index in that list.
     #[must_use]
     pub fn sidecar_files(&self, container: &str) -> PathBuf {
         self.attempts(container).join("files")

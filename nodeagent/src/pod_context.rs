@@ -28,11 +28,11 @@ pub struct PodContext {
     pub hostname: String,
     /// The node's allocatable resources. `limits.*` refers to them if neither the container nor the pod has the limit.
     pub allocatable: BTreeMap<String, Quantity>,
-    /// The ConfigMaps, Secrets and claims that the pod refers to.
+    /// The ConfigMaps, Secrets and PersistentVolumeClaims that the pod refers to.
     pub sources: KnownObjects,
     /// The tokens of the pod's service account.
     pub tokens: PodTokens,
-    /// The directory that the container gets as its service account's volume, if it gets one.
+    /// The directory to mount as the container's ServiceAccount token volume, if any.
     pub account_volume: Option<PathBuf>,
     /// The address at which the pod reaches the API.
     pub api: Option<SocketAddrV4>,

@@ -126,7 +126,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     agent.reserve_servers();
     agent.host.services.apply().await;
 
-    // Before the registration, so that the node's status keeps a gateway that runs.
+    // Do this before registering, so that a running gateway (ingress proxy) does not drop out of the node's status.
     let gateway = agent.gateway.apply().await;
     agent.host.node.update_observations(|node| node.gateway = gateway);
     let housekeeper = agent.housekeeper();
@@ -137,7 +137,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let until_end = async {
         tokio::select! {
             biased;
-            // The first SIGTERM does not interrupt the shutdown of the pods. A second SIGTERM ends the process.
+            // The first SIGTERM does not interrupt the shutdown of the pods. A second SIGTERM terminates the process.
             _ = power_off.recv() => {
                 agent.shut_down(periods).await;
                 is_shut_down = true;
@@ -150,9 +150,9 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.run_sessions() => {}
         // Returns only when the runtime shuts down.
         () = housekeeper.run() => {}
-        // Returns only when the runtime shuts down.
+        // Maintains the images that were loaded into the cluster. Returns only when the runtime shuts down.
         () = agent.host.images.maintain_cluster_images() => {}
-        // Never returns.
+        // Keeps a pre-started pod supervisor (shim) ready for the next pod. Never returns.
         () = agent.maintain_spare() => {}
         // Never returns.
         () = agent.run_device_plugins() => {}
@@ -178,7 +178,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.keep_access_log() => {}
         // Never returns.
         () = agent.run_virtual_ips() => {}
-        // Never returns.
+        // Detects idle pods, and wakes them on demand. Never returns.
         () = agent.run_sleep_manager() => {}
         // Never returns.
         () = agent.warnings.run() => {}

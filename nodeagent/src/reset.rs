@@ -19,7 +19,8 @@ use crate::pod::shim::find::running_supervisors;
 use crate::volumes::removal::{remove_tree, unmount_below};
 use crate::{apparmor, net, report};
 
-/// The `--data-mark` of the systemd unit. A reset from a shell lacks the unit's environment variables.
+/// The systemd unit's `--data-mark`, a marker file that makes the agent wait for a missing data directory. A reset from
+/// a shell lacks the unit's environment variables.
 const INSTALLED_DATA_MARKER: &str = "/etc/minipod/nodeagent.data";
 
 /// Every agent leaves this file in its run directory.
@@ -77,14 +78,14 @@ pub(crate) fn remove_run_dir(dir: &Path, paths: &Paths) -> Outcome {
     remove(dir, &ending_with(paths.in_run_dir(), &[lock]))
 }
 
-/// Removes the agent's files from the data directory, if an agent has used it. Other programs have directories named
+/// Removes the agent's files from the data directory, if an agent has used it. Other software has directories named
 /// `images`, `logs` or `var` too, and a wrong `--data-dir` must not delete those.
 pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths) -> Outcome {
-    // Version 0.1.0 wrote no file `starts`.
+    // Version 0.1.0 did not write the `starts` file.
     let is_used = paths.starts().is_file() || (paths.pods_data().is_dir() && paths.claims().is_dir());
     if !is_used {
         eprintln!("minipod-nodeagent: no agent has run in {}, so its directories stay", paths.data().display());
-        // A join writes the node's credentials before the agent's first start.
+        // Joining the cluster writes the node's credentials before the agent's first start.
         return remove(paths.data(), &paths.credential_files());
     }
 
@@ -114,15 +115,15 @@ fn remove_kubelet_dirs(dirs: &KubeletDirs, paths: &Paths) -> Outcome {
 }
 
 fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
-    // An empty name would stand for the cgroup of the whole machine.
+    // An empty name would refer to the machine's root cgroup.
     if Path::new(cgroup_root).file_name().is_none() {
         return Err(format!("--cgroup-root: {cgroup_root:?}, want the name of the pods' cgroup").into());
     }
 
-    // With cgroup version 1, a frozen process cannot be killed.
+    // With cgroup v1, a frozen process cannot be killed.
     crate::freezer::Freezer::new(cgroup_root).thaw_all();
 
-    // The supervisors are killed first, so that none of them starts a process meanwhile.
+    // The pod supervisors (shims) are killed first, so that none of them starts a process meanwhile.
     if let Ok(pods) = paths.pods_run().canonicalize() {
         for (pid, _) in running_supervisors(&pods)? {
             // An error means that the process has already exited.

@@ -2,8 +2,8 @@
 //! the files of that one repository, so a node never learns the backup destination or its S3 keys.
 //!
 //! A plain directory is saved in two passes: first while its pods run, and then as of the moment when they are frozen.
-//! The freeze lasts only as long as a local copy of the files that changed in between. A btrfs-backed volume needs only
-//! a snapshot.
+//! The freeze lasts only as long as a local copy of the files that changed in between. A volume in a btrfs image (a
+//! *disk*) needs only a snapshot.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -161,7 +161,7 @@ fn capture_all(
 /// Identifies a volume within a backup.
 pub(super) struct RestoreSource {
     pub snapshot: String,
-    /// The name of the claim that was saved.
+    /// The name of the PVC that was backed up.
     pub source: String,
     pub password: Password,
 }

@@ -21,9 +21,9 @@ const QUEUED_ORDERS: usize = 4;
 /// One operation's connection to the API server.
 #[derive(Debug)]
 pub struct OperationChannel {
-    /// The bytes from the other side.
+    /// The data received through the tunnel.
     pub(super) input: Reader,
-    /// The bytes to the other side, and the reports.
+    /// The data and status reports to send through the tunnel.
     pub(super) output: Output,
     /// The API server's commands.
     pub(super) orders: Orders,
@@ -90,7 +90,7 @@ impl Orders {
         self.0.blocking_recv().ok_or_else(closed)
     }
 
-    /// Waits for [`Order::Seal`], and returns its epoch.
+    /// Waits for [`Order::Seal`], the command to finalize a copy. Returns the copy's epoch (its generation number).
     pub(super) fn seal(&mut self) -> io::Result<u64> {
         match self.next()? {
             Order::Seal { epoch } => Ok(epoch),

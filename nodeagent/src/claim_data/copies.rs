@@ -9,6 +9,9 @@
 //!
 //! A copy is atomically renamed to its final name ("sealed") once it is complete and synced to disk. No operation
 //! writes to it afterwards.
+//!
+//! A *standby copy* is an asynchronous replica on a second node, and *promotion* makes it the primary. Such volumes are
+//! stored in btrfs images, called *disks*.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +34,8 @@ use crate::volumes::claims;
 use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::quota::Quota;
 
-/// With less free space, index files go to the run directory. A full disk is a common reason for a move.
+/// With less free space, a transfer's temporary index files go to the run directory. A full disk is a common reason for
+/// a move.
 const MIN_SCRATCH_BYTES: u64 = 512 << 20;
 
 #[derive(Debug)]
@@ -45,13 +49,13 @@ impl ClaimCopies {
         std::path::absolute(self.paths.claims()).unwrap_or_else(|_| self.paths.claims())
     }
 
-    /// The final path of a copy. This also checks the request's names before they become a part of any path.
+    /// The final path of a copy. This also validates the request's names before they become part of any path.
     pub fn directory(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let name = claims::file_name(&copy.namespace, &copy.name, &copy.id()).filter(|_| !copy.uid.contains('.'));
         Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no claim")))?))
     }
 
-    /// As [`ClaimCopies::directory`], for a copy that must exist.
+    /// Like [`ClaimCopies::directory`], for a copy that must exist.
     pub fn existing(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let dir = self.directory(copy)?;
         if dir.is_dir() { Ok(dir) } else { Err(Status::not_found(format!("{} does not exist", dir.display()))) }
@@ -81,7 +85,7 @@ impl ClaimCopies {
         FileSystem::of(&self.claims()).map_or(0, |found| found.available_bytes)
     }
 
-    /// A directory for the index files of a copy.
+    /// A directory for a transfer's temporary index files.
     pub fn scratch(&self) -> PathBuf {
         if self.free_bytes() < MIN_SCRATCH_BYTES { self.paths.pods_run() } else { self.claims() }
     }
@@ -161,7 +165,7 @@ impl ClaimCopies {
         Ok(former)
     }
 
-    /// See [`minipod_proto::claim_work::Work::Revive`].
+    /// Reinstates a replaced copy. See [`minipod_proto::claim_work::Work::Revive`].
     pub fn revive(&self, present: &CopyName, epochs: &[u64], next_epoch: Option<u64>) -> Result<PathBuf, Status> {
         for copy in epochs.iter().filter(|epoch| **epoch != present.epoch).map(|epoch| present.at(*epoch)) {
             let names = [self.former(&copy)?, self.directory(&copy)?];

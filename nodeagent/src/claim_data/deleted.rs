@@ -1,5 +1,5 @@
-//! Remembers recently deleted PersistentVolumeClaims (PVCs). A transfer that an API server started before the deletion
-//! may arrive after it, and would create a copy that nothing ever deletes.
+//! Remembers recently deleted PersistentVolumeClaims (PVCs). A volume data transfer that an API server started before
+//! the deletion may arrive after it, and would create a copy that nothing ever deletes.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::lock;
 
-/// Longer than a request can be in flight. It is limited, because a restored datastore brings the same uid back.
+/// Longer than a request can be in flight. It is limited, because restoring the cluster's datastore can bring the same
+/// uid back.
 const RETENTION: Duration = Duration::from_secs(60);
 
-/// The time of each deletion, by the claim's uid.
+/// The time of each deletion, by PVC uid.
 #[derive(Debug, Default)]
 pub(super) struct DeletedClaims(Mutex<HashMap<String, Instant>>);
 

@@ -1,5 +1,5 @@
 //! Checks that a standby copy (a volume's asynchronous replica on a second node) is still up to date. While the volume
-//! is idle, these checks write nothing.
+//! is idle, these checks write nothing. Both the volume and its replica are stored in btrfs images, called *disks*.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -15,15 +15,15 @@ use super::standby;
 use crate::volumes::backup_snapshot::BackupSnapshot;
 use crate::volumes::disk::{BtrfsDisk, btrfs};
 
-/// Returns whether the volume in `dir` is equal to its recorded snapshot.
+/// Returns whether the volume in `dir` is unchanged since its recorded snapshot.
 pub(super) fn compare(dir: &Path, snapshot: u64) -> Result<bool, Status> {
     let disk = standby::disk_of(dir)?;
     if !standby::complete(&disk).contains(&snapshot) {
         return Ok(false);
     }
 
-    // A change raises the generation only when it is committed. The sync also write-protects mapped pages, so the
-    // kernel notices the next write to them. A read-only file system ignores the sync.
+    // A change increments the btrfs generation only when it is committed. The sync also write-protects mapped pages, so
+    // the kernel notices the next write to them. A read-only file system ignores the sync.
     disk.sync().map_err(failed)?;
     if disk.is_read_only() {
         return Ok(false);
@@ -85,8 +85,8 @@ fn delete_older(disk: &BtrfsDisk, recorded: u64) -> Result<(), Status> {
     Ok(())
 }
 
-/// When each standby copy on this node was last current, by the file of its disk. An API server that has restarted or
-/// taken over gets the copy's age from here.
+/// When each standby copy on this node was last confirmed up to date, keyed by its disk's image file. An API server
+/// that has restarted or taken over gets the copy's age from here.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations(Mutex<HashMap<PathBuf, Confirmation>>);
 
@@ -111,7 +111,7 @@ impl Confirmations {
             return Ok(());
         }
 
-        // The claim may have grown without a change of its data.
+        // The PVC may have been expanded without any change to its data.
         disk.provide_or_keep(claim.disk_bytes.unwrap_or_default()).map_err(failed)?;
         delete_older(&disk, snapshot)?;
         disk.sync().map_err(failed)?;
@@ -134,7 +134,7 @@ impl Confirmations {
     }
 }
 
-/// A deleted file stays mounted only until the next reboot, and a read-only disk cannot be promoted.
+/// A deleted image file stays mounted only until the next reboot, and a read-only disk cannot be promoted to primary.
 fn usable_snapshots(disk: &BtrfsDisk) -> Vec<u64> {
     if disk.file().exists() && !disk.is_read_only() { standby::complete(disk) } else { Vec::new() }
 }

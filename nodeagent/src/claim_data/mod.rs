@@ -2,13 +2,13 @@
 //! claims): moves, replication, backups and restores. The API server makes all decisions. The agent only rejects
 //! operations that would harm a directory that a pod uses. All functions block, and each operation has its own thread.
 //!
-//! A *standby copy* is a volume's asynchronous replica on a second node. A volume's *epoch* is the generation number of
-//! its directory, which each move, promotion and restore increments.
+//! A *standby copy* is a volume's asynchronous replica on a second node, and *promotion* makes it the primary. A
+//! volume's *epoch* is the generation number of its directory, which each move, promotion and restore increments.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `channel.rs` | the connection to the API server |
-//! | `copies.rs` | the paths of a volume's copies; finalizes, retires and deletes them |
+//! | `copies.rs` | the paths of a volume's copies; finalizes ("seals"), retires and deletes them |
 //! | `transfer.rs` | sends and receives plain directories |
 //! | `standby.rs` | sends and receives btrfs snapshots, and promotes them |
 //! | `idle.rs` | checks, without writing, that a standby copy is still up to date |
@@ -178,7 +178,8 @@ impl ClaimData {
         }
     }
 
-    /// Removes the directory of a deleted claim. Waits for a running snapshot, which would create the disk again.
+    /// Removes the directory of a deleted PVC. Waits for a running snapshot, which would otherwise recreate the
+    /// volume's btrfs image.
     ///
     /// # Errors
     /// When the directory is still in use, or cannot be removed.
@@ -205,7 +206,8 @@ impl ClaimData {
         work()
     }
 
-    /// The partial copy has its own lock, so that a long restore blocks neither snapshots nor a promotion.
+    /// The incomplete copy of a move or a restore has its own lock, so that a long restore blocks neither snapshots nor
+    /// a promotion.
     fn with_partial_lock<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
         self.with_lock(&CopyName { uid: format!("partial-{}", claim.uid), ..claim.clone() }, work)
     }

@@ -20,7 +20,7 @@ pub(super) struct ClaimPause<'a> {
 }
 
 impl ClaimPause<'_> {
-    /// Does `work` while no process of any pod can change these directories. `work` gets its deadline.
+    /// Runs `work` while no process of any pod can change these directories. `work` is passed its deadline.
     pub fn run<T>(&self, dirs: &[&Path], work: impl FnOnce(Instant) -> Result<T, Status>) -> Result<T, Status> {
         let timed = |deadline| match work(deadline) {
             Err(_) if Instant::now() >= deadline => Err(self.error_status(PauseError::Exceeded)),

@@ -1,6 +1,6 @@
 //! Maintains a standby copy, the asynchronous replica of a PersistentVolumeClaim (PVC) on a second node. Each
-//! replication round snapshots the volume's `BtrfsDisk` and sends the incremental difference. Promotion turns a
-//! received snapshot into the live volume.
+//! replication round snapshots the volume's btrfs image (its *disk*) and sends the incremental difference. Promotion
+//! turns a received snapshot into the live volume, with a new *epoch* (generation number).
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::quota;
 
 const PREFIX: &str = "snap-";
-/// The longest freeze for the snapshots of several claims. It usually takes a fraction of a second.
+/// The maximum time that pods stay frozen while several PVCs are snapshotted. It usually takes a fraction of a second.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) fn name_of(number: u64) -> String {
@@ -71,7 +71,7 @@ pub(super) fn delete(disk: &BtrfsDisk, number: u64) -> Result<(), FileError> {
     disk.delete_subvolume(&name_of(number))
 }
 
-/// The disk of a claim's directory.
+/// The disk that backs a PVC's directory.
 pub(super) fn disk_of(dir: &Path) -> Result<BtrfsDisk, Status> {
     let plain =
         || format!("{} is a plain directory, because an agent of an earlier release has made it", dir.display());
@@ -96,7 +96,7 @@ pub(super) fn snapshot(
         prune(&disk, recorded).map_err(failed)?;
         BackupSnapshot::sweep(&disk);
 
-        // An API server of an earlier release raises a claim's size in this way.
+        // This is how an API server from an earlier release expands a PVC.
         let size = claim.disk_bytes.unwrap_or_default();
         disk.provide_or_keep(size).and_then(|()| quota::enforce(&disk, &dir, size)).map_err(failed)?;
         sources.push((dir, disk));
@@ -108,7 +108,7 @@ pub(super) fn snapshot(
     if let [_] = sources[..] {
         make().map_err(failed)?;
     } else {
-        // After a sync the snapshots have little to write, so the pause is short.
+        // After a sync the snapshots have little to write, so the freeze is short.
         sources.iter().try_for_each(|(_, disk)| disk.sync()).map_err(failed)?;
         let advice = "while the snapshots are made: the node's disk is too slow";
         ClaimPause { claim_copies, freezer, limit: MAX_PAUSE, advice }.run(&dirs, |_| make().map_err(failed))?;
@@ -172,18 +172,18 @@ pub(super) fn receive(
     let disk = claim_copies.standby_disk(claim)?;
     let size = claim.disk_bytes.unwrap_or_default();
     if matches!(disk.file().try_exists(), Ok(false)) {
-        // A deleted file stays mounted, but whatever it received would be gone after a reboot.
+        // A deleted image file stays mounted, but whatever it received would be gone after a reboot.
         disk.unmount().map_err(failed)?;
     }
 
     disk.provide_or_keep(size).map_err(failed)?;
-    // Before the prune, the disk is still as full as the last round has left it.
+    // Check before pruning, while the disk is still as full as the last round left it.
     disk.grow_if_nearly_full(size);
     prune(&disk, recorded).map_err(failed)?;
     report(&output, &Report::Snapshots(complete(&disk)))?;
 
     let mut command = Command::new("btrfs");
-    // With --chroot, no path in another node's stream leads out of the disk.
+    // With --chroot, no path in another node's stream can escape the disk.
     command.args(["--quiet", "receive", "--chroot"]).arg(&disk.top).stdin(Stdio::piped()).stdout(Stdio::null());
     with_child(&mut command, |child| {
         let mut stream = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
@@ -214,14 +214,14 @@ fn with_child(command: &mut Command, transfer: impl FnOnce(&mut Child) -> io::Re
     transferred.map_err(failed)
 }
 
-/// The newest complete snapshot that the standby disks of all these claims have.
+/// The newest complete snapshot that is common to the standby disks of all these PVCs.
 pub(super) fn newest_common(claim_copies: &ClaimCopies, claims: &[CopyName]) -> Result<Option<u64>, Status> {
     let disks = claims.iter().map(|claim| claim_copies.standby_disk(claim)).collect::<Result<Vec<_>, _>>()?;
     let lists: Vec<Vec<u64>> = disks.iter().map(complete).collect();
     Ok(lists.iter().flatten().copied().filter(|number| lists.iter().all(|list| list.contains(number))).max())
 }
 
-/// Makes a received snapshot the claim's directory in `next_epoch`. Returns that directory.
+/// Promotes a received snapshot to be the PVC's directory for `next_epoch`. Returns that directory.
 pub(super) fn promote(
     claim_copies: &ClaimCopies,
     claim: &CopyName,

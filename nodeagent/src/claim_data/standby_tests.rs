@@ -1,4 +1,5 @@
-//! Tests the comparison and the verification of standby volumes on real btrfs disks.
+//! Tests change detection and scrubbing for standby copies (volume replicas on a second node), using real loop-mounted
+//! btrfs images (*disks*).
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -67,7 +68,7 @@ impl Volume {
         }
     }
 
-    /// Overwrites one byte of the disk's file.
+    /// Overwrites one byte of the disk's image file.
     fn damage(&self, offset: u64) {
         let file = fs::File::options().write(true).open(self.disk.file()).expect("opened");
         file.write_all_at(b"?", offset).expect("written");

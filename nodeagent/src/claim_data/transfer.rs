@@ -1,4 +1,5 @@
 //! Moves a volume that is a plain directory between nodes: sends it in incremental passes, and receives those passes.
+//! The finished copy is *sealed*: renamed to the directory of the volume's next epoch (generation number).
 
 use std::io;
 use std::path::PathBuf;
@@ -22,7 +23,8 @@ pub(super) fn send(claim_copies: &ClaimCopies, claim: &CopyName, link: Operation
         let mut count = |totals: &Totals| progress.store(totals.bytes, Ordering::Relaxed);
         let totals = sender.pass(if is_last { Pass::Last } else { Pass::Live }, &mut count).map_err(failed)?;
 
-        // A pod that was bound and force-deleted just before the PVC was locked may have reached this node only now.
+        // A pod that was bound and force-deleted just before the PVC was locked against new pods may have reached this
+        // node only now.
         check_unused()?;
         report(&output, &Report::Passed { sent_bytes: totals.sent_bytes })?;
         if is_last {

@@ -19,7 +19,8 @@ const EXIT_DAMAGED: i32 = 3;
 /// How often to check whether a scrub has finished or is no longer wanted.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns whether all data and metadata of a disk match their checksums. Setting `stop` cancels the check.
+/// Returns whether all data and metadata of a disk (a btrfs image) match their checksums. Setting `stop` cancels the
+/// check.
 pub(super) fn is_intact(disk: &BtrfsDisk, stop: &AtomicBool) -> Result<bool, Status> {
     drop_cached_blocks(disk).map_err(minipod_fs::file_error("read", &disk.file())).map_err(failed)?;
 
@@ -38,7 +39,7 @@ pub(super) fn is_intact(disk: &BtrfsDisk, stop: &AtomicBool) -> Result<bool, Sta
     }
 }
 
-/// A scrub bypasses the cache of btrfs, but the loop device reads through the node's cache of the file.
+/// A scrub bypasses the btrfs cache, but the loop device reads the image file through the node's page cache.
 fn drop_cached_blocks(disk: &BtrfsDisk) -> io::Result<()> {
     let file = File::open(disk.file())?;
     file.sync_data()?;
@@ -75,7 +76,7 @@ fn cancel_scrub(disk: &BtrfsDisk) {
     let _ = btrfs("scrub cancel", &[&disk.top]);
 }
 
-/// Damaged metadata can prevent a mount or a scrub. So can a problem of the node, which is no reason to replace a copy.
+/// Damaged metadata can prevent a mount or a scrub. So can a problem on the node, which is no reason to replace a copy.
 fn has_damaged_metadata(disk: &BtrfsDisk) -> bool {
     let mut command = Command::new("btrfs");
     command.args(["check", "--readonly", "--force"]).arg(disk.file());

@@ -20,7 +20,7 @@ impl DeviceManager {
         !self.wanted_by(container).is_empty() || nvidia::gets_all(spec, container)
     }
 
-    /// The container's limits for the resources of plugins. Other extended resources are only numbers.
+    /// The container's limits for device plugin resources. Other extended resources need no allocation.
     fn wanted_by(&self, container: &Container) -> Vec<(String, usize)> {
         let limits = container_limits(container).unwrap_or_default();
         let wanted = |name: &String| Some((name.clone(), usize::try_from(limits.get(name)).ok().filter(|it| *it > 0)?));

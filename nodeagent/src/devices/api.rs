@@ -1,5 +1,5 @@
 //! The messages of the device plugin protocol v1beta1, with the fields that the agent uses. The protocol has a list of
-//! containers in some messages, but like the kubelet the agent always asks about one.
+//! containers in some messages, but like the kubelet the agent always sends exactly one.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use prost::Message;
 
 /// The version of the protocol.
 pub const VERSION: &str = "v1beta1";
-/// The directory with the sockets, as plugins know it.
+/// The socket directory, as plugins see it.
 pub const SOCKET_DIR: &str = "/var/lib/kubelet/device-plugins";
 /// The socket at which plugins register.
 pub const REGISTRATION_SOCKET: &str = "kubelet.sock";
-/// The health of a device that a container may get.
+/// The health value of an allocatable device.
 pub const HEALTHY: &str = "Healthy";
 
 /// A plugin's registration request.
@@ -28,7 +28,7 @@ pub struct RegisterRequest {
     pub resource_name: String,
 }
 
-/// The optional calls that a plugin wants.
+/// The optional calls that a plugin opts in to.
 #[derive(Clone, PartialEq, Message)]
 pub struct Options {
     /// `PreStartContainer` before each start of a container.
@@ -50,7 +50,7 @@ pub struct DeviceList {
 /// A unit of a resource.
 #[derive(Clone, PartialEq, Message)]
 pub struct Device {
-    /// Its name among the plugin's devices.
+    /// The device's id within the plugin.
     #[prost(string, tag = "1")]
     pub id: String,
     /// [`HEALTHY`], or anything else.
@@ -85,13 +85,13 @@ pub struct PreferenceRequest {
 /// The devices among which a plugin may choose.
 #[derive(Clone, PartialEq, Message)]
 pub struct Choice {
-    /// All of them.
+    /// All available devices.
     #[prost(string, repeated, tag = "1")]
     pub available: Vec<String>,
-    /// Those that the container gets in any case.
+    /// The devices that must be included.
     #[prost(string, repeated, tag = "2")]
     pub must_include: Vec<String>,
-    /// How many the container gets.
+    /// The number of devices to allocate.
     #[prost(int32, tag = "3")]
     pub size: i32,
 }
@@ -104,16 +104,16 @@ pub struct AllocateResponse {
     pub containers: Vec<ContainerResponse>,
 }
 
-/// The things that a container needs to use its devices.
+/// What a container needs in order to use its devices.
 #[derive(Clone, PartialEq, Message)]
 pub struct ContainerResponse {
     /// Environment variables.
     #[prost(btree_map = "string, string", tag = "1")]
     pub envs: BTreeMap<String, String>,
-    /// Files and directories of the node.
+    /// Host files and directories to mount.
     #[prost(message, repeated, tag = "2")]
     pub mounts: Vec<Mount>,
-    /// Device files of the node.
+    /// Host device files.
     #[prost(message, repeated, tag = "3")]
     pub devices: Vec<DeviceSpec>,
     /// Annotations for the runtime. Those with the prefix `cdi.k8s.io/` refer to CDI devices.

@@ -1,11 +1,11 @@
-//! Decides which devices a container gets.
+//! Chooses which of a device plugin's devices to allocate to a container.
 
 use std::collections::BTreeSet;
 
 use minipod_proto::v1::PodSpec;
 use serde::{Deserialize, Serialize};
 
-/// A container as the user of one resource.
+/// Identifies a container's use of one extended resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DeviceOwner {
     pub(super) pod: String,
@@ -26,7 +26,7 @@ pub(super) struct Candidates {
     /// Devices that its pod has already: first its own, then those of init containers. The container must take these
     /// first, because the scheduler counts them only once.
     pub(super) reused: Vec<String>,
-    /// Devices that no pod has.
+    /// Devices that are not allocated to any pod.
     pub(super) free: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Adds to a container's spec what its devices need.
+//! Adds the mounts, device files, environment variables and hooks that a container's devices need to its spec.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use crate::kubelet_dirs::KubeletDirs;
 use crate::manifest::Uid;
 use crate::paths::ContainerPaths;
 
-/// The version of the OCI runtime specification that hooks get their input in.
+/// The OCI runtime specification version of the input passed to hooks.
 const OCI_VERSION: &str = "1.0.2";
 
 /// The additions to a container.
@@ -51,16 +51,16 @@ impl DeviceEdits {
         }
     }
 
-    /// Adds everything except [`Self::variables`] and the hooks. Of two mounts or devices at one path the first counts.
+    /// Adds everything except [`Self::variables`] and the hooks. If two mounts or devices share a path, the first wins.
     /// Blocks.
     ///
     /// # Errors
-    /// When a directory of devices has none, or the source of a mount cannot be made.
+    /// When a device directory contains no devices, or a mount source cannot be created.
     pub fn apply(&self, spec: &mut ContainerSpec, dirs: &KubeletDirs) -> Result<(), FileError> {
         let is_privileged = spec.root.as_ref().is_some_and(|root| root.devices);
         let on_machine = |path: &str| dirs.on_machine(Path::new(path)).to_string_lossy().into_owned();
         for source in self.plugin_sources.iter().map(|source| dirs.on_machine(Path::new(source))) {
-            // In /dev, the directory would be in the way of a device that comes later.
+            // In /dev, the directory would block a device file that appears later.
             if source.is_absolute() && !source.starts_with("/dev") && !source.exists() {
                 std::fs::create_dir_all(&source).map_err(file_error("create", &source))?;
             }

@@ -1,7 +1,7 @@
-//! Finds the device files of the node that a container's devices and mounts lead to.
+//! Finds the host device files that a container can reach through its devices and mounts.
 //!
-//! Other runtimes allow a device by its number, on every path. Here the mounts of a container forbid devices, so each
-//! path to an allowed device becomes a device of its own.
+//! Other runtimes allow a device by its number, at any path. minipod's container mounts are `nodev` instead, so each
+//! path to an allowed device needs its own entry in the container's spec.
 
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -12,10 +12,10 @@ use minipod_podshim::protocol::{ContainerSpec, Device, DeviceNumber, Mount, Moun
 
 use crate::paths::path_text;
 
-/// These entries of a directory have the node's terminals, or files of its users.
+/// These directory entries contain the host's terminals or its users' files.
 const EXCLUDED_ENTRIES: [&str; 5] = ["console", "pts", "shm", "mqueue", "fd"];
 
-/// The device itself. If it names a directory, all device files below it, without following links.
+/// Returns the device itself or, if its path is a directory, all device files below it. Does not follow links.
 pub(super) fn expand(device: Device) -> Result<Vec<Device>, FileError> {
     let top = Path::new(&device.host_path);
     if device.number.is_some() || !top.is_dir() {

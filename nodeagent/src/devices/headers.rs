@@ -1,7 +1,7 @@
 //! Replaces the HTTP/2 request headers on the device plugin registration socket.
 //!
-//! Most plugins send the socket's path as `:authority`, which the crate h2 refuses. The socket has only one method, so
-//! every request gets the same valid headers, and the original ones need no decoding. RFC 9113 describes the frames.
+//! Most plugins send the socket's path as `:authority`, which the `h2` crate rejects. The socket has only one method,
+//! so every request gets the same valid headers, and the original ones need no decoding. RFC 9113 describes the frames.
 
 use std::io;
 

@@ -41,12 +41,12 @@ pub enum DeviceError {
     /// The plugin has exited, or has not registered since the agent's start.
     #[error("its device plugin does not run on this node")]
     NoPlugin,
-    /// Too many devices are unhealthy or taken.
+    /// Too many devices are unhealthy or in use.
     #[error("the container wants {wanted} of these devices, and the node has {usable} healthy and free")]
     TooFew {
         /// The container's limit.
         wanted: usize,
-        /// The number of devices that it could get.
+        /// The number of devices available to it.
         usable: usize,
     },
     /// A call to the plugin has failed.
@@ -95,7 +95,7 @@ struct State {
 
 #[derive(Debug, Clone, Default)]
 struct Resource {
-    /// The plugin that has registered last.
+    /// The most recently registered plugin.
     plugin: Option<Arc<Plugin>>,
     /// Whether a plugin keeps `devices` current.
     is_online: bool,
@@ -126,7 +126,7 @@ impl DeviceManager {
         })
     }
 
-    /// The numbers for the node's status, by resource.
+    /// The device counts for the node's status, by resource.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<String, DeviceCount> {
         let count = |it: &Resource| DeviceCount { all: it.devices.len(), healthy: it.healthy().count() };
@@ -144,7 +144,7 @@ impl DeviceManager {
         self.release_where(|holder| holder.pod == uid.0 && container.is_none_or(|name| name == holder.container));
     }
 
-    /// Frees the devices of the pods that the node does not have any more. Blocks.
+    /// Frees the devices of pods that are no longer on the node. Blocks.
     pub fn release_orphans(&self, has_pod: impl Fn(&Uid) -> bool) {
         self.release_where(|holder| !has_pod(&Uid(holder.pod.clone())));
     }
@@ -155,7 +155,7 @@ impl DeviceManager {
             return;
         }
         for Allocation { holder, .. } in released {
-            // The container has no such file if its plugin has never answered.
+            // The container has no such file if its plugin never responded.
             let _ = std::fs::remove_file(self.paths.pod(&Uid(holder.pod)).device_grants().join(holder.container));
         }
 

@@ -13,7 +13,7 @@ pub const HANDLERS: [&str; 2] = ["nvidia", "nvidia-cdi"];
 /// The kind of the spec that `nvidia-ctk cdi generate` writes.
 pub(super) const KIND: &str = "nvidia.com/gpu";
 const VARIABLE: &str = "NVIDIA_VISIBLE_DEVICES";
-/// With this value of the variable, the plugin names each GPU by a mount in this directory.
+/// If the variable has this value, the plugin lists each GPU as a mount in this directory.
 const MOUNTS_DIR: &str = "/var/run/nvidia-container-devices";
 
 /// Whether the container gets the driver's files without an allocation, as the plugin itself needs. It gains no device

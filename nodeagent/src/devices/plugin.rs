@@ -18,7 +18,7 @@ use super::api::{
 };
 use crate::kubelet_dirs::SocketPath;
 
-/// How often the agent tries the socket of a plugin that has registered before it listens.
+/// The connection retry interval for a plugin that registers before it listens.
 const CONNECT_EVERY: Duration = Duration::from_millis(100);
 
 /// A call has failed.
@@ -27,7 +27,7 @@ pub enum CallError {
     /// The plugin returned an error, or the connection closed.
     #[error("{0} of the device plugin failed: {1:?}")]
     Failed(&'static str, String),
-    /// The plugin hangs.
+    /// The plugin did not respond in time.
     #[error("the device plugin has not answered {0} within {1:?}")]
     Timeout(&'static str, Duration),
 }

@@ -24,11 +24,11 @@ use crate::report::chain;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// How long the devices of a plugin that has exited count in the node's capacity, as with the kubelet.
 const CAPACITY_GRACE: Duration = Duration::from_secs(300);
-/// A registration has about a hundred bytes.
+/// A registration is about a hundred bytes.
 const BUFFER_BYTES: usize = 4 << 10;
 
 impl DeviceManager {
-    /// Accepts plugins, from the time when the node has the directory for them. Never returns.
+    /// Accepts plugin registrations, once the plugin directory exists. Never returns.
     pub async fn serve(self: &Arc<Self>) {
         self.kubelet_dirs.until_prepared().await;
         loop {
@@ -45,7 +45,7 @@ impl DeviceManager {
         // Plugins register again when their own socket vanishes, or when the agent's socket is new.
         if socket.exists() {
             for entry in fs::read_dir(&dir)?.flatten().filter(|it| it.file_type().is_ok_and(|kind| kind.is_socket())) {
-                // The plugin may be faster.
+                // The plugin may have removed it already.
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -92,13 +92,13 @@ impl DeviceManager {
         let plugin = Plugin::connect(&socket, self.settings.call_timeout).await;
         let plugin = Arc::new(plugin.map_err(|error| Status::unavailable(format!("{name}: {error}")))?);
 
-        // The name is saved before the node offers devices, so no later agent starts a pod without them.
+        // The resource name is saved before the node offers devices, so no later agent starts a pod without them.
         self.state().resources.entry(name.clone()).or_default();
         self.save_in_background().await.map_err(|error| Status::internal(chain(&error)))?;
         let former = self.state().resources.entry(name.clone()).or_default().plugin.replace(Arc::clone(&plugin));
         if let Some(former) = former {
             former.replaced.notify_one();
-            // A call that the former plugin has failed may work now.
+            // A call that failed with the previous plugin may succeed now.
             self.mark_changed();
         }
 
@@ -130,14 +130,14 @@ impl DeviceManager {
         self.update(name, plugin, |resource| *resource = Resource::default());
     }
 
-    /// Changes a resource, unless it has another plugin by now.
+    /// Updates a resource, unless another plugin has registered it since.
     fn update(&self, name: &str, plugin: &Arc<Plugin>, change: impl FnOnce(&mut Resource)) {
         let mut state = self.state();
         let Some(resource) = state.resources.get_mut(name) else { return };
         if resource.plugin.as_ref().is_some_and(|current| Arc::ptr_eq(current, plugin)) {
             let before = resource.clone();
             change(resource);
-            // Some plugins repeat their list all the time, which must not reset the back-off of pods.
+            // Some plugins resend their list constantly, which must not reset the back-off of pods.
             if resource.is_online != before.is_online || resource.devices != before.devices {
                 self.mark_changed();
             }

@@ -1,5 +1,6 @@
-//! Freezes pods with the cgroup freezer: idle pods that sleep in `Freeze` mode, and briefly any pod whose volumes must
-//! be copied at one point in time. A frozen process notices nothing but the elapsed time.
+//! Freezes pods with the cgroup freezer: idle pods that are paused until their next request (the `Freeze` sleep mode),
+//! and briefly any pod whose volumes must be copied at one point in time. A frozen process notices nothing but the
+//! elapsed time.
 //!
 //! With cgroup v1, a pod normally has no cgroup in the `freezer` hierarchy, because that would slow every start. It
 //! gets one while it is frozen.
@@ -26,7 +27,7 @@ const MAX_MIGRATION_ROUNDS: usize = 100;
 /// was, up to this limit.
 const PROBE_SLACK: Duration = Duration::from_secs(2);
 
-/// The pods that are frozen, or were a moment ago. Clones share them.
+/// Tracks the pods that are frozen, or were a moment ago. Clones share this state.
 #[derive(Debug, Clone)]
 pub struct Freezer {
     cgroup_root: String,
@@ -51,7 +52,7 @@ impl PodFreeze {
     }
 }
 
-/// Some frozen pods. They thaw when this is dropped.
+/// A guard that keeps pods frozen until it is dropped.
 #[derive(Debug)]
 pub struct FrozenPods {
     freezer: Freezer,
@@ -60,13 +61,13 @@ pub struct FrozenPods {
 }
 
 impl Freezer {
-    /// `cgroup_root` is the name of the cgroup of all pods.
+    /// `cgroup_root` is the name of the parent cgroup of all pods.
     #[must_use]
     pub fn new(cgroup_root: &str) -> Self {
         Self { cgroup_root: cgroup_root.to_owned(), pods: Arc::default(), paused: Arc::default() }
     }
 
-    /// Thaws the pods that an agent has left frozen when it died.
+    /// Thaws the pods that a crashed agent left frozen.
     pub fn thaw_all(&self) {
         let Ok(hierarchy) = Hierarchy::find(&self.cgroup_root) else { return };
         let entries = std::fs::read_dir(&hierarchy.pods).into_iter().flatten().flatten();
@@ -134,7 +135,7 @@ impl Drop for FrozenPods {
     }
 }
 
-/// The cgroups that can freeze.
+/// The cgroup hierarchy that provides the freezer.
 #[derive(Debug)]
 struct Hierarchy {
     cgroups: Cgroups,
@@ -210,7 +211,8 @@ impl Hierarchy {
             return;
         }
 
-        // The processes leave only now, because a move takes milliseconds. They may add children meanwhile.
+        // Move the processes out only after thawing them, because that takes milliseconds. They may fork in the
+        // meantime.
         let dir = self.pods.join(uid);
         for _ in 0..MAX_MIGRATION_ROUNDS {
             let moves = members(&dir).map(|pid| std::fs::write(self.top.join("cgroup.procs"), pid.to_string()));
@@ -240,7 +242,7 @@ mod tests {
     pub const SHORT: Duration = Duration::from_millis(200);
     pub const LONG: Duration = Duration::from_secs(30);
 
-    /// A pod with one process, which appends to a file all the time.
+    /// A pod with one process, which appends to a file continuously.
     pub struct WritingPod {
         pub freezer: Freezer,
         pub uids: [String; 1],

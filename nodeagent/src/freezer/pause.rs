@@ -32,13 +32,13 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Why the pods did not stay frozen for the whole operation.
 #[derive(Debug, thiserror::Error)]
 pub enum PauseError {
-    /// The work has taken too long.
+    /// The operation exceeded the time limit.
     #[error("the time for which the pods may be frozen is over")]
     Exceeded,
     /// A process has started, or something has thawed the pods.
     #[error("a process has run while the claims' pods were frozen")]
     Broken,
-    /// Another pause has not ended within the time limit.
+    /// Another pause did not finish within the time limit.
     #[error("the claims' pods are frozen for another backup or standby copy")]
     Busy,
     /// The watchdog or its thread cannot start.
@@ -63,8 +63,8 @@ impl Drop for PauseLock<'_> {
 }
 
 impl Freezer {
-    /// Does `work` while pods are frozen. They run again after `limit`, rounded up to seconds, also if `work` hangs.
-    /// `work` gets that deadline.
+    /// Runs `work` while pods are frozen. They are thawed after `limit`, rounded up to seconds, even if `work` hangs.
+    /// `work` is passed that deadline.
     ///
     /// # Errors
     /// When a process of the pods may have run during the work.
@@ -90,7 +90,7 @@ impl Freezer {
             })?;
 
             let result = work(deadline);
-            // The pods thaw here. The watchdog must stay until then.
+            // The pods thaw here. The watchdog must keep running until then.
             let is_intact = take_frozen().is_some_and(|frozen| frozen.is_intact());
             let _ = dismissal.write_all(b"\n");
             match waiter.join() {
@@ -144,7 +144,7 @@ impl Watchdog {
     }
 }
 
-/// Returns the watchdog, and the stream for its dismissal.
+/// Returns the watchdog, and the stream used to dismiss it.
 fn start_watchdog(
     shell: &str,
     hierarchy: &Hierarchy,

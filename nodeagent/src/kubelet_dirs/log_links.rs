@@ -11,14 +11,14 @@ use minipod_proto::container_id::IdForm;
 
 use super::{KubeletDirs, POD_LOGS, entries};
 
-/// A file's name has at most 255 bytes. The kubelet cuts longer names in the same way.
+/// File names are limited to 255 bytes. The kubelet truncates longer names in the same way.
 const MAX_STEM_BYTES: usize = 255 - ".log".len();
 
 /// The link to a log.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LogLink {
     pub(super) name: String,
-    /// The log, as pods know it.
+    /// The log's path, as pods see it.
     pub(super) target: PathBuf,
 }
 
@@ -37,7 +37,7 @@ impl LogLink {
     }
 }
 
-/// The beginning of the names of a pod's links.
+/// The name prefix shared by a pod's links.
 fn prefix(pod_dir: &str) -> Option<String> {
     let (namespace, rest) = pod_dir.split_once('_')?;
     Some(format!("{}_{namespace}_", rest.split_once('_')?.0))
@@ -77,7 +77,7 @@ impl KubeletDirs {
         }
     }
 
-    /// Creates the missing links, such as those for the pods of an earlier release.
+    /// Creates the missing links, such as those for pods started by an earlier release.
     pub(super) fn link_all_logs(&self) -> Result<(), FileError> {
         let dir = self.container_logs();
         fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;

@@ -17,7 +17,7 @@ use nix::mount::{MsFlags, mount};
 use super::{entries, is_mount_point};
 use crate::paths::Paths;
 
-/// Whether two paths lead to the same file.
+/// Whether two paths resolve to the same file.
 pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     let id = |path: &Path| path.metadata().ok().map(|meta| (meta.dev(), meta.ino()));
     id(one).is_some_and(|one| Some(one) == id(other))
@@ -36,7 +36,7 @@ pub(super) fn establish(paths: &Paths, location: &Path) -> Result<(), FileError>
     move_or_mount(&logs, location).map_err(file_error("put the logs at", location))
 }
 
-/// Whether the agent has made this link. An administrator may have made one to another disk.
+/// Whether the agent created this link. An administrator may have linked the logs to another disk.
 fn is_own_link(logs: &Path) -> bool {
     logs.read_link().is_ok_and(|target| target.ends_with("var/log/pods"))
 }

@@ -1,3 +1,6 @@
+//! Tests of the kubelet-compatible directories under `/var/lib/kubelet` and `/var/log`. A node that shares its machine
+//! has private versions of them, called its *view*.
+
 use std::io::Write as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 
@@ -13,7 +16,7 @@ fn create(path: &Path) -> File {
     File::create(path).expect("a file")
 }
 
-/// Runs a test with an empty directory, on a thread whose mounts are private and end with it.
+/// Runs a test with an empty directory, on a thread with its own mount namespace.
 fn with_private_mounts(test: impl FnOnce(&Path, Paths) + Send) {
     let dir = tempfile::tempdir().expect("a directory");
     std::thread::scope(|scope| {
@@ -52,7 +55,7 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
                     .expect("tmpfs");
             }
 
-            // An agent has died in the middle of the move.
+            // Simulate an agent that died while moving the logs.
             std::os::unix::fs::symlink(&location, &location).expect("a link");
             let mut open = create(&paths.logs().join(LOG));
             for _ in 0..2 {

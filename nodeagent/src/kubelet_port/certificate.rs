@@ -20,7 +20,7 @@ pub(super) enum ServingCertificate {
 }
 
 impl ServingCertificate {
-    /// The key stays in memory, so each start of the agent has a new one.
+    /// The key is kept only in memory, so the agent generates a new one at each start.
     pub fn self_signed(node: &str, ip: IpAddr) -> Result<Self, String> {
         let start = std::time::UNIX_EPOCH;
         let hosts = vec![node.to_owned(), ip.to_string()];
@@ -49,7 +49,7 @@ fn config(own: &KeyAndCertificate) -> Result<Arc<ServerConfig>, TlsError> {
     // checks who has signed the certificate.
     let clients = ClientCertificates::of(&own.certificate)?;
     let mut config = tls::server(OwnCertificate::new(own)?, clients)?;
-    // With HTTP/1.1 a connection has one request at a time, so the limit of connections also limits the memory.
+    // With HTTP/1.1 a connection has one request at a time, so the connection limit also bounds memory usage.
     Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
 }

@@ -35,7 +35,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// A connection accepts no more requests after this time, and closes at most [`IDLE_TIMEOUT`] later. So a client that
 /// does not read its response cannot keep it in memory.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
-/// Maximum size of the head of a request.
+/// Maximum size of a request's headers.
 const HEAD_LIMIT_BYTES: usize = 64 << 10;
 /// Back-off after a failed `accept`. The usual cause is that the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -61,7 +61,7 @@ fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     address.ok_or("want an IP address and a port from 1 to 65535, such as 0.0.0.0:10250")
 }
 
-/// Opens the port if the flags ask for it, and serves it until the agent exits.
+/// Opens the port if the flags enable it, and serves it until the agent exits.
 ///
 /// # Errors
 /// When the address or the certificate cannot be used.

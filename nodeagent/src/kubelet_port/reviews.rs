@@ -16,16 +16,16 @@ use tonic::Status;
 use crate::api::tokens::Tokens;
 use crate::clock::boot_ms;
 
-/// Time limit for a review. It is well within the 10 s that Prometheus gives a scrape.
+/// Timeout for an access review. It is well within Prometheus' 10 s scrape timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of reviews at the same time. They share a connection with the node's heartbeats.
+/// Maximum number of concurrent reviews. They share a connection with the node's heartbeats.
 const MAX_CONCURRENT_REVIEWS: usize = 4;
 /// How long granted access stays valid without an API server. The kubelet's authorization cache has the same TTL.
 const CACHE_TTL_MS: u64 = 300_000;
 /// Maximum number of cached decisions. A client needs one per endpoint.
 const MAX_CACHE_ENTRIES: usize = 1_024;
 
-/// A hash of the credentials and the endpoint, so that the agent stores no token.
+/// A hash of the credentials and the endpoint ("page"), so that the agent stores no token.
 type Key = [u8; 32];
 
 pub(super) struct AccessReviewer {

@@ -19,9 +19,9 @@ const MAX_QUOTA_US: u64 = (1 << 44) - 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Resources {
-    /// CPU request in thousandths of a CPU.
+    /// CPU request in millicores.
     pub cpu_request_milli: Option<u64>,
-    /// CPU limit in thousandths of a CPU.
+    /// CPU limit in millicores.
     pub cpu_limit_milli: Option<u64>,
     /// Memory request.
     pub memory_request_bytes: Option<u64>,
@@ -77,13 +77,13 @@ impl Resources {
         }
     }
 
-    /// The CPU limit of the cgroup: the own one, or the inherited one.
+    /// The cgroup's effective CPU limit: its own, or else the inherited one.
     #[must_use]
     pub fn cpu_ceiling_milli(&self) -> Option<u64> {
         unless_zero(self.cpu_limit_milli).or(self.inherited_cpu_milli)
     }
 
-    /// The memory limit of the cgroup: the own one, or the inherited one.
+    /// The cgroup's effective memory limit: its own, or else the inherited one.
     #[must_use]
     pub fn memory_ceiling_bytes(&self) -> Option<u64> {
         unless_zero(self.memory_limit_bytes).or(self.inherited_memory_bytes)
@@ -172,8 +172,8 @@ fn unless_zero(limit: Option<u64>) -> Option<u64> {
     limit.filter(|amount| *amount > 0)
 }
 
-/// The sum of the pod's limits for one resource; 0 if there is none. A sum that overflows has the largest amount, and
-/// does not affect the other resources. The API server refuses such a sum only for requests.
+/// The sum of the pod's limits for one resource; 0 if there is none. A sum that overflows saturates, and does not
+/// affect the other resources. The API server refuses such a sum only for requests.
 #[must_use]
 pub fn pod_limit(spec: &PodSpec, name: &str) -> i64 {
     if let Ok(limits) = pod_resources::pod_limits(spec) {
@@ -196,9 +196,9 @@ pub fn pod_limit(spec: &PodSpec, name: &str) -> i64 {
     }
 }
 
-/// Converts CPU shares (cgroups version 1) to a CPU weight (version 2). Since 2025 runc and crun use the same formula.
-/// The formula converts 2 shares to a weight of 1, 262,144 shares to 10,000, and the default of 1,024 shares to the
-/// default weight of 100.
+/// Converts CPU shares (cgroup v1) to a CPU weight (v2). Since 2025 runc and crun use the same formula. The formula
+/// converts 2 shares to a weight of 1, 262,144 shares to 10,000, and the default of 1,024 shares to the default weight
+/// of 100.
 ///
 /// The older linear formula converted the shares of a whole CPU to a weight of 39. That is less than the weight of a
 /// process outside of all pods.

@@ -2,7 +2,7 @@
 //! container that a Sidecar object adds to pods, and that can be updated while the pod runs.
 //!
 //! Users see it as one container. On the node, each of its versions is a separate container with a versioned name
-//! (`run_name`). So images, probes, logs, cgroups and the pod supervisor need not know about versions.
+//! (`run_name`). So images, probes, logs, cgroups and the pod supervisor (shim) need not know about versions.
 
 use minipod_proto::helpers::{self, Role};
 use minipod_proto::v1::{Pod, PodHelper, PodSpec, ResourceFieldSelector, Volume};
@@ -67,8 +67,8 @@ pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
     spec.helper_from(&sidecar.source, Role::Current).unwrap_or(sidecar).name()
 }
 
-/// The volumes of one version of an injected sidecar, or with `None` those of the pod itself. The volume of the token
-/// is not among them, see [`crate::volumes::account`].
+/// The volumes of one version of an injected sidecar, or with `None` those of the pod itself. The ServiceAccount token
+/// volume is not included, see [`crate::volumes::account`].
 pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodHelper>) -> impl Iterator<Item = &'a Volume> {
     spec.ordinary_volumes().filter(move |volume| {
         let has_it =

@@ -13,13 +13,13 @@ pub const BOUNDS_S: [f64; 15] =
 /// The durations of an operation, and its failures.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Durations {
-    /// For each of [`BOUNDS_S`], the number of operations that took at most so long.
+    /// For each of [`BOUNDS_S`], the number of operations that took at most that long.
     pub buckets: [u64; BOUNDS_S.len()],
-    /// The number of operations, with those that failed.
+    /// The number of operations, including those that failed.
     pub count: u64,
     /// The number of operations that failed.
     pub failed: u64,
-    /// The time of all operations.
+    /// The total duration of all operations.
     pub sum: Duration,
 }
 
@@ -57,13 +57,13 @@ pub struct ProbeCounts {
 /// The counts since the agent's start.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// The steps of pods, by their name.
+    /// The durations of pod lifecycle steps, by step name.
     pub steps: BTreeMap<&'static str, Durations>,
     /// From a pod's arrival until its phase is Running.
     pub pod_starts: Durations,
     /// The attempts to start a pod that has a user namespace.
     pub starts_with_users: u64,
-    /// Those of these attempts that failed.
+    /// How many of those attempts failed.
     pub failed_starts_with_users: u64,
     /// Container exits, by their type, exit code and reason. There are only a few types and reasons.
     pub container_exits: BTreeMap<(&'static str, i32, String), u64>,
@@ -74,7 +74,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// The counts of a probe.
+    /// The counters for one probe.
     pub fn probe(&mut self, uid: &Uid, container: &str, kind: &'static str) -> &mut ProbeCounts {
         let all = self.probes.entry(uid.clone()).or_default();
         let index = all.iter().position(|it| it.container == container && it.kind == kind).unwrap_or(all.len());

@@ -1,4 +1,4 @@
-//! Finds this node's IP addresses, those at which other nodes reach it.
+//! Finds the IP addresses at which other nodes can reach this node.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -8,13 +8,13 @@ use minipod_proto::encryption::MAX_ADDRESSES;
 
 use crate::net::{Cidr, source_without_vpn};
 
-/// An address that is reserved for documentation (RFC 5737), so only a default route leads to it.
+/// An address that is reserved for documentation (RFC 5737), so only a default route matches it.
 const BEYOND_DEFAULT_ROUTE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// The ranges that VPNs use besides the private ones: those for carrier-grade NAT and for benchmarks.
 const EXTRA_VPN_RANGES: [Cidr; 2] =
     [Cidr { base: Ipv4Addr::new(100, 64, 0, 0), prefix: 10 }, Cidr { base: Ipv4Addr::new(198, 18, 0, 0), prefix: 15 }];
 
-/// The node's address, for a node that calls the API server at the URL `server`.
+/// The node's address, for a node that connects to the API server at the URL `server`.
 ///
 /// # Errors
 /// When the server's name cannot be resolved, or there is no route.
@@ -22,10 +22,10 @@ pub fn address_towards(server: &str) -> io::Result<IpAddr> {
     addresses_towards(server, false).map(|(node_ip, _)| node_ip)
 }
 
-/// As [`address_towards`]. Also returns the source addresses of the routes to all addresses of the server.
+/// Like [`address_towards`]. Also returns the source addresses of the routes to all addresses of the server.
 ///
-/// With `ignores_vpn`, the node's address is not that of a full-tunnel VPN. Only an encrypted node can afford this:
-/// unencrypted packets from other nodes may have no route to it but the VPN.
+/// With `ignores_vpn`, the node's address is not that of a full-tunnel VPN. Only a node that encrypts its traffic with
+/// WireGuard can afford this: unencrypted packets from other nodes may have no route to it but the VPN.
 pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(IpAddr, Vec<IpAddr>)> {
     let targets: Vec<IpAddr> = host_and_port(server).to_socket_addrs()?.map(|target| target.ip()).collect();
     let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
@@ -58,7 +58,7 @@ fn choose(towards_server: &[IpAddr], defaults: &[IpAddr]) -> Option<IpAddr> {
 /// The machine's own addresses at which other nodes may reach it, the most likely first. `node_ip` may belong to a
 /// router. The API server assumes that a node is behind NAT if it connects from any other address.
 ///
-/// This function looks up no name, because the agent's other tasks would wait. `sources` are known from an earlier
+/// This function does no DNS lookup, which would block the agent's other tasks. `sources` are known from an earlier
 /// lookup.
 #[must_use]
 pub fn own_addresses(node_ip: IpAddr, server: Option<&str>, sources: Vec<IpAddr>) -> Vec<IpAddr> {
@@ -79,8 +79,8 @@ pub fn is_usable_by_peers(address: IpAddr) -> bool {
     ip::is_routable(address) && ip::is_own(address)
 }
 
-/// Whether the node should look for another address. `defaults` gives the source addresses of the default routes. At a
-/// boot, a machine may get its IPv6 address before its IPv4 address.
+/// Whether the node should look for another address. `defaults` gives the source addresses of the default routes.
+/// During boot, a machine may get its IPv6 address before its IPv4 address.
 pub(super) fn is_outdated(node_ip: IpAddr, is_usable: bool, defaults: impl FnOnce() -> Vec<IpAddr>) -> bool {
     !is_usable || (node_ip.is_ipv6() && defaults().iter().any(IpAddr::is_ipv4))
 }
@@ -111,7 +111,7 @@ mod tests {
         }
     }
 
-    /// Runs in a network namespace that ends with its thread. Needs root.
+    /// Runs in a network namespace private to its thread. Needs root.
     #[test]
     fn only_an_encrypted_node_ignores_the_address_of_a_full_tunnel() {
         const MACHINE: &str = "ip link set lo up; ip link add eth0 up type veth peer name vpn; ip link set vpn up
@@ -165,7 +165,7 @@ mod tests {
         let defaults = ip::default_addresses();
         let first = defaults.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
         assert_eq!(address_towards(server).expect("an address"), first);
-        // The last one is an address of TEST-NET-1, which no machine has.
+        // The last one is in TEST-NET-1, which no machine has.
         for specified in ["127.0.0.1", "0.0.0.0", "192.0.2.1"] {
             let own = own_addresses(specified.parse().expect("an address"), Some(server), Vec::new());
             assert_eq!(own, defaults, "{specified}");

@@ -51,7 +51,7 @@ pub fn rejection(pod: &Pod, node: PressureConditions) -> Option<PodRejection> {
 mod tests {
     use super::*;
 
-    /// A pod with this quality of service: BestEffort, Burstable or Guaranteed.
+    /// A pod with this QoS class: BestEffort, Burstable or Guaranteed.
     fn pod(kind: &str, priority: i32, toleration: &str) -> Pod {
         let resources = match kind {
             "BestEffort" => "",
@@ -79,8 +79,8 @@ mod tests {
         const ANY: &str = "{operator: Exists}";
         const OTHER_EFFECT: &str = "{key: node.kubernetes.io/memory-pressure, operator: Exists, effect: NoExecute}";
 
-        // Each row has the resources under pressure, the pod's quality of service, priority and toleration, and whether
-        // the node accepts the pod.
+        // Each row has the resources under pressure, the pod's QoS class, priority and toleration, and whether the node
+        // accepts the pod.
         for (pressures, kind, priority, toleration, is_accepted) in [
             ("", "BestEffort", 0, "", true),
             ("memory", "BestEffort", 0, "", false),

@@ -32,7 +32,7 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
                 None => group.replace_limits(&limits),
             }
         }
-        // Removes the limits that an earlier start of the agent has set.
+        // Remove the limits that a previous run of the agent set.
         None if !group.directories().is_empty() => {
             group.replace_limits(&Limits { cpu_shares: Some(1024), cpu_weight: Some(100), ..Limits::default() })
         }
@@ -40,9 +40,9 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
     }
 }
 
-/// An error if the pods already use more memory than the new limit allows. In cgroups version 2 the kernel would kill
-/// processes until the pods are below the limit, but the start of an agent must not kill a container. (In version 1 the
-/// kernel refuses such a limit.)
+/// An error if the pods already use more memory than the new limit allows. In cgroup v2 the kernel would kill processes
+/// until the pods are below the limit, but starting the agent must not kill a container. (In v1 the kernel refuses such
+/// a limit.)
 fn limit_below_usage_error(group: &CgroupHandle, limits: &Limits) -> Option<io::Error> {
     let limit = limits.memory_limit_bytes?;
     let used = group.working_set_bytes();

@@ -1,5 +1,5 @@
 //! Starts and replaces *node daemons*: processes that run the agent's binary but outlive the agent, such as the DNS
-//! server and the gateway.
+//! server and the gateway (ingress proxy).
 //!
 //! A daemon holds a lock on a file for as long as it runs. The file contains its pid, the inode number and modification
 //! time of its binary, and a description of its settings. The daemon exits when this file disappears.
@@ -29,7 +29,7 @@ const OWN_BINARY: &str = "/proc/self/exe";
 #[derive(Debug)]
 pub(super) struct NodeDaemon {
     lock: PathBuf,
-    /// The processes that this agent has started, until it has collected their exit codes.
+    /// The child processes that this agent has started and not yet reaped.
     children: Vec<Child>,
 }
 
@@ -108,7 +108,7 @@ pub(super) fn last_holder(lock: &Path) -> Option<RunningDaemon> {
     Some(RunningDaemon { pid: pid.parse().ok()?, program: format!("{inode} {time}"), settings: settings.to_owned() })
 }
 
-/// Kills a daemon if it runs, and also one that was about to replace it.
+/// Kills a daemon if it is running, along with any process that was about to replace it.
 ///
 /// # Errors
 /// When a lock file cannot be opened, or stays locked.
@@ -125,7 +125,7 @@ pub fn stop(lock: &Path) -> io::Result<()> {
 }
 
 /// Kills the daemon that holds a lock file. Returns the file, which the caller then holds locked. It is open only for
-/// reading, so that a daemon without root cannot write another process id into it.
+/// reading, so that an unprivileged daemon cannot write another process id into it.
 fn kill_holder(lock: &Path) -> io::Result<File> {
     if let Some(holder) = running(lock) {
         // An error means that the process has already exited.

@@ -57,12 +57,12 @@ impl DnsProcess {
     }
 }
 
-/// The sockets among `files` that listen at this address.
+/// The sockets among `files` that listen on this address.
 fn find_sockets(files: &mut dyn Iterator<Item = OwnedFd>, address: SocketAddr) -> Option<Sockets> {
     let mut udp = None;
     let mut tcp = None;
 
-    // `local_addr` works for each sort of socket, and fails for other files.
+    // `local_addr` works for any type of socket, and fails for other files.
     for socket in files.map(UdpSocket::from).filter(|socket| socket.local_addr().ok() == Some(address)) {
         if getsockopt(&socket, sockopt::SockType) == Ok(SockType::Datagram) {
             udp = Some(socket);

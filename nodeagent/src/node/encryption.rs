@@ -58,7 +58,7 @@ impl LocalPeer {
     }
 }
 
-/// When the node's status must show a new report.
+/// How soon a new report must appear in the node's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReportUrgency {
     Never,
@@ -71,8 +71,8 @@ pub(super) enum ReportUrgency {
 pub(super) struct DebouncedReport {
     pub(super) latest: EncryptionReport,
     pub(super) shown: EncryptionReport,
-    /// The stage that an unencrypted node received when it registered, until its peers arrive with the routes. A report
-    /// without peers lists no paths, which would mean that all paths work.
+    /// The stage that an unencrypted node received when it registered, kept until the API server sends its peers along
+    /// with the routes. A report without peers lists no paths, which would mean that all paths work.
     pub(super) without_peers: Option<Stage>,
 }
 
@@ -107,7 +107,8 @@ impl DebouncedReport {
     }
 }
 
-/// The likely cause of a broken unencrypted network on a node with the address `named`, whose packets come from `seen`.
+/// The likely cause of a broken unencrypted network on a node that advertises the address `named`, but whose packets
+/// come from `seen`.
 pub(super) fn translated_address(named: IpAddr, seen: IpAddr) -> String {
     format!(
         "this node names the address {named}, but its packets come from {seen}: if the router passes all packets for \

@@ -22,7 +22,7 @@ use super::lock;
 use crate::connections::Connections;
 use crate::net::ServiceHealth;
 
-/// The time in which a client must send the head of its request.
+/// The timeout for reading a request's headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The smallest limit that hyper accepts.
 const HEAD_LIMIT_BYTES: usize = 8 << 10;
@@ -33,7 +33,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct HealthPorts {
     open: BTreeMap<u16, OpenPort>,
-    /// One limit holds for all ports, so that many Services cannot use up the agent's file descriptors.
+    /// All ports share one connection limit, so that many Services cannot use up the agent's file descriptors.
     connections: Arc<Mutex<Connections>>,
 }
 
@@ -58,7 +58,7 @@ struct HealthReport {
 
 impl HealthPorts {
     /// Serves exactly these ports. Returns those that it cannot open; the next call tries them again. Call it within a
-    /// runtime.
+    /// Tokio runtime.
     pub fn reconcile(&mut self, wanted: BTreeMap<u16, ServiceHealth>, has_rules: bool) -> Vec<RefusedPort> {
         self.open.retain(|port, _| wanted.contains_key(port));
         let mut refused = Vec::new();
@@ -107,7 +107,7 @@ async fn accept(listener: TcpListener, reports: watch::Receiver<HealthReport>, c
     }
 }
 
-/// Answers one request, whatever its method and its path are.
+/// Responds to one request, regardless of its method and path.
 async fn serve(stream: TcpStream, reports: watch::Receiver<HealthReport>) {
     let service = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(reports.borrow().response())));
     let mut server = http1::Builder::new();
@@ -118,7 +118,7 @@ async fn serve(stream: TcpStream, reports: watch::Receiver<HealthReport>) {
 }
 
 impl HealthReport {
-    /// The fields and the header of the weight are those of kube-proxy, which balancers read.
+    /// The JSON fields and the weight header match kube-proxy's, because load balancers read them.
     fn response(&self) -> Response<String> {
         let ServiceHealth { service, local_endpoints, wants_connections } = &self.health;
         let (namespace, name) = service.split_once('/').unwrap_or_default();
@@ -160,7 +160,7 @@ mod tests {
         [(31_000, ServiceHealth { service: "shop/web".into(), local_endpoints, wants_connections })].into()
     }
 
-    /// Needs root. The runtime has only the test's thread, and the network namespace ends with that thread.
+    /// Needs root. The runtime has only the test's thread, and the network namespace is private to that thread.
     #[tokio::test]
     async fn a_health_port_opens_when_it_is_free_and_follows_its_service() {
         unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");

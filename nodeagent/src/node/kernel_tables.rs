@@ -44,7 +44,7 @@ pub fn numbers<const N: usize>(text: &str, names: [&str; N]) -> [u64; N] {
     found
 }
 
-/// Reads a line of `/proc/net/dev`: a name, a colon, and eight numbers for each direction.
+/// Parses a line of `/proc/net/dev`: a name, a colon, and eight numbers for each direction.
 #[must_use]
 pub fn interface(line: &str) -> Option<(&str, Interface)> {
     let (name, counters) = line.rsplit_once(':')?;
@@ -57,11 +57,11 @@ pub fn interface(line: &str) -> Option<(&str, Interface)> {
     Some((name.trim(), Interface { receive: direction()?, transmit: direction()? }))
 }
 
-/// Reads a line of `io.stat`, such as `8:0 rbytes=512 wbytes=0 rios=1 wios=0`.
+/// Parses a line of `io.stat`, such as `8:0 rbytes=512 wbytes=0 rios=1 wios=0`.
 #[must_use]
 pub fn device_io(line: &str) -> Option<DeviceIo> {
     let words = line.split_ascii_whitespace();
-    // Some kernels do not end the line of a device without counters. The counters belong to the last device.
+    // Some kernels omit the newline after a device without counters. The counters belong to the last device.
     let (major, minor) = words.clone().rev().find_map(|word| word.split_once(':'))?;
     let counter = |name: &str| words.clone().find_map(|word| word.strip_prefix(name)?.parse().ok());
     Some(DeviceIo {

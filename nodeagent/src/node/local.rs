@@ -1,4 +1,4 @@
-//! The state of this node, and the reports about it to the API server.
+//! Tracks this node's state and reports it to the API server.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -53,8 +53,8 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// The node's IP address: `configured_ip` if it is set, or else the source address of the route to the first API server
-    /// that has a route. An encrypted node ignores a full-tunnel VPN.
+    /// The node's IP address: `configured_ip` if it is set, or else the source address of the route to the first API
+    /// server that has a route. A node that encrypts its traffic with WireGuard ignores a full-tunnel VPN.
     ///
     /// # Errors
     /// When there is no route to any API server.
@@ -62,7 +62,7 @@ impl NodeSettings {
         self.find_addresses(saved_stage(&self.data_dir) == Stage::On).map(|(ip, _)| ip)
     }
 
-    /// The node's IP address, and the source addresses that the search for it has found.
+    /// The node's IP address, and the route source addresses found while determining it.
     fn find_addresses(&self, ignores_vpn: bool) -> std::io::Result<(IpAddr, Vec<IpAddr>)> {
         if let Some(specified) = self.configured_ip {
             return Ok((specified, Vec::new()));
@@ -107,15 +107,15 @@ pub struct DeviceCount {
 pub struct NodeObservations {
     /// The conditions for memory, disk and process ids.
     pub conditions: PressureConditions,
-    /// The ports that the node does not give to Services.
+    /// The ports that Services request but may not use on this node.
     pub refused_ports: Vec<RefusedPort>,
-    /// The state of the gateway; `None` without routes.
+    /// The state of the gateway (the node's ingress proxy); `None` if the cluster has no routes.
     pub gateway: Option<NodeGateway>,
-    /// `None` in a cluster without virtual IPs.
+    /// The state of this node's virtual IPs; `None` if the cluster has none.
     pub moving_addresses: Option<NodeMovingAddresses>,
     /// `None` on a healthy node.
     pub warnings: Option<NodeWarnings>,
-    /// The devices of plugins, by resource.
+    /// The devices from device plugins, by resource name.
     pub devices: BTreeMap<String, DeviceCount>,
     is_shutting_down: bool,
 }
@@ -130,7 +130,7 @@ pub struct LocalNode {
     settings: NodeSettings,
     inputs: StatusInputs,
     ip: Mutex<IpAddr>,
-    /// Whether the last search for `ip` has ignored a full-tunnel VPN.
+    /// Whether a full-tunnel VPN was ignored when `ip` was last determined.
     ignores_vpn: AtomicBool,
     peer: Mutex<LocalPeer>,
     /// The last measured status, and the time of the measurement on the boot clock.
@@ -263,7 +263,7 @@ impl LocalNode {
         }
     }
 
-    /// Reports that the node is not ready any more, because its machine shuts down.
+    /// Reports the node as not ready because its machine is shutting down.
     pub fn announce_shutdown(&self) {
         lock(&self.observations).is_shutting_down = true;
         self.report_status();

@@ -11,7 +11,7 @@ use super::kernel_tables::numbers;
 
 /// Memory that is reserved for the system and the agent, so that pods cannot use it. `--allocatable` overrides it.
 const RESERVED_MEMORY_BYTES: u64 = 256 << 20;
-/// CPU that pods cannot use, in thousandths of a CPU.
+/// CPU that pods cannot use, in millicores.
 const RESERVED_CPU_MILLI: i64 = 100;
 /// Maximum number of pods on a node (Kubernetes' default).
 const DEFAULT_PODS: i64 = 110;
@@ -42,7 +42,7 @@ pub fn memory() -> (u64, u64) {
     (total_kib << 10, available_kib << 10)
 }
 
-/// The size and the use of a file system.
+/// The size and usage of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the names of the kubelet's summary")]
@@ -59,7 +59,7 @@ impl FileSystem {
     /// The file system of a directory. `None` for anything else, such as the device of a block volume. May hang.
     #[must_use]
     pub fn of(dir: &Path) -> Option<FileSystem> {
-        // The final slash makes the kernel refuse everything but a directory.
+        // The trailing slash makes the kernel refuse everything but a directory.
         let stat = nix::sys::statvfs::statvfs(&dir.join("")).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
         Some(FileSystem {
@@ -73,7 +73,7 @@ impl FileSystem {
     }
 }
 
-/// The time that the machine's processors have spent since the boot, in clock ticks.
+/// The machine's CPU times since boot, in clock ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CpuTimes {
     /// The number of processors.
@@ -102,7 +102,7 @@ impl CpuTimes {
         }
     }
 
-    /// The average CPU use between the sample `earlier` and this sample, in millionths of a CPU.
+    /// The average CPU usage between the sample `earlier` and this sample, in millionths of a CPU.
     #[must_use]
     pub fn micros_since(self, earlier: Self) -> u64 {
         let busy = self.busy.saturating_sub(earlier.busy) * self.processors * 1_000_000;

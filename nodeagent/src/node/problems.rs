@@ -12,12 +12,12 @@ use tokio::sync::Notify;
 use super::lock;
 use crate::clock::boot_ms;
 
-/// How long a subsystem that has worked must fail without a success before the node is not ready.
+/// How long a previously working subsystem must keep failing before the node becomes not ready.
 const FAILURE_TOLERANCE_MS: u64 = 10_000;
-/// The longest cause in the node's status, in characters. An error of nft can quote a rule of any size.
+/// The maximum length of a cause in the node's status, in characters. An nft error can quote a rule of any size.
 const MAX_CAUSE_CHARS: usize = 300;
 
-/// A subsystem that pods need. The order is that of the node's message: causes come before their effects.
+/// A subsystem that pods need. The `Ready` message lists them in this order: causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subsystem {
     /// The system calls and the file system that containers need.
@@ -37,7 +37,7 @@ pub enum Subsystem {
 }
 
 impl Subsystem {
-    /// The reason of the condition `Ready`, and the start of its message.
+    /// The reason of the `Ready` condition, and the start of its message.
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Kernel => ("KernelUnusable", "containers cannot start"),
@@ -121,7 +121,7 @@ impl ReadinessProblems {
         }
     }
 
-    /// Whether the last attempt of a subsystem has failed.
+    /// Whether the subsystem's last attempt failed.
     #[must_use]
     pub fn fails(&self, part: Subsystem) -> bool {
         lock(&self.parts).get(&part).is_some_and(|state| *state != State::Healthy)

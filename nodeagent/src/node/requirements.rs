@@ -9,19 +9,19 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::report::chain;
 
-/// Checks the system calls and the file system from which a container's root is made. `version` is the kernel's.
+/// Checks the system calls and the file system needed to build a container's root. `version` is the kernel version.
 ///
 /// # Errors
 /// A message that names the missing feature or privilege.
 pub fn check_kernel(version: &str) -> Result<(), String> {
-    // The mount is attached to no directory, and ends with its descriptor.
+    // The mount is detached, and disappears when its descriptor is closed.
     let mounted = new_mount(c"tmpfs", &[], 0).and_then(|tree| set_attributes(tree, false, libc::MOUNT_ATTR_RDONLY, 0));
     evaluate_kernel(version, mounted, has_overlay())
 }
 
 fn has_overlay() -> bool {
     let listed = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    // The attempt loads the kernel's module. It always fails, because it names no layers.
+    // The attempt loads the kernel module. It always fails, because it specifies no layers.
     listed.split_whitespace().any(|name| name == "overlay")
         || new_mount(c"overlay", &[], 0).err() != Some(Errno::ENODEV)
 }
@@ -46,7 +46,7 @@ pub fn check_cgroups(root: &str) -> Result<(), String> {
         group.create(&Limits::default()).map_err(|error| chain(&error))?;
     }
 
-    // In version 1, containers run without the hierarchies that only show values.
+    // With cgroup v1, containers can run without the hierarchies that are used only for reporting.
     let needed = group.directories().into_iter().filter(|(name, _)| !["cpuacct", "cpuset"].contains(&name.as_str()));
     for (_, dir) in needed {
         access(&dir, AccessFlags::W_OK).map_err(|errno| format!("write to {}: {errno}", dir.display()))?;

@@ -1,4 +1,5 @@
-//! Resolves the IPv4 addresses of the API servers and the datastore, whose traffic no Service may intercept.
+//! Resolves the IPv4 addresses of the API servers and the cluster's datastore (embedded or etcd), whose traffic no
+//! Service may intercept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, SocketAddrV4};
@@ -9,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::lock;
 
-/// Time limit for resolving a host name. It is short, because the rules of Services wait for a new name.
+/// Timeout for resolving a host name. It is short, because Service rule updates wait for new names to resolve.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last known addresses of each server, by its `HOST:PORT` or URL.

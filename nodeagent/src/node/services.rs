@@ -23,22 +23,23 @@ use super::sleep::NodeSleep;
 use crate::net::{Cidr, NAMESERVER, Network, ServiceChanges, ServiceExclusions, ServiceRules};
 use crate::report::chain;
 
-/// How often the agent checks that the DNS server runs, and on which ports programs of the machine listen.
+/// How often the agent checks that the DNS server is running, and which ports host processes listen on.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// How often it checks that no other program has deleted the nftables rules, and resolves the names of the API servers.
+/// How often it checks that no other software has deleted the nftables rules, and resolves the names of the API
+/// servers.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
 
-/// The Services and the reserved addresses that the API servers have sent.
+/// The Services that the API servers have sent, and the reserved addresses, which no Service may use.
 #[derive(Debug, Default)]
 struct ServiceCache {
-    /// By key.
+    /// Keyed by `namespace/name`.
     services: BTreeMap<String, Arc<ServiceRoute>>,
     reserved: ReservedAddresses,
-    /// The zone of this node; empty: it has none.
+    /// This node's topology zone, or empty if it has none.
     zone: String,
     /// The changes to `services` that the data plane does not have yet.
     changes: ServiceChanges,
-    /// The Services as the nftables rules have them. On a busy machine they are seconds behind `services`.
+    /// The Services as currently loaded into nftables. On a busy machine they are seconds behind `services`.
     loaded: BTreeMap<String, Arc<ServiceRoute>>,
 }
 
@@ -79,9 +80,9 @@ impl ServiceCache {
             }
         }
 
-        // An API server of version 0.1.1 sends none. Those of a newer server still hold then.
+        // A version 0.1.1 API server sends no reserved addresses. Those from a newer server then remain valid.
         if let Some(mut reserved) = message.reserved_addresses {
-            // The same holds for the allowed sources, which version 0.1.2 does not send.
+            // The same applies to the allowed sources, which version 0.1.2 does not send.
             reserved.cluster_ip_sources = reserved.cluster_ip_sources.or(self.reserved.cluster_ip_sources.take());
             self.reserved = reserved;
         }
@@ -99,7 +100,7 @@ struct DataPlane {
     dns: DnsProcess,
     health_ports: HealthPorts,
     file: RulesWriter,
-    /// The reserved addresses and the zone that the file has.
+    /// The reserved addresses and the zone as last saved.
     saved_settings: NetworkRules,
     /// Whether the last write of the file has failed, which is logged only once.
     is_file_behind: bool,
@@ -119,7 +120,7 @@ pub struct NodeServices {
     server_addresses: ServerAddresses,
     data_plane: Mutex<DataPlane>,
     refused: Mutex<Vec<RefusedPort>>,
-    /// The last value of [`ServiceRules::has_requests`].
+    /// Whether any Service requests a port beyond its cluster IP: the last value of [`ServiceRules::has_requests`].
     has_requests: AtomicBool,
     /// Whether this agent has seen the DNS server run.
     has_dns: AtomicBool,
@@ -127,7 +128,7 @@ pub struct NodeServices {
 }
 
 impl NodeServices {
-    /// Reads the copy in `file`, and changes nothing yet.
+    /// Loads the Services saved in `file` without applying them.
     #[must_use]
     pub fn load(
         network: Arc<NodeNetwork>,
@@ -172,8 +173,8 @@ impl NodeServices {
         self.changed.notify_one();
     }
 
-    /// Sets the URLs of the API servers that the agent may connect to. No Service gets their ports, whatever the copy
-    /// on the disk says. Call it before the first [`NodeServices::apply`].
+    /// Sets the URLs of the API servers that the agent may connect to. No Service may use their ports, regardless of
+    /// the saved state. Call it before the first [`NodeServices::apply`].
     pub fn reserve_servers(&self, urls: Vec<String>) {
         *lock(&self.own_servers) = urls;
         self.changed.notify_one();
@@ -185,7 +186,7 @@ impl NodeServices {
         self.has_dns.load(Ordering::Relaxed).then_some(NAMESERVER)
     }
 
-    /// The Services of a namespace. The time does not grow with the number of other Services.
+    /// The Services of a namespace. The lookup time does not grow with the number of other Services.
     #[must_use]
     pub fn of_namespace(&self, namespace: &str) -> Vec<Arc<ServiceRoute>> {
         // `0` is the character after `/`.
@@ -228,7 +229,7 @@ impl NodeServices {
     pub async fn run(self: &Arc<Self>, report: impl Fn(Vec<RefusedPort>)) {
         let following = async {
             loop {
-                // Cancel safe: `Notify` keeps a wake-up.
+                // Cancel safe: `Notify` stores a permit.
                 let _ = tokio::time::timeout(CHECK_EVERY, self.changed.notified()).await;
                 self.apply().await;
                 let refused = lock(&self.refused).clone();
@@ -245,7 +246,7 @@ impl NodeServices {
             }
         };
 
-        // Without the rules, packets for the external address of a Service would leave in plain text.
+        // Without the rules, packets for the external address of a Service would leave the node unencrypted.
         let guarding = async {
             loop {
                 self.network.next_check_of_rules().await;
@@ -284,7 +285,7 @@ impl NodeServices {
         refused.extend(data_plane.health_ports.reconcile(data_plane.rules.health_ports(), outcome.is_ok()));
         *lock(&self.refused) = refused;
 
-        // Rules that fail to load do not get better if pods wait for them.
+        // Record the changes as loaded even after a failure, because making pods wait would not fix the rules.
         lock(&self.known).get_or_insert_default().record_loaded(changes.clone());
         self.network.problems.record(Subsystem::Services, outcome);
         let settings = NetworkRules { reserved_addresses: Some(reserved), zone: Some(zone), ..NetworkRules::default() };
@@ -311,7 +312,7 @@ impl NodeServices {
             checked = data_plane.rules.check().map_err(|error| chain(&error));
         }
         let mut servers = self.server_addresses.all();
-        // This address is known even if no nameserver answers.
+        // This address is known even if no nameserver responds.
         servers.extend(self.network.api().map(|api| api.server));
         let of_nodes = reserved.of_nodes.iter().filter_map(|ip| ip.parse().ok()).collect();
         let reserved = ServiceExclusions { services: reserved.service_cidr.parse().ok(), servers, of_nodes };
@@ -351,7 +352,7 @@ impl NodeServices {
         let was_behind = std::mem::replace(&mut data_plane.is_file_behind, saved.is_err());
         match saved {
             Err(error) if !self.file.exists() => return Err(error),
-            // On a full disk, the names of an older copy are better than none.
+            // On a full disk, serving stale names is better than serving none.
             Err(error) if !was_behind => tracing::warn!(%error, "the names of Services do not follow changes"),
             _ => {}
         }

@@ -27,16 +27,16 @@ pub struct NodeMeasurements<'a> {
     pub memory_available_bytes: u64,
     /// Free part of the data directory's file system, in percent.
     pub disk_free_percent: u64,
-    /// Free part of the process and thread ids, in percent, rounded down to tens.
+    /// Free part of the process and thread ids, in percent, rounded down to a multiple of ten.
     pub pids_free_percent: u64,
     /// Whether the pod network works: the agent knows its address range, and the bridge exists.
     pub network_ready: bool,
     /// Whether pods of other nodes can be reached, or why there is no pod network.
     pub reachability: &'a Reachability,
-    /// The resources that are short, according to the thresholds for evictions.
+    /// The resources under pressure, according to the eviction thresholds.
     pub pressure_conditions: PressureConditions,
-    /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
-    /// ready. Otherwise empty.
+    /// If the node's pods belong to a different cluster than the API server, the message that explains why the node is
+    /// not ready. Otherwise empty.
     pub other_cluster: &'a str,
     /// The problems that keep the node from doing its work; `None` if it has none.
     pub not_ready_reason: Option<&'a NotReadyReason>,
@@ -178,8 +178,8 @@ pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
         let mut status = status.clone();
         for condition in &mut status.conditions {
             condition.last_heartbeat_time = None;
-            // The messages of the other conditions contain measured values, which change all the time. These two name
-            // the nodes that cannot be reached and what the node lacks, so the agent sends a change of them.
+            // The messages of the other conditions contain measured values, which change all the time. These two list
+            // the unreachable nodes and what the node lacks, so changes to them are reported.
             if ![NETWORK_UNAVAILABLE, "Ready"].contains(&condition.r#type.as_str()) {
                 condition.message.clear();
             }

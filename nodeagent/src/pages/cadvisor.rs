@@ -1,6 +1,6 @@
-//! Renders the kubelet endpoint `/metrics/cadvisor`. As with a kubelet, it has series for the machine (`id="/"`), for
-//! all pods together, for each pod (no `container` and no `image`) and for each container. The infra container has a
-//! pod's network.
+//! Renders the kubelet endpoint ("page") `/metrics/cadvisor`. As with a kubelet, it has series for the machine
+//! (`id="/"`), for all pods together, for each pod (no `container` and no `image`) and for each container. A pod's
+//! network metrics are attributed to its infra (pause) container.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

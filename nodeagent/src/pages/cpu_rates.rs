@@ -12,7 +12,7 @@ const MAX_WINDOW: Duration = Duration::from_secs(150);
 /// The last counters and rates, by the path of the cgroup.
 #[derive(Debug, Default)]
 pub(super) struct CpuRates {
-    /// The time of `counters` since the boot.
+    /// When `counters` was sampled, as time since boot.
     at: Option<Duration>,
     counters: HashMap<String, Duration>,
     nano_cores: HashMap<String, u64>,
@@ -37,7 +37,7 @@ impl CpuRates {
         !self.nano_cores.is_empty()
     }
 
-    /// The use of a cgroup, in billionths of a processor.
+    /// A cgroup's CPU usage, in nanocores.
     pub fn nano_cores(&self, path: &str) -> Option<u64> {
         self.nano_cores.get(path).copied()
     }

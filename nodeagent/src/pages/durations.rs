@@ -1,4 +1,4 @@
-//! Prints the durations of the agent's operations as histograms.
+//! Renders the durations of the agent's operations as Prometheus histograms. `page` is the metrics output.
 
 use minipod_component_base::exposition::{Exposition, SeriesLabels};
 

@@ -1,4 +1,4 @@
-//! Renders the kubelet endpoint `/metrics`: the kubelet's metrics that have a meaning for the agent, and then the
+//! Renders the kubelet endpoint ("page") `/metrics`: the kubelet's metrics that apply to the agent, and then the
 //! agent's own.
 
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ fn operations(page: &mut Exposition, counts: &Counts) {
     page.counter("storage_operation_errors_total", "Steps for volumes that failed.")
         .each(&storage, |it| Some(it.failed));
 
-    // A rate shows the first eviction only if the series was 0 before.
+    // A Prometheus rate shows the first eviction only if the series was 0 before.
     let mut evictions = page.counter("kubelet_evictions", "Pods that the node has evicted.");
     for signal in Signal::ALL.map(Signal::as_str).into_iter().chain([crate::metrics::DISK_LIMIT_SIGNAL]) {
         evictions.sample(&labels(&[("eviction_signal", signal)]), counts.evictions.get(signal).copied().unwrap_or(0));

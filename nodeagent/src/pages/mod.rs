@@ -41,7 +41,7 @@ pub struct KubeletPages {
     /// The kubeconfig file with the node's certificate.
     kubeconfig_path: PathBuf,
     started_wall_ms: u64,
-    /// Found once, because the table of mounts is long on a node with many pods.
+    /// Looked up once, because the mount table is long on a node with many pods.
     cgroups: OnceLock<Cgroups>,
     cgroup_files: Arc<OpenFiles>,
     disks: Disks,
@@ -50,7 +50,7 @@ pub struct KubeletPages {
 }
 
 impl KubeletPages {
-    /// Measures nothing yet.
+    /// Takes no measurements yet.
     #[must_use]
     pub fn new(host: Arc<PodHost>, kubeconfig_path: PathBuf) -> KubeletPages {
         KubeletPages {

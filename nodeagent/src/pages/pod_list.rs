@@ -1,4 +1,4 @@
-//! Renders the kubelet endpoint `/pods`: the node's pods, as the API server has last sent them.
+//! Renders the kubelet endpoint ("page") `/pods`: the node's pods, as last received from the API server.
 
 use minipod_proto::helpers;
 use minipod_proto::v1::Pod;
@@ -25,7 +25,8 @@ pub(super) fn page(states: &PodStates) -> serde_json::Result<String> {
     serde_json::to_string(&PodList { kind: "PodList", api_version: "v1", metadata: ListMeta {}, items })
 }
 
-/// Restores the user-visible names of injected sidecars, undoing `use_versioned_names`.
+/// Restores the user-visible names of injected sidecars (`helpers` in the API), undoing `use_versioned_names`. On the
+/// node, their container names include a version.
 fn with_public_names(on_node: &Pod) -> Pod {
     let own = on_node.spec();
     let mut pod = on_node.clone();

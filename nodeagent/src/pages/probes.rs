@@ -1,4 +1,4 @@
-//! Renders the kubelet endpoint `/metrics/probes`.
+//! Renders the kubelet endpoint ("page") `/metrics/probes`.
 
 use minipod_component_base::exposition::{Exposition, labels};
 use minipod_proto::Resource;

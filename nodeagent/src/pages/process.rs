@@ -1,4 +1,4 @@
-//! Renders the metrics about the agent's own process, for the kubelet endpoint `/metrics`.
+//! Renders the metrics about the agent's own process, for the kubelet endpoint ("page") `/metrics`.
 
 use std::path::Path;
 use std::time::Duration;

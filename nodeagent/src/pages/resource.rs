@@ -1,5 +1,5 @@
-//! Renders the kubelet endpoint `/metrics/resource`, which metrics-server reads. It computes rates from the times of
-//! the samples.
+//! Renders the kubelet endpoint ("page") `/metrics/resource`. metrics-server reads it, and computes rates from the
+//! sample timestamps.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Opens the connections for `port-forward`, probes and hooks as the user `nobody`.
 //!
-//! An API server on this machine has a port without TLS, at which it grants full access to sockets that root owns. The
+//! An API server on this machine has a port without TLS, on which it grants full access to sockets that root owns. The
 //! agent runs as root, and users choose where these connections go. If root owned the socket, a user could direct the
 //! connection to that port and get that access.
 
@@ -15,7 +15,7 @@ use crate::net::sleep::PROBE_MARK;
 /// The id of the user nobody and of its group.
 const NOBODY: u32 = 65_534;
 
-/// A socket of the user nobody for a connection to this address, in the network namespace of the calling thread.
+/// Creates a socket owned by `nobody` for a connection to this address, in the network namespace of the calling thread.
 ///
 /// # Errors
 /// When the kernel refuses the socket or its new owner.
@@ -26,8 +26,8 @@ pub fn socket(to: IpAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects as the user `nobody`, for a probe or a hook. The connection does not keep a pod awake. Tries the host's
-/// addresses in order until one accepts the connection.
+/// Connects as the user `nobody`, for a probe or a hook. The connection does not count as activity for idle detection.
+/// Tries the host's addresses in order until one accepts the connection.
 ///
 /// # Errors
 /// When the host cannot be resolved, or no address accepts the connection. In the second case, this is the error of the

@@ -21,7 +21,7 @@ pub const IDS_PER_POD: u32 = 65_536;
 /// Prefix of a file that is still being written.
 const TEMP_PREFIX: &str = ".draft-";
 
-/// The node's ids that pods may get.
+/// The host ids that can be assigned to pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdPool {
     first: u32,
@@ -68,7 +68,7 @@ impl FromStr for IdPool {
         let first = number(first)?;
         let last = number(last)?;
 
-        // In the kernel the highest number stands for "no id".
+        // The kernel reserves the highest number to mean "no id".
         let is_valid = first >= IDS_PER_POD && last < u32::MAX && last.checked_sub(first) >= Some(IDS_PER_POD - 1);
         if is_valid { Ok(Self { first, last }) } else { Err(format_error()) }
     }

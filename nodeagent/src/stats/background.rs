@@ -1,5 +1,5 @@
-//! Runs measurements that can take any time, such as that of a mount whose NFS server is gone. Each has a thread of its
-//! own, and no second one begins for the same key while it runs. A reader waits only briefly for a new measurement.
+//! Runs measurements that can block indefinitely, such as on a mount whose NFS server is down. Each runs on its own
+//! thread, with at most one per key. A reader waits only briefly for a new measurement.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 /// The cache timing for one kind of measurement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
-    /// A result of this age is measured again.
+    /// The age at which a result is refreshed.
     pub refresh: Duration,
     /// Readers wait for a measurement until it has run for this time.
     pub max_wait: Duration,
-    /// A result of this age is not returned any more.
+    /// The age at which a result expires.
     pub expiry: Duration,
 }
 

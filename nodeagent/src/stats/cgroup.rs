@@ -1,4 +1,4 @@
-//! Reads the counters of cgroups, of version 1 and 2.
+//! Reads cgroup v1 and v2 counters.
 //!
 //! A scrape needs thousands of these files, and their system calls are most of its cost. So each file takes one call,
 //! and all files share one buffer.
@@ -15,8 +15,7 @@ use super::open_files::OpenFiles;
 use crate::clock::boot_ms;
 use crate::node::kernel_tables::{DeviceIo, device_io, numbers};
 
-/// The kernel returns each of the files whole with one read if it fits. `memory.stat` has 2 KiB, and `io.stat` 100
-/// bytes for each device.
+/// A single read returns a whole file if it fits. `memory.stat` is 2 KiB, and `io.stat` 100 bytes per device.
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// Memory usage.
@@ -24,7 +23,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 pub struct Memory {
     /// All memory, including the page cache.
     pub usage_bytes: u64,
-    /// The memory that the kernel cannot free at once.
+    /// The memory that the kernel cannot reclaim immediately.
     pub working_set_bytes: u64,
     /// Anonymous memory.
     pub rss_bytes: u64,
@@ -36,7 +35,7 @@ pub struct Memory {
     pub swap_bytes: u64,
     /// The number of page faults.
     pub faults: u64,
-    /// The number of page faults that have waited for a disk.
+    /// The number of page faults that required disk I/O.
     pub major_faults: u64,
 }
 
@@ -49,52 +48,52 @@ pub struct Usage {
     pub memory: Memory,
 }
 
-/// The effect of a CPU limit.
+/// Throttling caused by a CPU limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Throttling {
     /// The number of periods in which the cgroup had work.
     pub periods: u64,
     /// The number of periods in which it has used up its quota.
     pub throttled_periods: u64,
-    /// The time for which it was stopped.
+    /// The total time throttled.
     pub throttled: Duration,
 }
 
-/// Additional counters of a container. `None`: the kernel does not have this one.
+/// Additional container counters. Those that the kernel does not provide are `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Details {
-    /// The CPU time outside of the kernel.
+    /// CPU time in user mode.
     pub user: Duration,
-    /// The CPU time in the kernel.
+    /// CPU time in kernel mode.
     pub system: Duration,
-    /// The largest use of memory so far.
+    /// Peak memory usage.
     pub peak_bytes: Option<u64>,
-    /// The number of processes that the kernel has killed for lack of memory.
+    /// The number of OOM-killed processes.
     pub oom_kills: u64,
     /// The number of threads.
     pub threads: Option<u64>,
-    /// Block I/O. Empty in version 1, where pods have no cgroup of the controller blkio.
+    /// Block I/O. Empty with cgroup v1, where pods have no blkio cgroup.
     pub io: Vec<DeviceIo>,
 }
 
-/// Reads the cgroups below that of all pods. The argument `cgroup` of the methods is a path from there.
+/// Reads the cgroups below the pods' parent cgroup. The methods' `cgroup` argument is a path relative to it.
 #[derive(Debug)]
 pub struct Reader {
     is_v2: bool,
-    /// The directory of all pods, for each controller.
+    /// The directory of the pods' parent cgroup, for each controller.
     roots: Vec<(String, OwnedFd)>,
     files: Arc<OpenFiles>,
     buffer: Vec<u8>,
 }
 
-/// Converts the clock ticks of /proc and of `cpuacct.stat`. A second has 100 on all supported processors.
+/// Converts the clock ticks of /proc and of `cpuacct.stat`. There are 100 per second on all supported architectures.
 #[must_use]
 pub fn from_ticks(ticks: u64) -> Duration {
     Duration::from_millis(ticks.saturating_mul(10))
 }
 
 impl Reader {
-    /// `root` is the name of the cgroup of all pods.
+    /// `root` is the name of the pods' parent cgroup.
     #[must_use]
     pub fn open(cgroups: &Cgroups, root: &str, files: Arc<OpenFiles>) -> Reader {
         let directories = cgroups.root(root).directories().into_iter();
@@ -109,7 +108,7 @@ impl Reader {
         }
     }
 
-    /// The use of CPU and memory; `None` if the cgroup is gone.
+    /// CPU and memory usage; `None` if the cgroup is gone.
     pub fn usage(&mut self, cgroup: &str) -> Option<Usage> {
         let cpu = if self.is_v2 {
             Duration::from_micros(self.table(cgroup, "cpu.stat", ["usage_usec"])?[0])
@@ -154,7 +153,7 @@ impl Reader {
         })
     }
 
-    /// The effect of the CPU limit; `None` if the cgroup is gone.
+    /// CPU throttling; `None` if the cgroup is gone.
     pub fn throttling(&mut self, cgroup: &str) -> Option<Throttling> {
         let names = ["nr_periods", "nr_throttled", if self.is_v2 { "throttled_usec" } else { "throttled_time" }];
         let [periods, throttled_periods, time] = self.table(cgroup, "cpu.stat", names)?;

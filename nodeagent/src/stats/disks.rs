@@ -1,4 +1,4 @@
-//! Measures the file systems of volume claims, and the files of pods on the node's disk.
+//! Measures the file systems of PersistentVolumeClaims (PVCs), and the pods' files on the node's disk.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -18,17 +18,17 @@ use crate::paths::Paths;
 use crate::pod::state::PodStates;
 use crate::volumes::quota::Quota;
 
-/// A file system answers at once, unless its server is gone.
+/// A file system responds immediately, unless its server is down.
 const FILE_SYSTEMS: Timing =
     Timing { refresh: Duration::from_secs(10), max_wait: Duration::from_secs(1), expiry: Duration::from_secs(120) };
 /// A walk through all files is expensive. The kubelet also repeats it once a minute.
 const DIRECTORIES: Timing =
     Timing { refresh: Duration::from_secs(60), max_wait: Duration::from_secs(1), expiry: Duration::from_secs(900) };
 
-/// The file system of a directory, and where it is.
+/// A directory's file system, and the device that it is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MeasuredDisk {
-    /// Its size and its use.
+    /// Its size and usage.
     pub file_system: FileSystem,
     /// Directories with the same device share their space.
     pub device: u64,
@@ -41,7 +41,7 @@ fn disk_of(dir: &Path) -> Option<MeasuredDisk> {
     Some(MeasuredDisk { file_system: FileSystem::of(dir)?, device: dir.metadata().ok()?.dev(), is_writable })
 }
 
-/// The file system behind a pod's link to a claim. A claim with an enforced size reports the numbers of its quota.
+/// The file system behind a pod's symlink to a PVC. For a PVC with an enforced size, reports its quota instead.
 fn disk_of_claim(link: &Path) -> Option<MeasuredDisk> {
     let whole = disk_of(link)?;
     let quota = link.read_link().ok().and_then(|dir| Quota::of_directory(&dir).ok()?);
@@ -60,7 +60,7 @@ pub struct ClaimName {
 }
 
 impl ClaimName {
-    /// The claim that a pod's volume uses, if it uses one.
+    /// The PVC that a pod's volume uses, if any.
     #[must_use]
     pub fn of(pod: &Pod, volume: &Volume) -> Option<ClaimName> {
         let name = minipod_proto::claims::of_volume(pod, volume)?;
@@ -68,10 +68,10 @@ impl ClaimName {
     }
 }
 
-/// The disk use of directories.
+/// Disk usage by directory.
 pub type Directories = Arc<BTreeMap<PathBuf, Usage>>;
 
-/// The last measurements of disks.
+/// The cached disk measurements.
 #[derive(Debug, Default)]
 pub struct Disks {
     claims: MeasurementCache<ClaimName, Option<MeasuredDisk>>,
@@ -80,20 +80,20 @@ pub struct Disks {
 }
 
 impl Disks {
-    /// The file systems of the claims that pods use, without those that do not answer. Blocks briefly.
+    /// The file systems of the PVCs that pods use, omitting unresponsive ones. Blocks briefly.
     #[must_use]
     pub fn claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, FileSystem> {
         self.of_claims(states, paths).into_iter().filter_map(|(claim, disk)| Some((claim, disk?.file_system))).collect()
     }
 
-    /// The disks of directories of the node, without those that do not answer. Blocks briefly.
+    /// The disks that hold these host directories, omitting unresponsive ones. Blocks briefly.
     #[must_use]
     pub fn of_directories<'a>(&self, wanted: impl IntoIterator<Item = &'a Path>) -> BTreeMap<PathBuf, MeasuredDisk> {
         let jobs = wanted.into_iter().map(Path::to_owned).map(|dir| (dir.clone(), move || disk_of(&dir))).collect();
         self.of_node.get(jobs, FILE_SYSTEMS).into_iter().filter_map(|(dir, found)| Some((dir, found?))).collect()
     }
 
-    /// The disk of each claim that pods use, or `None` if it does not answer. Blocks briefly.
+    /// The disk of each PVC that pods use, or `None` if it does not respond. Blocks briefly.
     #[must_use]
     pub fn of_claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, Option<MeasuredDisk>> {
         let mut jobs = BTreeMap::new();
@@ -111,7 +111,7 @@ impl Disks {
         all
     }
 
-    /// The disk use of directories. One that the last walk did not know is missing. Blocks briefly.
+    /// The disk usage of these directories, omitting any that the last walk did not cover. Blocks briefly.
     #[must_use]
     pub fn directories(&self, wanted: Vec<PathBuf>) -> Directories {
         let walk = move || Arc::new(wanted.iter().map(|dir| (dir.clone(), measure(dir))).collect());

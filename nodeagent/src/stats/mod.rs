@@ -1,5 +1,5 @@
-//! Measures the machine, its pods and their volumes for the kubelet-compatible endpoints and the node's warnings. All
-//! measurements are on demand.
+//! Measures the machine, its pods and their volumes for the kubelet-compatible endpoints and the node's disk space
+//! warnings. All measurements are on demand.
 
 mod background;
 pub mod cgroup;

@@ -17,11 +17,11 @@ use crate::node::machine::CpuTimes;
 pub struct NodeStats {
     /// The time of the measurement.
     pub wall_ms: u64,
-    /// The time at which the machine has started.
+    /// The machine's boot time.
     pub started_wall_ms: u64,
     /// The number of processors.
     pub processors: u64,
-    /// The size of the memory.
+    /// Total memory.
     pub memory_bytes: u64,
     /// The size of the swap space.
     pub swap_bytes: u64,
@@ -34,7 +34,7 @@ fn read(path: &str) -> String {
 }
 
 impl NodeStats {
-    /// Describes the whole machine, or the cgroup of all pods. Both count as started with the machine.
+    /// Describes the whole machine, or the pods' parent cgroup. Both use the boot time as their start time.
     #[must_use]
     pub fn outer_cgroup(&self, path: &str, usage: Usage, memory_limit_bytes: Option<u64>) -> CgroupStats {
         let limits = Limits { memory_limit_bytes, ..Limits::default() };
@@ -94,7 +94,7 @@ impl Interfaces {
         Interfaces(table.lines().filter_map(interface).map(|(name, it)| (name.to_owned(), it)).collect())
     }
 
-    /// The traffic of a pod, as the pod sees it. `None` for a pod with the node's network.
+    /// The traffic of a pod, as the pod sees it. `None` for a `hostNetwork` pod.
     #[must_use]
     pub fn of_pod(&self, uid: &Uid) -> Option<Interface> {
         let outside = veth_names(&uid.0).find_map(|name| self.0.get(&name))?;

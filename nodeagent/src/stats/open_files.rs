@@ -1,5 +1,5 @@
-//! Keeps the files of cgroups open between scrapes. Opening and closing such a file takes three times as long as
-//! reading it, and a scrape reads a dozen for each pod.
+//! Keeps cgroup files open between scrapes. Opening and closing such a file takes three times as long as reading it,
+//! and a scrape reads a dozen for each pod.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -11,8 +11,8 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::stat::Mode;
 
-/// Enough for 250 pods, and below the bound of `minictl check`. The kernel keeps a page of memory for each file.
-/// Further files are opened for each read.
+/// Enough for 250 pods, and below the file descriptor count that `minictl check` flags. The kernel keeps a page of
+/// memory for each file. Any additional files are reopened for each read.
 const MAX_FILES: u64 = 3_072;
 /// A file is closed after this time without a read. Prometheus' default is one scrape a minute.
 const KEEP_MS: u64 = 90_000;
@@ -23,7 +23,7 @@ struct OpenFile {
     read_at_ms: u64,
 }
 
-/// The open files, by their path from the cgroup of all pods. Times are those of the boot clock.
+/// The open files, by path relative to the pods' parent cgroup. Times are on the boot clock.
 #[derive(Debug)]
 pub struct OpenFiles {
     limit: usize,
@@ -31,7 +31,7 @@ pub struct OpenFiles {
 }
 
 impl Default for OpenFiles {
-    /// Takes at most a quarter of the files that the process may open.
+    /// Uses at most a quarter of the process's file descriptor limit.
     fn default() -> Self {
         let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| (soft / 4).min(MAX_FILES));
         Self { limit: limit as usize, files: Mutex::default() }

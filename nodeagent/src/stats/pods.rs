@@ -15,15 +15,15 @@ use crate::pod::state::{LatestRun, PodState, PodStates};
 /// The measurement of one cgroup.
 #[derive(Debug, Clone, Default)]
 pub struct CgroupStats {
-    /// The path from the cgroup of all pods.
+    /// The path relative to the pods' parent cgroup.
     pub path: String,
     /// The time of the measurement.
     pub wall_ms: u64,
-    /// The time at which the pod or the container has started.
+    /// When the pod or container started.
     pub started_wall_ms: u64,
     /// The limits that the node has granted.
     pub limits: Limits,
-    /// The use of CPU and memory.
+    /// CPU and memory usage.
     pub usage: Usage,
 }
 
@@ -32,7 +32,7 @@ pub struct CgroupStats {
 pub struct ContainerStats {
     /// The user-visible name.
     pub name: String,
-    /// The name on the node. For an injected sidecar, it includes the version.
+    /// The name on the node. For an injected sidecar (a container that a Sidecar object adds), it includes the version.
     pub run_name: String,
     /// The id in the pod's status, without its scheme.
     pub id: String,

@@ -1,3 +1,5 @@
+//! Tests of parsing cgroup and kernel counters, and of the cache for slow measurements.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Barrier};
@@ -10,7 +12,7 @@ use super::cgroup::{Details, Memory, Reader, Throttling, Usage};
 use crate::node::kernel_tables::{DeviceIo, Interface, Traffic, device_io, interface, numbers};
 use crate::node::machine::FileSystem;
 
-/// The same cgroup in both versions. Each line has a file's name and its lines.
+/// The same cgroup in v1 and v2 form. Each line holds a file name, followed by that file's lines.
 const VERSION_1: &str = "cpuacct.usage|3000000000
 cpuacct.stat|user 200|system 100
 cpu.stat|nr_periods 9|nr_throttled 4|throttled_time 5000000

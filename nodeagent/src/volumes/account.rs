@@ -1,7 +1,6 @@
-//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The agent creates it in
-//! place of the projected volume in the pod's spec. The agent also creates it for older pods, whose spec has no such
-//! volume. Pods that an agent of version 0.1.0 has started never get the volume, not even when their containers
-//! restart.
+//! A pod's ServiceAccount token volume, with the files `token`, `ca.crt` and `namespace`. The agent creates it in place
+//! of the projected volume in the pod's spec. The agent also creates it for older pods, whose spec has no such volume.
+//! Pods started by a version 0.1.0 agent never get the volume, not even when their containers restart.
 
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
@@ -34,7 +33,7 @@ pub fn has_token_volume(pod: &Pod, paths: &PodPaths) -> bool {
 
 /// Creates the volume, unless the pod opts out of the token or has no service account. The token must stay off the
 /// disk. On most machines the pod's run directory (`paths.run`) is a tmpfs, so a plain directory there is enough.
-/// Otherwise the volume is among the [`generated`] files.
+/// Otherwise the volume goes on the shared tmpfs for [`generated`] files.
 pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: WriteInputs<'_>) -> Result<(), FileError> {
     if !mounts_token(pod.spec()) {
         return Ok(());

@@ -1,5 +1,6 @@
-//! Temporary btrfs snapshots from which backups read. Each holds a shared lock on the disk's top directory. So if
-//! nobody holds the lock, all such snapshots are leftovers from an agent that died.
+//! Temporary btrfs snapshots from which backups read. Each holds a shared lock on the root directory of the *disk*, the
+//! btrfs image that backs the volume. So if nobody holds the lock, all such snapshots are leftovers from an agent that
+//! died.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub struct BackupSnapshot {
 }
 
 impl BackupSnapshot {
-    /// Makes a snapshot of the claim's directory `dir`.
+    /// Takes a snapshot of `dir`, a PersistentVolumeClaim's directory.
     ///
     /// # Errors
     /// When btrfs fails.
@@ -40,7 +41,7 @@ impl BackupSnapshot {
         self.disk.top.join(&self.name)
     }
 
-    /// Deletes the snapshots that are left over, unless a backup reads the disk now.
+    /// Deletes leftover snapshots, unless a backup is reading the disk.
     pub fn sweep(disk: &BtrfsDisk) {
         let left = disk.subvolumes(PREFIX);
         if !left.is_empty() && File::open(&disk.top).is_ok_and(|top| top.try_lock().is_ok()) {
@@ -71,7 +72,7 @@ mod tests {
         let disk = BtrfsDisk::at(claims.path(), "id");
         let live = disk.provide(1 << 20).and_then(|()| disk.create_subvolume("live")).expect("a disk (needs root)");
 
-        // Earlier releases have put the time into the name. This one is in the future.
+        // Earlier releases put a timestamp in the name. This one is in the future.
         let left = disk.snapshot(&live, "backup-99999999999999", true).expect("made");
         BackupSnapshot::sweep(&disk);
         let read = BackupSnapshot::make(disk.clone(), &live).expect("made");

@@ -2,7 +2,8 @@
 //! data outlives the pods that use it. In this file, a *claim* is a PersistentVolumeClaim.
 //!
 //! A pod's volume is a symbolic link to the claim's directory. So removing the pod removes only the link, and the links
-//! show which pods still use the claim.
+//! show which pods still use the claim. That directory may itself be a link into a *disk*, a btrfs image that backs a
+//! replicated volume.
 
 use std::ffi::OsStr;
 use std::io;
@@ -43,7 +44,7 @@ pub(crate) const LIVE: &str = "live";
 /// Why a claim's directory cannot be removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
-    /// The request does not name a valid claim.
+    /// The request does not specify a valid claim.
     #[error("{0} names no claim")]
     Name(String),
     /// A pod still uses the claim. The pod may be terminating, or terminated but not yet removed.
@@ -61,8 +62,8 @@ pub(crate) fn file_name(namespace: &str, name: &str, id: &str) -> Option<String>
     is_valid.then(|| directory_name(namespace, name, id))
 }
 
-/// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
-/// claim.
+/// The directory, below `claims`, of the claim that a volume of the pod refers to. `None` if the agent does not know
+/// the claim.
 #[must_use]
 pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, pod_context: &PodContext) -> Option<PathBuf> {
     let known = pod_context.sources.get(&Reference::Claim(claim.to_owned()))?;
@@ -74,8 +75,8 @@ pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, pod_context: &PodContext
     Some(claims.join(file_name(pod.namespace(), claim, uid)?))
 }
 
-/// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never creates
-/// another one, because the pod would mistake the empty directory for its data.
+/// Whether the claim has ever had a directory, here or on a previous machine with this node's name. The agent never
+/// creates another one, because the pod would mistake the empty directory for its data.
 #[must_use]
 pub fn had_directory(claim: &str, pod_context: &PodContext) -> bool {
     let known = pod_context.sources.get(&Reference::Claim(claim.to_owned()));
@@ -133,7 +134,7 @@ pub fn list(claims: &Path) -> Result<ClaimDirectories, FileError> {
             }
         }
 
-        // The cluster relies on these directories from now on, so a power cut must not undo their creation.
+        // The cluster relies on these directories from now on, so a power failure must not undo their creation.
         std::fs::File::open(claims)?.sync_all()?;
         io::Result::Ok(found)
     };
@@ -197,8 +198,8 @@ pub(super) enum Files {
 /// The directory itself comes last. If the agent dies before that, the directory still has its old group, so the
 /// agent's next attempt does all of it again.
 ///
-/// Programs of other pods may change the files and directories at the same time. So the function opens each file
-/// relative to the descriptor of the claim's directory. Then a changed path cannot lead out of that directory.
+/// Processes in other pods may change the files and directories at the same time. So the function opens each file
+/// relative to the descriptor of the claim's directory. Then a changed path cannot escape that directory.
 ///
 /// A file that cannot be changed does not abort the walk, but `stop` does.
 pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32, files: Files, stop: &AtomicBool) -> io::Result<()> {

@@ -25,7 +25,7 @@ use nix::sys::statvfs::FsFlags;
 
 use super::is_mount_point;
 
-/// The name of the directory of all disks, within that of the claims.
+/// The subdirectory of `claims` that contains all disks.
 pub const DISKS: &str = ".disks";
 /// Discards would give the file's reserved blocks back to the node.
 const MOUNT_OPTIONS: &str = "loop,noatime,nodiscard";
@@ -37,7 +37,7 @@ pub struct BtrfsDisk {
     pub top: PathBuf,
 }
 
-/// Why this node cannot have disks.
+/// Why this node does not support btrfs disks, if it does not.
 #[must_use]
 pub fn unsupported_reason() -> Option<String> {
     if run(Command::new("btrfs").arg("version")).is_err() {
@@ -58,7 +58,7 @@ pub fn mount_all(claims: &Path) {
     }
 }
 
-/// Runs a command. The error has its output.
+/// Runs a command. The error includes its output.
 ///
 /// # Errors
 /// When the command is missing or fails.
@@ -71,13 +71,13 @@ pub fn run(command: &mut Command) -> io::Result<String> {
     Err(failure(&program, &output.stderr))
 }
 
-/// The error of a command that cannot be started.
+/// The error for a command that cannot be started.
 #[must_use]
 pub fn not_started(program: &str, error: &io::Error) -> io::Error {
     io::Error::other(format!("start {program}: {error}; a claim with a standby copy needs the package btrfs-progs"))
 }
 
-/// The error of a command that has failed with this output.
+/// The error for a command that failed with this output.
 #[must_use]
 pub fn failure(program: &str, stderr: &[u8]) -> io::Error {
     let words: Vec<_> = String::from_utf8_lossy(stderr).split_whitespace().take(100).map(str::to_owned).collect();
@@ -95,7 +95,7 @@ impl BtrfsDisk {
         BtrfsDisk { top: claims.join(DISKS).join(id) }
     }
 
-    /// The disk that a claim's directory leads to; `None` for a plain directory.
+    /// The disk that a claim's directory links to; `None` for a plain directory.
     #[must_use]
     pub fn of_directory(dir: &Path) -> Option<BtrfsDisk> {
         let target = dir.read_link().ok()?;
@@ -121,7 +121,7 @@ impl BtrfsDisk {
         self.top.with_added_extension("img")
     }
 
-    /// The size of the disk's file; 0 if there is none.
+    /// The size of the disk's image file; 0 if there is none.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.file().metadata().map_or(0, |meta| meta.len())
@@ -138,7 +138,7 @@ impl BtrfsDisk {
         Ok(run(findmnt.args(["--noheadings", "--first-only", "--output=SOURCE"]).arg(&self.top))?.trim().into())
     }
 
-    /// As [`BtrfsDisk::provide`], but an existing disk that cannot grow keeps its size.
+    /// Like [`BtrfsDisk::provide`], but an existing disk that cannot grow keeps its size.
     ///
     /// # Errors
     /// When the disk cannot be created or mounted.
@@ -194,7 +194,7 @@ impl BtrfsDisk {
         }
 
         let file = File::options().write(true).open(self.file())?;
-        // A failed preallocation truncates the file, which must not undo the growth by another thread.
+        // A failed preallocation truncates the file, which must not undo another thread's expansion.
         file.lock()?;
         reserve(&file, wanted_bytes)?;
         run(Command::new("losetup").arg("--set-capacity").arg(self.device()?))?;
@@ -251,7 +251,7 @@ impl BtrfsDisk {
         Ok(path)
     }
 
-    /// Makes a snapshot of the subvolume `from`. Returns its path.
+    /// Takes a snapshot of the subvolume `from`. Returns its path.
     ///
     /// # Errors
     /// When btrfs fails.
@@ -288,7 +288,7 @@ impl BtrfsDisk {
         entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|it| it.starts_with(prefix)).collect()
     }
 
-    /// Makes `dir` the claim's directory for a subvolume, after everything in the disk is synced.
+    /// Syncs the disk, then creates the claim's directory `dir` as a link to a subvolume.
     ///
     /// # Errors
     /// When `dir` exists.
@@ -298,7 +298,7 @@ impl BtrfsDisk {
         symlink(target, dir).and_then(|()| sync_parent(dir)).map_err(file_error("link", dir))
     }
 
-    /// Writes everything to the node's disk.
+    /// Flushes all pending writes to the node's storage.
     ///
     /// # Errors
     /// When that fails.
@@ -307,7 +307,7 @@ impl BtrfsDisk {
     }
 }
 
-/// A file system in a sparse file would break when the node's disk becomes full.
+/// Preallocates the image, because a file system in a sparse file would break when the node's disk fills up.
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     let free = nix::sys::statvfs::fstatvfs(file)?;
     let free_bytes = free.blocks_available().saturating_mul(free.fragment_size());
@@ -319,7 +319,7 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     }
 
     let reserved = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
-    // A failed reservation keeps the blocks that it has got.
+    // A failed preallocation keeps the blocks that it has already allocated.
     Ok(reserved.inspect_err(|_| drop(file.set_len(present_bytes)))?)
 }
 

@@ -45,7 +45,7 @@ pub fn mounter(
     })
 }
 
-/// Whether the volume is external. A claim that `find` does not know yet is not.
+/// Whether the volume is external. A PersistentVolumeClaim that `find` does not know yet is not.
 #[must_use]
 pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> Option<Arc<Content>>) -> bool {
     let claim = minipod_proto::claims::of_volume(pod, volume).map(Reference::Claim);
@@ -75,7 +75,7 @@ pub fn path_on_host(
 /// This happens only while no pod has a link to `dir`. A running database may not tolerate changes to its file modes.
 ///
 /// # Errors
-/// When some file keeps its group.
+/// When a file's group cannot be changed.
 pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> Result<(), FileError> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
     let top = dir.metadata().map_err(file_error("look at", dir))?;
@@ -91,7 +91,7 @@ pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> 
 /// Applies a running pod's fsGroup to files that a driver has added. Blocks.
 ///
 /// # Errors
-/// When some file keeps its group.
+/// When a file's group cannot be changed.
 pub fn reapply_fs_group(pod: &Pod, dir: &Path) -> Result<(), FileError> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
     if dir.metadata().is_ok_and(|top| can_skip_group_change(pod, &top, group)) {
@@ -107,7 +107,7 @@ fn can_skip_group_change(pod: &Pod, top: &Metadata, group: u32) -> bool {
     policy == Some("OnRootMismatch") && top.gid() == group && top.mode() & 0o2070 == 0o2070
 }
 
-/// Checks that containers name a block device only in `volumeDevices`, and a directory only in `volumeMounts`.
+/// Checks that containers list a block device only in `volumeDevices`, and a directory only in `volumeMounts`.
 pub(super) fn check_mode(pod: &Pod, volume: &str, is_block: bool) -> Result<(), VolumeError> {
     let is_wrong = |container: &Container| match is_block {
         true => container.volume_mounts.iter().any(|mount| mount.name == volume),

@@ -19,17 +19,18 @@ use super::removal::remove_tree;
 use super::{VolumeError, memory_owner, own};
 use crate::paths::PodPaths;
 
-/// With the default size, half of the memory, the volumes of one pod could leave no room for the tokens of other pods.
+/// With the default size, half of the memory, the volumes of one pod could leave no space for the tokens of other pods.
 const OPTIONS: &str = "mode=0700,size=100%";
 
 /// Held from the mount until the tmpfs has an entry, and from the check for entries until the unmount. Otherwise the
 /// removal of one pod could send the files of another pod to the disk.
 static MOUNTING: Mutex<()> = Mutex::new(());
 
-/// Makes `dir`, a path in the pod's data directory, lead to a directory in memory. An existing volume keeps its files.
+/// Makes `dir`, a path in the pod's data directory, a link to a directory in memory. An existing volume keeps its
+/// files.
 pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> Result<(), FileError> {
     if dir.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-        // An agent up to version 0.1.2 has mounted a tmpfs for each volume, and containers may still use it.
+        // Agents up to version 0.1.2 mounted a tmpfs for each volume, and containers may still use it.
         if is_mount_point(dir)? {
             return Ok(());
         }
@@ -49,7 +50,7 @@ pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> 
     link(dir, &tmpfs_path).map_err(file_error("create", dir))
 }
 
-/// Removes the files in memory that `dir`, a path in the pod's data directory, leads to. The link stays.
+/// Removes the files in memory that `dir`, a path in the pod's data directory, links to. The link stays.
 ///
 /// # Errors
 /// When a file cannot be removed.
@@ -78,7 +79,7 @@ fn top_of(paths: &PodPaths) -> &Path {
     paths.generated.parent().unwrap_or(&paths.generated)
 }
 
-/// The directory in the tmpfs that stands for `dir`.
+/// The directory in the tmpfs that corresponds to `dir`.
 fn tmpfs_path_of(paths: &PodPaths, dir: &Path) -> Result<PathBuf, FileError> {
     let outside = |_| file_error("find the generated files of", dir)(io::ErrorKind::InvalidInput.into());
     Ok(paths.generated.join(dir.strip_prefix(&paths.data).map_err(outside)?))

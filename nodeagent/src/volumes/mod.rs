@@ -1,6 +1,6 @@
-//! Creates and removes the volumes of pods: emptyDir on disk or in memory, images, claims, and volumes with generated
-//! files ([`projection`]: configMap, secret, downwardAPI, projected). A hostPath is only checked here. The container
-//! mounts it directly from the node. [`external`] has the volumes of drivers and file servers.
+//! Creates and removes the volumes of pods: emptyDir on disk or in memory, images, PersistentVolumeClaims ("claims"),
+//! and volumes with generated files ([`projection`]: configMap, secret, downwardAPI, projected). A hostPath is only
+//! checked here. The container mounts it directly from the node. [`external`] handles CSI and NFS volumes.
 
 pub mod account;
 pub mod backup_snapshot;
@@ -82,10 +82,10 @@ pub enum VolumeError {
         volume: String,
         /// The claim's `volumeMode`.
         mode: &'static str,
-        /// The container's field.
+        /// The container field that lists the volume.
         list: &'static str,
     },
-    /// An emptyDir asks for a medium such as huge pages.
+    /// An emptyDir requests an unsupported medium such as huge pages.
     #[error("volume {volume:?}: this node has no medium {medium:?}: want Memory, or none for the disk")]
     NoMedium {
         /// The volume's name.
@@ -110,7 +110,7 @@ pub enum VolumeError {
         /// The claim's name.
         claim: String,
     },
-    /// The claim has had a directory, which this node does not have.
+    /// The claim once had a directory, but it is missing from this node.
     #[error(
         "volume {volume:?}: the directory of persistentvolumeclaim {claim:?} is lost, and the pod gets no empty one \
          instead; minictl why POD says what to do"
@@ -134,7 +134,7 @@ pub enum VolumeError {
     HostPath {
         /// The volume's name.
         volume: String,
-        /// The node's path.
+        /// The host path.
         path: PathBuf,
         /// The required type.
         wanted: &'static str,
@@ -168,7 +168,7 @@ pub struct VolumeInputs<'a> {
 type WriteInputs<'a> = (&'a PodContext, &'a Mutex<()>, Option<IdRange>);
 
 /// Whether the volume is in memory. In a pod with its own user namespace, only volumes on disk need an idmapped mount:
-/// their files have the owner ids that the pod sees. Files in memory already have the corresponding ids of the node.
+/// their files have the owner ids that the pod sees. Files in memory already have the corresponding host ids.
 #[must_use]
 pub fn is_in_memory(volume: &Volume) -> bool {
     projection::is_projection(volume) || volume.empty_dir.as_ref().is_some_and(|source| source.medium == "Memory")
@@ -190,7 +190,7 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result
     prepare_each(pod, volumes_of(pod.spec(), None), paths, inputs)
 }
 
-/// As [`prepare`], for some volumes of the pod.
+/// Like [`prepare`], for some volumes of the pod.
 ///
 /// # Errors
 /// When a volume cannot be created.
@@ -219,7 +219,7 @@ pub fn prepare_each<'a>(
 
         if let Some(claim) = minipod_proto::claims::of_volume(pod, volume) {
             let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: claim.clone() };
-            // The claim has arrived after the caller has mounted the external volumes.
+            // The claim arrived only after the caller had mounted the external volumes.
             if external::is_external(pod, volume, |claim| pod_context.sources.get(claim).cloned()) {
                 return Err(missing());
             }
@@ -273,8 +273,8 @@ pub fn refresh(
         }
     }
 
-    // A missing token is no error here. A restarted agent has no tokens at first, and updates these volumes again when
-    // it has fetched them.
+    // A missing token is not an error here. A restarted agent has no tokens at first, and updates these volumes again
+    // when it has fetched them.
     errors.retain(|error| !matches!(error, VolumeError::Projection { source: ProjectionError::NoToken(_), .. }));
     errors.extend(account::refresh(pod, paths, (pod_context, writing, users)).err().map(VolumeError::from));
     errors
@@ -285,7 +285,7 @@ pub(crate) fn with_root_owner(options: &str, users: Option<IdRange>) -> String {
     users.map_or_else(|| options.to_owned(), |users| format!("{options},uid={0},gid={0}", users.first))
 }
 
-/// The owner of files in memory, as ids of the node: the pod's root user, and the pod's group if it has one.
+/// The owner of files in memory, as host ids: the pod's root user, and the pod's group if it has one.
 fn memory_owner(users: Option<IdRange>, group: Option<u32>) -> Owner {
     let shared = group.is_some();
     match users {
@@ -349,7 +349,7 @@ fn prepare_host_path(
     Ok(path)
 }
 
-/// Checks that the node's path is of the type that the volume requires. For some types it creates a missing path.
+/// Checks that the host path is of the type that the volume requires. For some types it creates a missing path.
 fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), VolumeError> {
     let path = Path::new(&source.path);
     let kind = match path.metadata() {
@@ -645,7 +645,7 @@ mod tests {
     }
 
     /// A pod's data on disk survives a reboot, and then the agent prepares the pod's volumes again. That must not undo
-    /// the program's changes.
+    /// the application's changes.
     #[test]
     fn changes_that_a_container_made_to_its_volume_are_preserved() {
         use std::os::unix::fs::MetadataExt;

@@ -2,7 +2,7 @@
 //! `/conf`. The pod supervisor (shim) cannot create them, because it sees the outer volume as the container does.
 //!
 //! The agent does this only in the pod's own volumes: those with generated files, and emptyDir. It does not write into
-//! a claim or a hostPath that is mounted read-only, and it cannot write into an image.
+//! a PersistentVolumeClaim or a hostPath that is mounted read-only, and it cannot write into an image.
 
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -79,7 +79,7 @@ fn is_dir(mount: &Mount) -> bool {
 }
 
 /// Creates the missing parts of `path`, with the mode of the volume. Other containers can write to the volume, so this
-/// follows no symbolic link. If a link or a file is in the way, the supervisor resolves or reports it.
+/// follows no symbolic link. If a link or a file blocks the path, the supervisor resolves or reports it.
 fn make_in_empty_dir(volume: &Path, path: &Path, ends_in_dir: bool) -> io::Result<()> {
     let directory = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut dir = open(volume, directory, Mode::empty())?;

@@ -24,7 +24,8 @@ pub fn is_preserved(destination: &Path) -> bool {
 }
 
 /// Preserves `path` in the volume `dir`, as a directory or as a file. `data` has the volume's current files. If one of
-/// them is in the way with the other type, the function stops there, and the supervisor reports the conflict.
+/// them has the same path but the other type, the function stops there, and the pod supervisor (shim) reports the
+/// conflict.
 ///
 /// # Errors
 /// When a file operation fails.
@@ -91,7 +92,7 @@ pub fn mirror(dir: &Path, source: &Path, destination: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    // A symbolic link would lead out of a directory that a container mounts with `subPath`.
+    // A symbolic link would point outside a directory that a container mounts with `subPath`.
     let temp_path = dir.join(TEMP_NAME);
     remove(&temp_path)?;
     std::fs::hard_link(source, &temp_path)?;

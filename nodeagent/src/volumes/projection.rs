@@ -1,5 +1,5 @@
-//! Computes the files of volumes that come from the API: configMap, secret, downwardAPI and projected. Pure.
-//! [`super::publish`] writes them.
+//! Computes the files of volumes that come from the API: configMap, secret, downwardAPI and projected. This module does
+//! no I/O: [`super::publish`] writes them.
 
 use std::path::{Component, Path};
 
@@ -44,7 +44,7 @@ pub enum ProjectionError {
     /// The agent does not have the token for this file.
     #[error("file {0:?}: the API server has made no token: it has version 0.1.0, or lacks the cluster's keys")]
     NoToken(String),
-    /// The path of a file leads out of the volume.
+    /// A file's path escapes the volume.
     #[error("file path {0:?} must be relative, without `..`")]
     BadPath(String),
 }
@@ -61,7 +61,7 @@ pub fn is_projection(volume: &Volume) -> bool {
 /// Computes the files of the volume.
 ///
 /// # Errors
-/// When a value is missing and not optional, or when a path leads out of the volume.
+/// When a value is missing and not optional, or when a path escapes the volume.
 pub fn files(pod: &Pod, volume: &Volume, pod_context: &PodContext) -> Result<Files, ProjectionError> {
     let known = &pod_context.sources;
     let mut out = Files::new();
@@ -206,7 +206,7 @@ fn pod_field(pod: &Pod, path: &str, pod_context: &PodContext) -> Option<String> 
     Some(lines.join("\n"))
 }
 
-/// Quotes a string like `%q` of Go. The kubelet writes this format, and programs parse it.
+/// Quotes a string like Go's `%q`. The kubelet writes this format, and applications parse it.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for c in text.chars() {

@@ -11,7 +11,7 @@ use minipod_fs::ignore_absence;
 
 use super::preserved_mounts;
 
-/// Name of the symbolic link to the directory with the present files. The names that containers see are symbolic links
+/// Name of the symbolic link to the directory with the current files. The names that containers see are symbolic links
 /// through it, such as `key` → `..data/key`.
 const DATA: &str = "..data";
 /// Temporary name of a new `..data` link, until it is renamed over the old link.
@@ -29,7 +29,7 @@ pub struct File {
 /// The files of a volume, by their relative paths.
 pub type Files = BTreeMap<String, File>;
 
-/// The owner of a volume's files, as ids of the node.
+/// The owner of a volume's files, as host ids.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Owner {
     /// The user id. `None` for the agent's user.
@@ -90,7 +90,7 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
 /// # Errors
 /// When a file operation fails.
 pub fn make_mount_point(dir: &Path, path: &Path, is_dir: bool) -> io::Result<()> {
-    // Names that begin with two dots belong to this module. The supervisor refuses such a mount.
+    // Names that begin with two dots belong to this module. The pod supervisor (shim) rejects such a mount.
     if path.as_os_str().as_encoded_bytes().starts_with(b"..") {
         return Ok(());
     }
@@ -169,7 +169,7 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
 }
 
 /// Creates a symbolic link through `..data` for the first component of each path, and removes links that are not needed
-/// any more. Mount points stay, and mirror the files of their name.
+/// any more. Nested mount points are preserved, and mirror the files of the same name.
 fn update_visible_links(dir: &Path, files: &Files) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in wanted.iter().filter(|name| !preserved_mounts::is_preserved(&dir.join(name))) {
@@ -275,7 +275,7 @@ mod tests {
         assert!(!publish(dir, &some(&[("a", "1", 0o644), ("d/e", "2", 0o600)]), Owner::default()).expect("again"));
         assert_eq!(std::fs::read_link(dir.join(DATA)).expect("link"), old, "what is the same is left alone");
 
-        // Remains of a killed agent.
+        // Leftovers from a killed agent.
         std::fs::create_dir(dir.join("..1")).expect("mkdir");
         symlink("nowhere", dir.join(DATA_TEMP)).expect("symlink");
         assert!(publish(dir, &some(&[("a", "9", 0o400), ("z", "", 0o644)]), Owner::default()).expect("publish"));

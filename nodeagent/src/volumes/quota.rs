@@ -1,8 +1,9 @@
-//! Enforces the size of a PersistentVolumeClaim in a [`BtrfsDisk`]. The size limits the blocks of the claim's files.
+//! Enforces the size of a PersistentVolumeClaim in a [`BtrfsDisk`], a loop-mounted btrfs image. The size limits the
+//! blocks of the claim's files.
 //!
-//! A quota group of btrfs counts more than that: an extent counts whole as long as one of its pages is in use. For a
+//! A btrfs quota group counts more than that: an extent counts in full as long as one of its pages is in use. For a
 //! database this *waste* reaches the size of its files. So a thread for each disk measures the waste, and adds it to
-//! the group's limit. Without an agent, the last limit stays.
+//! the group's limit. While the agent is down, the last limit remains in force.
 //!
 //! ```text
 //! ID/limit    the name of the claim's subvolume, and its size in bytes
@@ -25,15 +26,15 @@ const LIMIT: &str = "limit";
 const USED: &str = "used";
 /// How often to poll the kernel's counters. A volume's free space must absorb the overwrites of one interval.
 const TICK: Duration = Duration::from_millis(200);
-/// A small change is measured after this time at the earliest.
+/// The minimum delay before a small change is measured.
 const MIN_SCAN_DELAY: Duration = Duration::from_secs(2);
-/// A measurement walks through all files. The delay after it is about ten times as long, and before a small change a
-/// hundred times.
+/// A measurement walks all files. The delay before the next one is about ten times as long as the walk, or a hundred
+/// times if the change is small.
 const SCAN_DELAY_PER_FILE: Duration = Duration::from_micros(20);
 /// The back-off after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The enforced size of a claim, and its use.
+/// The enforced size of a claim, and its usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     /// Writes fail when this reaches `limit_bytes`.
@@ -46,15 +47,15 @@ impl Quota {
     /// The quota of a claim's directory; `None` for a plain or missing one.
     ///
     /// # Errors
-    /// When the disk does not answer.
+    /// When the disk does not respond.
     pub fn of_directory(dir: &Path) -> Result<Option<Quota>, FileError> {
         Quota::read(dir, false)
     }
 
-    /// The same, but not from the last measurement, which may be from before a burst. It walks through all files.
+    /// Like `of_directory`, but walks all files, because the last measurement may predate a burst of writes.
     ///
     /// # Errors
-    /// When the disk does not answer.
+    /// When the disk does not respond.
     pub fn measure(dir: &Path) -> Result<Option<Quota>, FileError> {
         Quota::read(dir, true)
     }
@@ -85,7 +86,7 @@ struct Balance {
     group_bytes: u64,
 }
 
-/// `charged_bytes` is the count of the quota group, and `file_bytes` the sum of the files' blocks.
+/// `charged_bytes` is the usage that the quota group reports, and `file_bytes` the sum of the files' blocks.
 fn balance(size_bytes: u64, charged_bytes: u64, file_bytes: u64) -> Balance {
     let exempt_bytes = charged_bytes.saturating_sub(file_bytes).min(ceiling(size_bytes) - size_bytes);
     let used_bytes = charged_bytes - exempt_bytes;
@@ -95,7 +96,8 @@ fn balance(size_bytes: u64, charged_bytes: u64, file_bytes: u64) -> Balance {
     Balance { used_bytes, group_bytes: (size_bytes + exempt_bytes + margin_bytes).min(ceiling(size_bytes)) }
 }
 
-/// The claim's subvolume and its size. A promotion of an earlier release may have saved more than the disk holds.
+/// The claim's subvolume and its size. When promoting a replica to primary, an earlier release may have saved a larger
+/// size than the disk holds.
 fn saved_size(disk: &BtrfsDisk) -> Option<(PathBuf, u64)> {
     let note = std::fs::read_to_string(disk.top.join(LIMIT)).ok()?;
     let (name, bytes) = note.split_once(' ')?;
@@ -111,11 +113,12 @@ fn write_state_file(disk: &BtrfsDisk, name: &str, text: &str) -> io::Result<File
 fn limit_group(subvolume: &Path, bytes: u64) -> io::Result<()> {
     let id = btrfs("inspect-internal rootid", &[subvolume])?;
 
-    // The request goes through the top of the disk: a subvolume that is over its quota can refuse even a higher limit.
+    // The request goes through the disk's root directory: a subvolume that is over its quota can refuse even a higher
+    // limit.
     btrfs(&format!("qgroup limit {bytes} 0/{}", id.trim()), &[&subvolume.join("..")]).map(drop)
 }
 
-/// Gives a subvolume this size, or the largest one that the disk holds. A size is never lowered.
+/// Limits a subvolume to this size, or the largest one that the disk holds. A size is never lowered.
 ///
 /// # Errors
 /// When btrfs fails.
@@ -138,14 +141,14 @@ pub fn enforce(disk: &BtrfsDisk, subvolume: &Path, size_bytes: u64) -> Result<()
     set().map_err(file_error("limit the size of", subvolume))
 }
 
-/// Starts the threads of the disks below `claims`, at the agent's start.
+/// Starts a quota thread for each disk below `claims`. Called at agent startup.
 pub fn watch_all(claims: &Path) {
     if let Err(error) = BtrfsDisk::all(claims).iter().try_for_each(watch) {
         tracing::error!(%error, "the quotas of claims are not adjusted");
     }
 }
 
-/// Starts the thread of a disk that has a claim's subvolume. The thread exits when that subvolume is deleted.
+/// Starts the quota thread for a disk that has a claim's subvolume. The thread exits when that subvolume is deleted.
 fn watch(disk: &BtrfsDisk) -> io::Result<()> {
     let Some((subvolume, _)) = saved_size(disk) else { return Ok(()) };
     let watcher = QuotaWatcher { disk: disk.clone(), subvolume };
@@ -171,7 +174,7 @@ impl QuotaWatcher {
 
     fn track_usage(&self) -> io::Result<()> {
         let group = QuotaGroup::of(&self.disk, &self.subvolume)?;
-        // After a promotion, btrfs counts the existing extents in the background.
+        // After a replica is promoted, btrfs counts the existing extents in the background.
         while btrfs("quota rescan -s", &[&self.disk.top])?.contains("running") {
             std::thread::sleep(MIN_SCAN_DELAY);
         }
@@ -190,7 +193,7 @@ impl QuotaWatcher {
             let is_urgent = size_bytes != last_size_bytes || change_bytes > step_bytes;
             let rest = SCAN_DELAY_PER_FILE * u32::try_from(files.inodes).unwrap_or(u32::MAX);
             if is_urgent && rest > TICK {
-                // Until the next walk through so many files has ended, the change counts as waste.
+                // Walking this many files takes a while. Until the next walk finishes, count the change as waste.
                 self.adjust(&group, balance(size_bytes, charged_bytes, files.bytes))?;
             }
 
@@ -267,7 +270,7 @@ mod tests {
         }
     }
 
-    /// Unmounts the disk also when the test fails.
+    /// Unmounts the disk even if the test fails.
     struct Mounted(BtrfsDisk);
 
     impl Drop for Mounted {
@@ -291,7 +294,7 @@ mod tests {
         let claims = tempfile::tempdir().expect("a directory");
         let dir = claims.path().join("claim");
         let Mounted(disk) = &Mounted(BtrfsDisk::at(claims.path(), "id"));
-        // Earlier releases have made their disks in this way.
+        // This is how earlier releases created their disks.
         let live = disk.provide(2 * DATA).and_then(|()| disk.create_subvolume("live")).expect("a disk (needs root)");
         btrfs("quota enable", &[&disk.top]).and_then(|_| limit_group(&live, 2 * DATA)).expect("limited");
         std::fs::write(disk.top.join(LIMIT), format!("live {}", 2 * DATA)).expect("noted");
@@ -330,7 +333,7 @@ mod tests {
             assert_eq!(quota().limit_bytes, 2 * DATA);
         }
 
-        // This file stands for an old snapshot. It takes all that it can get.
+        // This file simulates an old snapshot. It consumes all available space.
         let ballast = File::create(disk.top.join("ballast")).expect("created");
         let _ = (0..260).try_for_each(|step| fallocate(&ballast, FallocateFlags::empty(), step * MIB, MIB));
         disk.sync().expect("synced");

@@ -1,4 +1,4 @@
-//! Removes the directories of pods and claims. Unmounts everything that is mounted in them.
+//! Removes the directories of pods and PersistentVolumeClaims. Unmounts everything that is mounted in them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,18 +9,18 @@ use super::{VolumeError, generated};
 use crate::paths::PodPaths;
 use minipod_fs::{FileError, file_error, mountinfo};
 
-/// Removes the pod's generated files and its data directory.
+/// Removes the pod's generated files (such as ConfigMap and Secret volumes) and its data directory.
 ///
 /// # Errors
 /// As [`remove_tree`].
 pub fn remove_pod_data(paths: &PodPaths) -> Result<(), VolumeError> {
-    // The data directory goes last. As long as it exists, a restarted agent repeats the removal.
+    // The data directory is removed last. As long as it exists, a restarted agent repeats the removal.
     generated::remove_all(paths)?;
     remove_tree(&paths.data)
 }
 
-/// Removes a directory of a pod with everything in it. Unmounts each mount that it meets, and removes no mounted file.
-/// It does not read the node's list of mounts, which grows with the volumes of other pods.
+/// Removes a directory of a pod with everything in it. Unmounts each mount that it finds, and never deletes mounted
+/// files. It does not read the node's mount table, which grows with the volumes of other pods.
 ///
 /// # Errors
 /// When something stays mounted, or a file cannot be removed. A missing directory is not an error.

@@ -33,7 +33,7 @@ impl ClockComparison {
     }
 }
 
-/// A clock that drifts must not cause a write for each second.
+/// A drifting clock must not cause a status update for every second of drift.
 fn is_close(known_seconds: i64, seconds: i64) -> bool {
     known_seconds.abs_diff(seconds) <= (known_seconds.unsigned_abs() / 10).max(SKEW_THRESHOLD_SECONDS.unsigned_abs())
 }

@@ -1,5 +1,6 @@
-//! Detects faults that only this node can see: nearly full disks and volumes, clock skew, and a client certificate that
-//! fails to renew. They are reported in the Node's `status.warnings`, which feeds the cluster's list of problems.
+//! Detects failures that only this node can see: nearly full disks and volumes, clock skew, and a client certificate
+//! that fails to renew. They are reported in the Node's `status.warnings`, which feeds the cluster's diagnostics (its
+//! list of *problems*).
 //!
 //! Each change costs a datastore write, so the thresholds have hysteresis.
 
@@ -22,7 +23,8 @@ use crate::node::pressure::thresholds::Threshold;
 use crate::pod::host::PodHost;
 use crate::stats::disks::{Disks, MeasuredDisk};
 
-/// The delay before each measurement. The first delay gives adopted pods the time to find their volumes.
+/// The delay before each measurement. The first delay gives the pods recovered after an agent restart time to find
+/// their volumes.
 const MEASURE_EVERY: Duration = Duration::from_secs(30);
 
 /// Tracks the node's warnings.
@@ -95,7 +97,7 @@ impl WarningMonitor {
         });
     }
 
-    /// Each file system of the node once, and the claims that do not just share one of these.
+    /// The node's distinct file systems, plus those of PersistentVolumeClaims that are not on one of them.
     fn file_systems(&self) -> Vec<WatchedFileSystem> {
         let PodHost { paths, states, .. } = &*self.host;
         let mut of_node = self.disks.of_directories([paths.data(), paths.claims().as_path()]);

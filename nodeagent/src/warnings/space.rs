@@ -5,7 +5,8 @@ use minipod_proto::v1::{FullFileSystem, Time};
 use crate::node::machine::FileSystem;
 use crate::node::pressure::thresholds::{Signal, Threshold};
 
-/// Without a threshold for evictions, the node's disk is nearly full below 5 %, or below this amount if that is less.
+/// Without an eviction threshold, the node's disk is nearly full below 5% free space, or below this amount if that is
+/// less.
 const LARGE_DISK_RESERVE_BYTES: u64 = 5 << 30;
 
 /// The free space below which a file system is nearly full.
@@ -17,18 +18,18 @@ pub(super) enum FreeSpaceLimits {
     BeforeEviction(Vec<Threshold>),
 }
 
-/// A measured file system. [`FullFileSystem`] describes its names.
+/// A measured file system. [`FullFileSystem`] documents the `claim` (PersistentVolumeClaim) and `path` fields.
 #[derive(Debug)]
 pub(super) struct WatchedFileSystem {
     pub claim: String,
     pub path: String,
-    /// `None` if it does not answer.
+    /// `None` if it does not respond.
     pub found: Option<FileSystem>,
     pub limits: FreeSpaceLimits,
 }
 
 impl WatchedFileSystem {
-    /// The free amount, the whole amount and the limit, for inodes or for bytes.
+    /// The free amount, the total and the limit, for inodes or for bytes.
     fn amounts(&self, of_inodes: bool) -> [u64; 3] {
         let FileSystem { available_bytes, capacity_bytes, inodes_free, inodes, .. } = self.found.unwrap_or_default();
         let (free, whole, signals) = match of_inodes {
@@ -47,7 +48,7 @@ impl WatchedFileSystem {
         [free, whole, limit]
     }
 
-    /// The percentage that the free part has fallen below, if it is nearly full. `before` is the last such result.
+    /// The percentage that the free space has fallen below, if it is nearly full. `before` is the previous result.
     fn below_percent(&self, of_inodes: bool, before: Option<i32>) -> Option<i32> {
         let [free, whole, limit] = self.amounts(of_inodes).map(u128::from);
         // Some file systems report no size, or have no fixed number of inodes. Their limit is 0.
@@ -59,7 +60,7 @@ impl WatchedFileSystem {
     }
 }
 
-/// The warnings after a measurement. `reported` has those before it.
+/// The warnings after a measurement. `reported` holds the previous ones.
 pub(super) fn full_file_systems(
     watched: &[WatchedFileSystem],
     reported: &[FullFileSystem],
@@ -70,7 +71,7 @@ pub(super) fn full_file_systems(
 
 fn warning(watched: &WatchedFileSystem, reported: &[FullFileSystem], now: Time) -> Option<FullFileSystem> {
     let before = reported.iter().find(|before| before.claim == watched.claim && before.path == watched.path);
-    // A server that hangs has not freed any space.
+    // An unresponsive file server has not freed any space, so keep the warning.
     if watched.found.is_none() {
         return before.cloned();
     }
@@ -102,7 +103,8 @@ mod tests {
     #[test]
     fn a_warning_changes_only_at_its_thresholds_and_keeps_its_time() {
         let mut reported = Vec::new();
-        // The free bytes of 1,000, and the percentage and the time of the warning. The time is the row's number.
+        // Each row has the free bytes out of 1,000, and the warning's expected percentage and time. The row index
+        // serves as the clock.
         let rows = [
             (100, None),
             (99, Some((10, 1))),

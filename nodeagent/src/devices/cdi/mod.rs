@@ -1,5 +1,5 @@
-//! Finds devices in the specs of the Container Device Interface (CDI). The agent reads the files for each start that
-//! needs them, so it keeps nothing in memory and watches no directory.
+//! Finds devices in the specs of the Container Device Interface (CDI). The agent reads the files for each container
+//! start that needs them, so it keeps nothing in memory and watches no directory.
 
 mod spec;
 #[cfg(test)]
@@ -20,7 +20,7 @@ pub(super) fn names_in(response: &ContainerResponse) -> Vec<String> {
     response.cdi_devices.iter().map(|device| device.name.as_str()).chain(annotated).map(String::from).collect()
 }
 
-/// Adds the edits of the devices, and once those of each spec that has one of them. Blocks.
+/// Adds each device's container edits, and once per spec the edits common to its devices. Blocks.
 pub(super) fn resolve(dirs: &[PathBuf], names: &[String], edits: &mut DeviceEdits) -> Result<(), String> {
     if names.is_empty() {
         return Ok(());

@@ -1,3 +1,5 @@
+//! Tests of resolving devices from Container Device Interface (CDI) specs.
+
 use super::*;
 
 /// A spec of the kind `a.com/b`, whose device `x` has these edits.

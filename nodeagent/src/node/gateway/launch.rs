@@ -32,7 +32,7 @@ const RETRY_MS: u64 = 5_000;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// The node's ports at which a gateway listens.
+/// The host ports on which a gateway listens.
 pub(in crate::node) fn ports_of(gateway: &daemon::RunningDaemon) -> Vec<u16> {
     ports::parse(gateway.settings.split(' ').next().unwrap_or_default())
 }
@@ -45,9 +45,9 @@ pub struct Launcher {
     policies: Arc<NodePolicies>,
     node_daemon: NodeDaemon,
     ports: Ports,
-    /// The version of the table that the files have.
+    /// The routing table version that was last written to disk.
     saved: u64,
-    /// The time and the error of the last start, if it has failed.
+    /// The time and error of the last start, if it failed.
     failure: Option<(u64, String)>,
 }
 
@@ -60,7 +60,8 @@ impl Launcher {
         Self { dir, cgroup_root, policies, node_daemon, ports: Ports::default(), saved: 0, failure: None }
     }
 
-    /// Ensures that the gateway runs with this routing table and the agent's binary. An error says why no gateway runs.
+    /// Ensures that the gateway runs with this routing table and the agent's binary. An error says why no gateway is
+    /// running.
     pub(super) fn run(&mut self, network: &Network, table: &Mutex<Table>) -> Result<NodeGateway, String> {
         let mut problems: Vec<String> = self.save(table).err().into_iter().collect();
         let held = self.held_ports().unwrap_or_default();
@@ -89,13 +90,13 @@ impl Launcher {
         Ok(NodeGateway { address: address.to_string(), ports: ports.into_iter().map(i32::from).collect(), problem })
     }
 
-    /// Stops the gateway and frees its address. The table stays for a later start.
+    /// Stops the gateway and frees its address. The routing table is kept for a later start.
     pub(super) fn stop(&mut self, network: Option<&Network>, table: &Mutex<Table>) -> Result<(), String> {
         self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
         self.save(table)
     }
 
-    /// Stops the gateway, and removes its files with the private keys.
+    /// Stops the gateway, and removes its files, including the private keys.
     pub(super) fn remove(&mut self, network: Option<&Network>) -> Result<(), String> {
         self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
         let removed = minipod_fs::ignore_absence(fs::remove_dir_all(&self.dir));
@@ -110,7 +111,7 @@ impl Launcher {
         Ok(())
     }
 
-    /// The ports of the running gateway; `None` if none runs.
+    /// The ports of the running gateway; `None` if there is none.
     fn held_ports(&self) -> Option<Vec<u16>> {
         daemon::running(&self.dir.join(files::LOCK)).as_ref().map(ports_of)
     }

@@ -36,11 +36,11 @@ use crate::kubelet_dirs::KubeletDirs;
 use crate::net::{Network, PortMapping};
 use crate::paths::Paths;
 
-/// How often the agent checks that the gateway runs, and whether a port has become free.
+/// How often the agent checks that the gateway is running, and whether a port has become free.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for each read of the gateway's response to a query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The agent does not trust the gateway, which runs without root.
+/// The agent does not trust the unprivileged gateway process.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// How many characters of the gateway's error message the node's status shows.
 const PROBLEM_CHARS: usize = 200;
@@ -57,7 +57,7 @@ pub struct NodeGateway {
 }
 
 impl NodeGateway {
-    /// Reads the table that an earlier agent has left, and changes nothing yet.
+    /// Loads the routing table that a previous agent saved, without applying it.
     #[must_use]
     pub fn load(network: Arc<NodeNetwork>, paths: &Paths, launcher: Launcher) -> Self {
         let table = Mutex::new(Table::load(&paths.gateway()));
@@ -81,7 +81,7 @@ impl NodeGateway {
             let status = self.apply().await;
             let is_needed = status.is_some();
             report(status);
-            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            // Both arms are cancel safe: `Notify` stores a permit.
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = tokio::time::sleep(CHECK_EVERY), if is_needed => {}
@@ -97,7 +97,7 @@ impl NodeGateway {
                 let paths = paths.clone();
                 let dir = access_log::directory(dirs);
                 let copy = move || {
-                    // The node's status already says why no gateway answers.
+                    // The node's status already reports why the gateway does not respond.
                     let lines = send_query(&paths, &serde_json::to_vec(&GatewayQuery::LogLines)?).unwrap_or_default();
                     access_log::append(&dir, &lines, access_log::FILE_BYTES).map(|()| !lines.is_empty())
                 };
@@ -115,10 +115,10 @@ impl NodeGateway {
         }
     }
 
-    /// Applies the current routing table. Returns its state; `None` if the node needs no gateway.
+    /// Applies the current routing table. Returns the gateway's state; `None` if the node needs no gateway.
     pub async fn apply(self: &Arc<Self>) -> Option<v1::NodeGateway> {
         let is_needed = !lock(&self.table).is_empty();
-        // This fails while the node changes its pod range. The gateway must then give up its address.
+        // This fails while the node changes its pod CIDR. The gateway must then release its address.
         let network = if is_needed { Some(self.network.for_new_pod().await) } else { None };
         let this = Arc::clone(self);
         let follow = move || {
@@ -135,7 +135,7 @@ impl NodeGateway {
         tokio::task::spawn_blocking(follow).await.unwrap_or_default()
     }
 
-    /// Adds the problem that the gateway reports, because its process has no log. This call blocks.
+    /// Adds the error that the gateway reports, because its process has no log. This call blocks.
     fn with_own_problem(&self, mut status: v1::NodeGateway) -> v1::NodeGateway {
         let response = query_text(&self.paths, &GatewayQuery::Problem);
         let cause: String = response.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS).collect();
@@ -159,7 +159,7 @@ pub fn kill(paths: &Paths) -> io::Result<()> {
     daemon::stop(&lock_file(paths))
 }
 
-/// The file that the gateway has locked while it runs.
+/// The lock file that the gateway holds while it is running.
 pub(super) fn lock_file(paths: &Paths) -> std::path::PathBuf {
     paths.gateway().join(files::LOCK)
 }
@@ -201,13 +201,13 @@ pub fn send_query(paths: &Paths, request: &[u8]) -> io::Result<Vec<u8>> {
     Ok(response)
 }
 
-/// The gateway's metrics in the format of Prometheus; empty if no gateway answers. This call blocks.
+/// The gateway's metrics in Prometheus format; empty if it does not respond. This call blocks.
 #[must_use]
 pub fn metrics(paths: &Paths) -> String {
     query_text(paths, &GatewayQuery::Metrics)
 }
 
-/// Empty if no gateway answers.
+/// Empty if the gateway does not respond.
 fn query_text(paths: &Paths, request: &GatewayQuery) -> String {
     let request = serde_json::to_vec(request).unwrap_or_default();
     send_query(paths, &request).ok().and_then(|response| String::from_utf8(response).ok()).unwrap_or_default()

@@ -29,7 +29,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Whether the gateway may listen at a port. An error says why not.
+    /// Whether the gateway may listen on a port. An error says why not.
     pub fn decide(&mut self, port: u16, now: PortState, now_ms: u64) -> Result<(), String> {
         match now {
             PortState::Other(holder) => {
@@ -44,7 +44,7 @@ impl Ports {
     }
 }
 
-/// Tests whether a program listens at a port. The test's socket does not listen, so it gets no connection.
+/// Tests whether a process is listening on a port. The test socket only binds, so it receives no connections.
 pub(super) fn probe(port: u16) -> PortState {
     match bind(port) {
         Ok(_) => PortState::Free,
@@ -53,7 +53,7 @@ pub(super) fn probe(port: u16) -> PortState {
     }
 }
 
-/// Listens at a port of all addresses, with IPv6 if the kernel has it.
+/// Listens on a port on all addresses, including IPv6 if the kernel supports it.
 pub(super) fn listen(port: u16) -> io::Result<TcpListener> {
     let socket = bind(port)?;
     socket::listen(&socket, Backlog::MAXALLOWABLE)?;
@@ -80,7 +80,7 @@ pub(super) fn to_text(ports: &[u16]) -> String {
     ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// The opposite of [`to_text`].
+/// The inverse of [`to_text`].
 pub(super) fn parse(text: &str) -> Vec<u16> {
     text.split(',').filter_map(|port| port.parse().ok()).collect()
 }

@@ -59,7 +59,7 @@ fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome
     let https = open(HTTPS_PORT)?;
     let inner = InnerSockets { address: Ipv4Addr::UNSPECIFIED.into(), inherited: inner_listeners(dir, netns) };
     let control = open_control(dir)?;
-    // This moves only the calling thread, so it must come before the first other thread.
+    // This moves only the calling thread, so it must happen before any other thread is spawned.
     setns(fs::File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     let _exporter = start_traces(dir)?;
     drop_privileges(dir)?;
@@ -89,7 +89,8 @@ fn take_listener(dir: &Path, port: u16) -> Result<TcpListener, String> {
         .map_err(|error| format!("listen at port {port}: {error}"))
 }
 
-/// Copies the former gateway's sockets for Gateways and for its own Service, if they are in this network namespace.
+/// Duplicates the previous gateway's listeners for Gateway API objects and for its own Service, if they are in this
+/// network namespace.
 fn inner_listeners(dir: &Path, netns: &Path) -> Vec<TcpListener> {
     let inode = |path: &Path| fs::metadata(path).ok().map(|file| file.ino());
     let former = daemon::running(&dir.join(files::LOCK));
@@ -130,7 +131,7 @@ fn start_traces(dir: &Path) -> Outcome<Option<Runtime>> {
     telemetry::set_program_name("minipod-gateway");
     runtime.block_on(async { telemetry::init() })?;
 
-    // The first span opens /dev/urandom for all later ones. The gateway's directory has no such file.
+    // The first span opens /dev/urandom for all later ones. The gateway's chroot has no such file.
     drop(trace::Span::first("gateway start", ""));
     Ok(Some(runtime))
 }

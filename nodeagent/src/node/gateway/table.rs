@@ -1,5 +1,5 @@
-//! Stores the gateway's routing table, which the API servers send as keyed JSON rows. The agent passes the rows on
-//! unchanged, including those from a newer server.
+//! Stores the routing table of the gateway (the node's ingress proxy), which the API servers send as keyed JSON rows.
+//! The agent passes the rows on unchanged, including those from a newer server.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,18 +15,18 @@ use super::{files, ports};
 
 /// The rows, and the ports that the API server allows.
 ///
-/// Has no `Debug`, because the rows have private keys.
+/// Has no `Debug`, because the rows contain private keys.
 #[derive(Default)]
 pub(super) struct Table {
     rows: BTreeMap<String, Bytes>,
     ports: Vec<u16>,
-    /// The messages received so far of an incomplete multi-message update.
+    /// The parts of a multi-message update that have arrived so far.
     waiting: Vec<GatewayChanges>,
     /// The number of updates that this agent has applied.
     version: u64,
 }
 
-/// One version of a table, for its files.
+/// One version of the table, serialized for writing to disk.
 pub(super) struct Contents {
     pub version: u64,
     rows: Vec<u8>,
@@ -46,7 +46,7 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// Whether a Gateway has a port. The gateway then has work even without a port of the node.
+    /// Whether any Gateway API object has a port. The gateway is then needed even without a host port.
     pub fn has_gateways(&self) -> bool {
         let first = self.rows.range(table::PORT_PREFIX.to_owned()..).next();
         first.is_some_and(|(key, _)| key.starts_with(table::PORT_PREFIX))
@@ -83,7 +83,7 @@ impl Table {
                 self.rows.remove(key);
             }
 
-            // A copy, because a decoded row keeps the buffer of its whole message.
+            // Copy each row, because a decoded row keeps the whole message buffer alive.
             self.rows.extend(part.rows.into_iter().map(|(key, json)| (key, Bytes::copy_from_slice(&json))));
             let allowed = [part.has_http.then_some(HTTP_PORT), part.has_https.then_some(HTTPS_PORT)];
             self.ports = allowed.into_iter().flatten().collect();
@@ -93,7 +93,7 @@ impl Table {
         true
     }
 
-    /// The contents of the files, unless they have this version already.
+    /// Serializes the table, unless the current version is already saved.
     pub fn newer_than(&self, saved: u64) -> Option<Contents> {
         let is_newer = self.version != saved;
         is_newer.then(|| Contents {

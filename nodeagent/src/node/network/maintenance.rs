@@ -1,5 +1,5 @@
 //! Maintains the pod network: repairs what other software has changed, probes the other nodes, tracks the WireGuard
-//! paths to them, and records the results for the node's status.
+//! paths (connections) to them, and records the results for the node's status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::report::chain;
 /// How often the agent repairs routes and firewall rules. A firewall service that reloads its rules deletes the agent's
 /// rules, and a node that could not be reached may be reachable now.
 pub(super) const REPAIR_EVERY: Duration = Duration::from_secs(30);
-/// How often the agent repairs them while the firewall rules or the WireGuard device fail.
+/// The repair interval while the firewall rules or the WireGuard device are failing.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
-/// How often a node that encrypts checks that its firewall rules exist. Without them, unencrypted packets reach its
-/// pods.
+/// How often a node with encryption enabled checks that its firewall rules exist. Without them, unencrypted packets
+/// reach its pods.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
@@ -31,7 +31,7 @@ const FAST_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to delay a node status update if only the paths to other nodes have changed.
 const PATHS_BASE_DELAY: Duration = Duration::from_millis(500);
-/// What each other node adds to that delay.
+/// The additional delay per peer node.
 const PATHS_DELAY_PER_NODE: Duration = Duration::from_millis(10);
 
 impl NodeNetwork {
@@ -48,7 +48,7 @@ impl NodeNetwork {
         self.observe(network).await;
     }
 
-    /// Records whether other nodes can be reached, and the state of the encryption.
+    /// Records whether other nodes can be reached, and the encryption state.
     pub(super) async fn observe(&self, network: Arc<Network>) {
         let _in_order = self.observing.lock().await;
         let read = tokio::task::spawn_blocking(move || (network.reachability(), network.encryption())).await;
@@ -61,7 +61,7 @@ impl NodeNetwork {
             if let Reachability::Broken(why) = &reachability {
                 tracing::warn!(why, "pods of other nodes cannot be reached");
             }
-            // The paths explain the condition, so the status shows both together.
+            // The paths explain the node's network condition, so the status shows both together.
             lock(&self.encryption).show_latest();
             self.changed.notify_one();
         }
@@ -89,19 +89,18 @@ impl NodeNetwork {
         }
     }
 
-    /// The state of the encryption for the node's status.
+    /// The encryption state for the node's status.
     #[must_use]
     pub fn encryption(&self) -> EncryptionReport {
         lock(&self.encryption).shown.clone()
     }
 
-    /// Adapts the routes and the node's status to changed paths, and tries a failed WireGuard device again. Never
-    /// returns.
+    /// Adapts the routes and the node's status to changed paths, and retries a failed WireGuard device. Never returns.
     pub async fn run_path_updates(&self) {
         let routes = async {
             loop {
                 let has_problem = lock(&self.encryption).latest.problem.is_some();
-                // Both arms are cancel safe: `Notify` keeps a wake-up.
+                // Both arms are cancel safe: `Notify` stores a permit.
                 tokio::select! {
                     () = self.config.paths_changed.notified() => sleep(DEBOUNCE).await,
                     () = sleep(RETRY_EVERY), if has_problem => {}
@@ -132,8 +131,8 @@ impl NodeNetwork {
         }
     }
 
-    /// Repairs routes and firewall rules that other programs have changed. Never returns. The kernel removes routes
-    /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
+    /// Repairs routes and firewall rules that other software has changed. Never returns. The kernel removes routes
+    /// together with their link, so the agent restores routes immediately. The agent checks everything else at regular
     /// intervals.
     pub async fn run_repairs(&self) {
         tokio::join!(self.run_repairs_every(REPAIR_EVERY), self.run_rule_checks());
@@ -141,7 +140,7 @@ impl NodeNetwork {
 
     /// Waits until the next check for deleted firewall rules is due. That never happens while encryption is off.
     pub async fn next_check_of_rules(&self) {
-        // The sender is a part of `self`, so there is no error.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.is_encrypted.subscribe().wait_for(|is_encrypted| *is_encrypted).await;
         sleep(CHECK_EVERY).await;
     }
@@ -172,7 +171,7 @@ impl NodeNetwork {
                 }
             };
 
-            // The deadline is fixed, so that changes of links cannot postpone the repair.
+            // The deadline is fixed, so that link changes cannot postpone the repair.
             let due = repaired + if self.problems.fails(Subsystem::Firewall) { RETRY_EVERY } else { interval };
             if let Ok(outcome) = timeout_at(due, change).await {
                 if let Err(error) = outcome {
@@ -226,14 +225,14 @@ impl NodeNetwork {
                 Err(_) => false,
             };
             if !is_undecided {
-                // Cancel safe: `Notify` keeps a wake-up. After the timeout the next probe runs even if no node has
+                // Cancel safe: `Notify` stores a permit. After the timeout the next probe runs even if no node has
                 // changed.
                 let _ = timeout(SLOW_PROBE_INTERVAL, self.nodes_changed.notified()).await;
             }
         }
     }
 
-    /// Records the result of a change of routes. Logs a problem once when it begins, and once when it is over.
+    /// Records the result of a route update. Logs a failure once when it starts, and once when it is resolved.
     fn record_routes_outcome(&self, outcome: Result<(), NetError>) {
         let now = outcome.err().map(|error| chain(&error)).unwrap_or_default();
         let before = std::mem::replace(&mut *lock(&self.route_problem), now.clone());

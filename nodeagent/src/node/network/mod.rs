@@ -29,16 +29,17 @@ use crate::report::chain;
 /// registration, which normally takes less time than this.
 const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The other nodes, as an API server has sent them.
+/// The other nodes, as received from an API server.
 #[derive(Debug, Clone, Default)]
 pub struct OtherNodes {
-    /// The cluster's stage. `None` if the API server knows no stages, so that the node keeps its stage and its peers.
+    /// The cluster's stage. `None` if the API server does not support stages. The node then keeps its stage and its
+    /// peers.
     pub stage: Option<Stage>,
     /// All other nodes.
     pub nodes: Vec<OtherNode>,
-    /// The nodes that have a WireGuard key. Empty in the stage Off.
+    /// The nodes that have a WireGuard key. Empty in the Off stage.
     pub peers: Vec<Peer>,
-    /// The owner of each virtual IP, or an empty string. The map is empty in the stage Off.
+    /// The owner of each virtual IP, or an empty string. The map is empty in the Off stage.
     pub vip_owners: BTreeMap<Ipv4Addr, String>,
 }
 
@@ -102,16 +103,16 @@ pub struct NodeNetwork {
     nodes: Mutex<Option<Arc<OtherNodes>>>,
     /// The last stage that an API server has sent.
     stage: Mutex<Option<Stage>>,
-    /// The address from which the API server gets this node's packets, if the machine does not have that address.
+    /// This node's source address as seen by the API server, if it is not a local address.
     seen_address: Mutex<Option<IpAddr>>,
     encryption: Mutex<DebouncedReport>,
-    /// Whether the node is in the stage Sending or On.
+    /// Whether the node is in the Sending or On stage.
     is_encrypted: watch::Sender<bool>,
     /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
     observing: tokio::sync::Mutex<()>,
     /// Notified when a change in the paths to other nodes is waiting to be reported.
     paths_waiting: Notify,
-    /// The error of the last change of routes. Empty if that change succeeded.
+    /// The error from the last route update. Empty if it succeeded.
     route_problem: Mutex<String>,
     /// Why the network could not be opened. Empty if there was no error.
     open_problem: Mutex<String>,
@@ -124,7 +125,8 @@ pub struct NodeNetwork {
 }
 
 impl NodeNetwork {
-    /// Opens no network yet. `file` is the file in which the ranges are saved. The ranges in `config` are not used.
+    /// Does not open the network yet. `file` is the file in which the ranges are saved. The ranges in `config` are not
+    /// used.
     #[must_use]
     pub fn new(config: NetConfig, file: PathBuf) -> Self {
         Self {
@@ -156,7 +158,7 @@ impl NodeNetwork {
         self.now.borrow().as_ref().map(|(_, network)| network.clone())
     }
 
-    /// Whether the network is open and, in a cluster that encrypts, knows the keys of the other nodes.
+    /// Whether the network is open and, in an encrypted cluster, knows the keys of the other nodes.
     #[must_use]
     pub fn is_set_up(&self) -> bool {
         self.now().is_some() && lock(&self.encryption).without_peers.is_none_or(|stage| stage < Stage::Sending)
@@ -301,7 +303,7 @@ impl NodeNetwork {
         *lock(&self.api)
     }
 
-    /// Sets where the node forwards the API calls of pods. This also applies to a network that is opened later.
+    /// Sets where the node forwards pods' API requests. This also applies to a network that is opened later.
     pub async fn use_api(&self, api: Option<ApiForward>) {
         let _no_other_network = self.next.lock().await;
         *lock(&self.api) = api;
@@ -354,7 +356,7 @@ impl NodeNetwork {
         let others = lock(&self.nodes).clone();
         let (Some(network), Some(others)) = (self.now(), others) else { return };
 
-        // A registration may have brought a newer stage than the routes.
+        // The stage from a registration response may be newer than the one sent with the routes.
         let stage = others.stage.and(*lock(&self.stage));
         let node_ip = *lock(&self.node_ip);
         let set = move |network: &Network| {
@@ -371,7 +373,7 @@ impl NodeNetwork {
     /// Waits until the state of the network or the node's problems have changed, so that the node needs a new status.
     /// Cancel safe.
     pub async fn changed(&self) {
-        // Both arms are cancel safe: `Notify` keeps a wake-up.
+        // Both arms are cancel safe: `Notify` stores a permit.
         tokio::select! {
             () = self.changed.notified() => {}
             () = self.problems.changed() => {}

@@ -1,4 +1,5 @@
-//! Tests of the node's pod network. Some run in network namespaces of their own.
+//! Tests of the node's pod network. Some run in network namespaces of their own. A `Stage` is a step in enabling
+//! WireGuard encryption across the cluster.
 
 use std::path::Path;
 
@@ -29,7 +30,7 @@ pub(in crate::node) fn config_of_test(data_dir: &Path) -> NetConfig {
     }
 }
 
-/// Runs in a network namespace that ends with the test's thread. Needs root.
+/// Runs in a network namespace private to the test's thread. Needs root.
 #[test]
 fn a_new_pod_cidr_applies_once_the_old_one_has_no_pods() {
     let node = std::thread::spawn(|| {

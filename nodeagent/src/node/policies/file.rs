@@ -1,7 +1,7 @@
-//! Persists the NetworkPolicies, for a restart of the agent while no API server is reachable.
+//! Persists the NetworkPolicies, so that the agent can restart while no API server is reachable.
 //!
-//! The file is a list of records. The first one has all policies, and each later one has a change. The file is not
-//! flushed: after a reboot no pod starts before an API server has sent the policies.
+//! The file is a list of records. The first one contains all policies, and each later one a change. The file is not
+//! fsynced: after a reboot no pod starts before an API server has sent the policies.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -22,7 +22,7 @@ const MIN_CHANGES_BYTES: usize = 64 << 10;
 struct Record {
     #[prost(message, optional, tag = "1")]
     rules: Option<NetworkRules>,
-    /// The uids of the pods that stay isolated by deleted policies.
+    /// The uids of the pods that deleted policies still isolate, until a follow-up message lifts the isolation.
     #[prost(string, repeated, tag = "2")]
     kept_ingress: Vec<String>,
     #[prost(string, repeated, tag = "3")]
@@ -39,7 +39,7 @@ pub(super) enum SyncState {
     Complete,
 }
 
-/// Reads the file into `known`, which must have the pods already.
+/// Reads the file into `known`, which must already contain the pods.
 pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     let bytes = match fs::read(paths.network_policies()) {
         Ok(bytes) => bytes,
@@ -76,7 +76,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     SyncState::Complete
 }
 
-/// The record of a message that has led to the state `known`.
+/// Encodes the record for a message. `known` is the state after applying it.
 pub(super) fn record(rules: NetworkRules, known: &KnownPolicies) -> Vec<u8> {
     let uids = |predicate: fn(Isolation) -> bool| {
         known
@@ -121,7 +121,7 @@ impl Writer {
         }
     }
 
-    /// After an error the file is empty, because old policies must not replace the kernel's newer rules.
+    /// After an error the file is emptied, because old policies must not replace the kernel's newer rules.
     pub(super) fn write(&mut self, write: &Write) {
         let temp_path = self.path.with_extension("draft");
         let appendable_bytes = match write {
@@ -139,7 +139,7 @@ impl Writer {
             if !self.has_failed {
                 tracing::warn!(%error, "the NetworkPolicies are not saved: after a restart, new pods need an API server");
             }
-            // Neither needs free space. If the disk refuses them too, nothing more can be done.
+            // Neither call needs free space. If they fail too, nothing more can be done.
             let _ = fs::remove_file(&temp_path);
             let _ = fs::write(&self.path, []);
         }
@@ -191,7 +191,7 @@ mod tests {
         save(&mut known, changes(PolicyChanges { policies, removed_policies, ..PolicyChanges::default() }));
         let mut bytes = fs::read(paths.network_policies()).expect("the file");
         assert!(bytes.len() < MIN_CHANGES_BYTES + 1_000, "{} bytes", bytes.len());
-        // The start of a record that the agent could not finish.
+        // A partially written record.
         bytes.extend([100, 10]);
         fs::write(paths.network_policies(), bytes).expect("written");
 

@@ -24,10 +24,10 @@ use super::problems::Subsystem;
 use crate::net::{KnownPolicies, Network, PolicyRules};
 use crate::paths::Paths;
 
-/// How often the agent checks that no other program has deleted the nftables rules, and tries again after an error.
+/// How often the agent checks that no other software has deleted the nftables rules, and retries after an error.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// The placeholder pod uid for the gateway's address, veth and cgroup.
+/// The placeholder pod uid for the address, veth and cgroup of the gateway (the node's ingress proxy).
 pub const GATEWAY_UID: &str = "gateway";
 
 /// The pod that policies see in place of the node's gateway.
@@ -62,12 +62,12 @@ struct State {
     sync_state: SyncState,
     /// The pods that were on the node when the agent started, until the network is open and provides their addresses.
     adopted: Vec<Pod>,
-    /// The records that the file lacks.
+    /// The records that are not written to the file yet.
     unsaved: Vec<u8>,
 }
 
 impl NodePolicies {
-    /// Reads the copy on the disk, and changes nothing yet. `adopted` has the pods that are on the node.
+    /// Loads the saved policies without applying them. `adopted` lists the pods that are already on the node.
     #[must_use]
     pub fn load(network: Arc<NodeNetwork>, paths: &Paths, rules: PolicyRules, mut adopted: Vec<Pod>) -> Self {
         adopted.push(gateway_pod());
@@ -108,16 +108,16 @@ impl NodePolicies {
         let record = file::record(own, &state.known);
         state.unsaved.extend(record);
 
-        // The kernel gets this change together with the next message.
+        // If a follow-up message is expected, this change is applied together with it.
         if !state.known.awaits_pods() {
             self.changed.notify_one();
         }
     }
 
-    /// Waits until the file has all policies. Call it before the agent accepts a pod from an API server. Otherwise an
+    /// Waits until all policies are saved. Call it before the agent accepts a pod from an API server. Otherwise an
     /// agent that restarts without an API server could find the pod, and start it without its policy.
     pub async fn save(self: &Arc<Self>) {
-        // In this order, because a writer takes the records while it has the file's lock.
+        // The order matters, because a writer takes the records while holding the file's lock.
         let is_taken = self.state().unsaved.is_empty();
         if is_taken && self.file.try_lock().is_ok() {
             return;
@@ -166,8 +166,8 @@ impl NodePolicies {
         self.state().known.peers_in(range)
     }
 
-    /// Call this before a pod is connected to the bridge. If a policy selects the pod, it blocks until the kernel has
-    /// the rules.
+    /// Call this before a pod is connected to the bridge. If a policy selects the pod, it blocks until the rules are
+    /// loaded.
     ///
     /// # Errors
     /// The reason why the pod has to wait.
@@ -201,7 +201,7 @@ impl NodePolicies {
     pub async fn run(self: &Arc<Self>) {
         let mut check_at = Instant::now() + CHECK_EVERY;
         loop {
-            // Cancel safe: `Notify` keeps a wake-up.
+            // Cancel safe: `Notify` stores a permit.
             let _ = timeout_at(check_at, self.changed.notified()).await;
             let checks = Instant::now() >= check_at;
             if checks {
@@ -234,9 +234,9 @@ impl NodePolicies {
         let range = network.ranges().0;
         let mut rules = lock(&self.rules);
 
-        // The file comes first, so that it is never older than the kernel's rules.
+        // Write the file first, so that it is never older than the kernel's rules.
         let Some(plan) = self.write_file(|known| known.plan(range)) else {
-            // Without the policies, the kernel's rules are the best that the node has.
+            // While the policies are unknown, it is best to keep the kernel's existing rules.
             return Ok(());
         };
 
@@ -245,7 +245,7 @@ impl NodePolicies {
         outcome
     }
 
-    /// Writes the present state to the file, and returns the result of `derive` for that same state. `None` if the
+    /// Writes the current state to the file, and returns the result of `derive` for that same state. `None` if the
     /// agent does not know the policies.
     fn write_file<T>(&self, derive: impl FnOnce(&mut KnownPolicies) -> T) -> Option<T> {
         let mut file = lock(&self.file);

@@ -1,5 +1,5 @@
-//! Checks whether a pod's disk use is within the limits of its manifest. The functions are pure: the caller measures
-//! the disk use.
+//! Checks whether a pod's disk usage is within the limits of its manifest. The functions are pure: the caller measures
+//! the disk usage.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::manifest::CRITICAL_PRIORITY;
 use crate::manifest::resources::pod_limit;
 use crate::manifest::sidecars::volumes_of;
 
-/// A pod's disk use.
+/// A pod's disk usage.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PodDiskUsage {
     /// Bytes by container: the writable layers of its runs, and its logs.
@@ -36,8 +36,8 @@ pub fn is_disk(volume: &Volume) -> bool {
     volume.empty_dir.as_ref().is_some_and(|source| source.medium.is_empty())
 }
 
-/// Whether the pod has a disk limit, so that the agent has to measure its use. Critical pods are never evicted for
-/// their disk use.
+/// Whether the pod has a disk limit, so that the agent has to measure its usage. Critical pods are never evicted for
+/// their disk usage.
 #[must_use]
 pub fn is_limited(pod: &Pod) -> bool {
     let spec = pod.spec();
@@ -55,7 +55,8 @@ pub fn is_limited(pod: &Pod) -> bool {
 }
 
 /// The reason to evict the pod, in the kubelet's words. `None` if it is within its limits. Neither the limits nor the
-/// files of injected sidecars count, because another team's sidecar must not get the app evicted.
+/// files of injected sidecars (containers that a Sidecar object adds to the pod) count, because another team's sidecar
+/// must not get the app evicted.
 #[must_use]
 pub fn eviction_reason(pod: &Pod, usage: &PodDiskUsage) -> Option<String> {
     let mut own = PodSpec { volumes: volumes_of(pod.spec(), None).cloned().collect(), ..pod.spec().clone() };

@@ -1,5 +1,5 @@
-//! Measures the disk use of a directory. Containers may change the directory at the same time, so the measurement
-//! follows no symlink, enters no other file system, and skips files that disappear.
+//! Measures the disk usage of a directory. Containers may change the directory at the same time, so the measurement
+//! never follows symlinks or crosses file systems, and skips files that disappear.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -12,10 +12,10 @@ use nix::sys::stat::{Mode, SFlag, fstat, fstatat};
 /// each level, and so this also limits its open files.
 const MAX_DEPTH: usize = 256;
 
-/// The disk use of files.
+/// The disk usage of a set of files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// Bytes of the blocks on the disk.
+    /// The allocated size on disk.
     pub bytes: u64,
     /// Number of files, directories and symbolic links.
     pub inodes: u64,

@@ -5,9 +5,9 @@
 //! A "signal" is a measured free amount, such as `memory.available`. A threshold, such as `memory.available<100Mi`, is
 //! "crossed" while less than that is free.
 //!
-//! The rules are the kubelet's. A crossed threshold sets a condition, such as MemoryPressure, which stays for a while
-//! after the shortage. A hard threshold evicts a pod at once. A soft threshold first has to stay crossed for its grace
-//! period.
+//! The rules are the kubelet's. A crossed threshold sets a condition, such as MemoryPressure, which persists for a
+//! while after the shortage. A hard threshold evicts a pod immediately. A soft threshold first has to stay crossed for
+//! its grace period.
 //!
 //! Pods that use more than they requested are evicted first, then those with a lower priority, then those that exceed
 //! their request by the most. Only one pod is evicted at a time, because the effect can be measured only after the pod
@@ -42,7 +42,7 @@ pub struct ResourceUsage {
     pub requested: u64,
 }
 
-/// A pod's use of the node's resources, and what else its eviction depends on.
+/// A pod's resource usage, and the other inputs to its eviction ranking.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PodUsage {
     /// `namespace/name`. It breaks ties between pods that are otherwise equal.
@@ -59,16 +59,16 @@ pub struct PodUsage {
     pub inodes: u64,
     /// Number of processes and threads.
     pub tasks: u64,
-    /// For each container: its name, its use of memory, and its use of disk space.
+    /// The name, memory usage and disk usage of each container.
     pub containers: Vec<(String, ResourceUsage, ResourceUsage)>,
 }
 
 /// The state that [`observe`] keeps from one measurement to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ThresholdHistory {
-    /// The time since which a threshold is crossed without interruption, by its index in [`Rules::thresholds`].
+    /// Since when each threshold has been continuously crossed, by its index in [`Rules::thresholds`].
     crossed_since_ms: BTreeMap<usize, u64>,
-    /// The last time at which a threshold of a resource was crossed.
+    /// When any of each resource's thresholds was last crossed.
     last_crossed_ms: BTreeMap<Resource, u64>,
 }
 
@@ -152,7 +152,7 @@ impl PendingEvictions {
 pub struct Rules {
     /// Hard and soft thresholds.
     pub thresholds: Vec<Threshold>,
-    /// How long a condition stays after the last measurement at which one of its thresholds was crossed.
+    /// How long a condition persists after the last measurement at which one of its thresholds was crossed.
     pub transition_ms: u64,
     /// The longest grace period of a pod that is evicted because of a soft threshold.
     pub max_pod_grace_ms: u64,
@@ -178,7 +178,7 @@ fn value_below(threshold: &Threshold, values: &BTreeMap<Signal, SignalValue>) ->
     values.get(&threshold.signal).copied().filter(|value| value.available < threshold.amount.of(value.capacity))
 }
 
-/// Whether a threshold of the disk is crossed, even a soft one whose grace period still runs.
+/// Whether a disk threshold is crossed, even a soft one that is still in its grace period.
 #[must_use]
 pub fn is_disk_low(rules: &Rules, values: &BTreeMap<Signal, SignalValue>) -> bool {
     rules.thresholds.iter().any(|threshold| threshold.signal.is_disk() && value_below(threshold, values).is_some())
@@ -234,7 +234,7 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
     candidates.sort_by_key(|(_, pod)| {
         let ResourceUsage { used, requested } = of(pod);
         // `false` sorts first, so pods above their request are evicted first. Pods cannot request inodes or process
-        // ids, so for these only the priority and the use decide.
+        // ids, so for these only the priority and the usage decide.
         let is_within_request = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
         (is_within_request, pod.priority, std::cmp::Reverse(i128::from(used) - i128::from(requested)), &pod.name)
     });
@@ -247,7 +247,7 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
     Some(Eviction { uid: (*uid).clone(), message: message(crossed, pod), grace_ms })
 }
 
-/// The eviction's message. It has the kubelet's words, because people search for them.
+/// The eviction message. It uses the kubelet's wording, because people search for it.
 fn message(crossed: &CrossedThreshold, pod: &PodUsage) -> String {
     let CrossedThreshold { threshold, value } = crossed;
     let resource = threshold.signal.resource();

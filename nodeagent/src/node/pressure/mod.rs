@@ -1,5 +1,5 @@
-//! Measures the disk use of pods, and decides what the agent does when memory, disk or process ids run short, and when
-//! a pod uses too much disk.
+//! Node-pressure eviction: measures pod disk usage, and decides what the agent does when memory, disk or process ids
+//! run short, or a pod exceeds its disk limits.
 
 pub mod disk_limits;
 pub mod disk_usage;

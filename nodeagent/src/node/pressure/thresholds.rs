@@ -1,6 +1,6 @@
-//! Reads the thresholds for evictions from flags, in the kubelet's format. A threshold, such as
-//! `memory.available<100Mi`, is crossed when less than this amount is free. At a hard threshold the agent evicts pods
-//! at once, at a soft one only after a delay.
+//! Parses eviction thresholds from flags, in the kubelet's format. A threshold, such as `memory.available<100Mi`, is
+//! crossed when less than this amount is free. At a hard threshold the agent evicts pods immediately, at a soft one
+//! only after a delay.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,8 +9,8 @@ use std::str::FromStr;
 use minipod_proto::duration;
 use minipod_proto::quantity::Quantity;
 
-/// A measured value of the node. Images are on the same file system as the other data, so `imagefs` and `nodefs` have
-/// the same values.
+/// An eviction signal. Images are on the same file system as the other data, so `imagefs` and `nodefs` have the same
+/// values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Signal {
     /// Memory that is available without swapping.
@@ -167,7 +167,7 @@ impl FromStr for GracePeriods {
     }
 }
 
-/// A threshold for evictions.
+/// An eviction threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Threshold {
     /// The measured signal.
@@ -175,7 +175,7 @@ pub struct Threshold {
     /// The threshold is crossed when less than this is free.
     pub amount: Amount,
     /// How long the threshold has to be crossed, in milliseconds. `None`: a hard threshold, for which pods are evicted
-    /// at once and without a grace period.
+    /// immediately and without a grace period.
     pub grace_ms: Option<u64>,
 }
 

@@ -10,10 +10,10 @@ use minipod_routing::table::IGNORED_SOURCE_PORTS;
 
 use crate::net::sleep::{IgnoreRules, IgnoredTraffic};
 
-/// No valid annotation of a workload has more entries. A user can write any into a pod's own annotation.
+/// A valid workload annotation never has more entries, but a user can write any number into a pod's own annotation.
 const MAX_ENTRIES: usize = MAX_BYTES / 2;
 
-/// The addresses of pods and gateways that the API server has sent, by the name of their group.
+/// The addresses of pods and gateways (ingress proxies) that the API server has sent, by group name.
 pub type Groups = BTreeMap<String, Members>;
 
 /// The traffic that does not count as activity for one pod.

@@ -36,7 +36,7 @@ use crate::report::chain;
 
 /// Minimum delay before the nftables sets are updated, so that nft does not slow the request that woke a pod.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// How often the agent checks that no other program has deleted the nftables table, without which no pod would wake.
+/// How often the agent checks that no other software has deleted the nftables table, without which no pod would wake.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The back-off after a failure, such as a kernel without NFQUEUE.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ impl Drop for AwakeGuard<'_> {
 }
 
 impl NodeSleep {
-    /// Changes nothing yet.
+    /// Has no side effects.
     #[must_use]
     pub fn new(bridge: &str, freezer: Freezer) -> Self {
         Self {
@@ -91,14 +91,14 @@ impl NodeSleep {
         }
     }
 
-    /// Lets a pod sleep when nobody uses it, until [`NodeSleep::keep_awake`].
+    /// Lets a pod sleep when it is idle, until [`NodeSleep::keep_awake`].
     pub fn allow(&self, uid: &str, config: SleepConfig) -> watch::Receiver<IdleStatus> {
         let status = lock(&self.tracker).add(uid, config, Instant::now());
         self.tracker_changed.notify_one();
         status
     }
 
-    /// Thaws a pod, and forgets it.
+    /// Thaws a pod and stops tracking it.
     pub fn keep_awake(&self, uid: &str) {
         let frozen = lock(&self.tracker).remove(uid, Instant::now());
         self.thaw(frozen);
@@ -118,10 +118,10 @@ impl NodeSleep {
         }
     }
 
-    /// Finds who keeps a pod awake. Blocks.
+    /// Finds the activity that keeps a pod awake. Blocks.
     ///
     /// # Errors
-    /// An error of nft or netlink.
+    /// When nft or netlink fails.
     pub fn activity_of(&self, uid: &str) -> io::Result<PodUse> {
         let has_table = lock(&self.rules).is_intact();
         let tracker = lock(&self.tracker);
@@ -143,12 +143,12 @@ impl NodeSleep {
         }
     }
 
-    /// Call this before the rules of Services change.
+    /// Call this before the nftables rules for Services change.
     pub fn begin_change(&self) {
         lock(&self.waiting).begin_change();
     }
 
-    /// Call this when the rules of Services have changed, with the ports at which they hold connections now.
+    /// Call this after the nftables rules for Services have changed. `ports` are those whose connections they now hold.
     pub fn end_change(self: &Arc<Self>, ports: Option<Arc<WaitingPorts>>) {
         let needs_queue = ports.is_some();
         let effects = lock(&self.waiting).end_change(ports.unwrap_or_default(), Instant::now());
@@ -167,14 +167,14 @@ impl NodeSleep {
         self.perform(effects);
     }
 
-    /// Calls `send` with a wake request for each caller that waits, with the caller's address. Refuses the connections
+    /// Calls `send` with a wake request for each waiting client, and that client's address. Refuses the connections
     /// that have waited too long. Never returns.
     pub async fn run_wake_requests(&self, send: impl Fn(WakeRequest, Ipv4Addr)) {
         let mut ticks = tokio::time::interval(WAKE_RETRY_INTERVAL / 4);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_busy = lock(&self.waiting).is_busy();
-            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            // Both arms are cancel safe: `Notify` stores a permit.
             tokio::select! {
                 biased;
                 _ = ticks.tick(), if is_busy => {
@@ -213,7 +213,7 @@ impl NodeSleep {
                 check_at.into_iter().chain(tracker.next_check()).min()
             };
 
-            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            // Both arms are cancel safe: `Notify` stores a permit.
             tokio::select! {
                 () = self.tracker_changed.notified() => {}
                 () = tokio::time::sleep_until(poll_at.unwrap_or_else(Instant::now).into()), if poll_at.is_some() => {}
@@ -308,7 +308,7 @@ impl NodeSleep {
             self.thaw(frozen);
         }
 
-        // The kernel completes a connection and keeps its data also for a process that is still frozen.
+        // The kernel completes the handshake and buffers data even while the process is still frozen.
         self.perform(Effects { verdicts: vec![(packet.id, PacketVerdict::Pass)], wakes: Vec::new() });
     }
 
@@ -322,7 +322,7 @@ impl NodeSleep {
         }
     }
 
-    /// Thaws pods on a separate thread: the processes run at once, but the rest of a thaw takes milliseconds.
+    /// Thaws pods on a separate thread: the processes resume immediately, but the rest of a thaw takes milliseconds.
     fn thaw(&self, frozen: impl IntoIterator<Item = FrozenPods>) {
         let frozen: Vec<FrozenPods> = frozen.into_iter().collect();
         if !frozen.is_empty() {

@@ -17,7 +17,8 @@ use crate::clock::wall_ms;
 use crate::freezer::FrozenPods;
 use crate::net::sleep::{PodActivity, WatchedPods};
 
-/// How long a pod may finish its responses on ignored connections before it is frozen. It gets no new requests.
+/// How long a pod may finish its responses on ignored connections (those that do not count as activity) before it is
+/// frozen. It gets no new requests.
 const DRAIN_PERIOD: Duration = Duration::from_secs(3);
 
 /// The sleep settings of a pod that is ready and has nothing else to do.
@@ -27,7 +28,7 @@ pub struct SleepConfig {
     pub address: Ipv4Addr,
     /// The idle timeout.
     pub after: Duration,
-    /// Whether the idle pod is frozen or stopped.
+    /// The sleep mode: whether the idle pod is frozen or stopped.
     pub depth: Depth,
     /// The traffic that does not count as activity.
     pub ignored: Option<PodIgnoreList>,
@@ -38,7 +39,7 @@ pub struct SleepConfig {
 pub struct IdleStatus {
     /// The state.
     pub state: IdleState,
-    /// In milliseconds since 1970.
+    /// In milliseconds since the Unix epoch.
     pub since_wall_ms: u64,
 }
 
@@ -58,7 +59,7 @@ pub enum IdleState {
 
 #[derive(Debug)]
 enum Phase {
-    /// With the time of the next check.
+    /// Holds the time of the next check.
     Awake(Instant),
     Confirming,
     /// Unused, but may finish its responses until this time. See `DRAIN_PERIOD`.
@@ -123,7 +124,7 @@ impl IdleTracker {
         self.pods.is_empty()
     }
 
-    /// Returns whether the groups have changed.
+    /// Sets the named address groups of ignored clients. Returns whether they changed.
     pub fn set_groups(&mut self, groups: Groups) -> bool {
         std::mem::replace(&mut self.groups, groups) != self.groups
     }

@@ -35,7 +35,7 @@ pub struct PendingWake {
     pub is_node: bool,
 }
 
-/// The things to do after an event.
+/// The actions to perform after an event.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     pub verdicts: Vec<(u32, PacketVerdict)>,
@@ -54,7 +54,7 @@ struct HeldPacket {
 #[derive(Debug)]
 struct SentWake {
     at: Instant,
-    /// The verdict for the packets of a caller that wakes nothing.
+    /// The verdict for the caller's packets, if it may not wake the workload.
     denial: Option<PacketVerdict>,
 }
 
@@ -71,12 +71,12 @@ pub struct WaitingConnections {
     ports: Arc<WaitingPorts>,
     /// Whether the kernel's rules may be newer than `ports`.
     is_changing: bool,
-    /// By the Service's key. The empty key has the packets whose Service is not known until the change ends.
+    /// Keyed by Service. The empty key holds the packets whose Service is unknown until the rule change completes.
     queues: BTreeMap<Arc<str>, ServiceQueue>,
 }
 
 impl Default for WaitingConnections {
-    /// The kernel may have the rules of an earlier agent.
+    /// The kernel may still have a previous agent's rules.
     fn default() -> Self {
         Self { ports: Arc::default(), is_changing: true, queues: BTreeMap::new() }
     }
@@ -95,12 +95,12 @@ impl WaitingConnections {
         effects
     }
 
-    /// Call this before the rules of Services change.
+    /// Call this before the nftables rules for Services change.
     pub fn begin_change(&mut self) {
         self.is_changing = true;
     }
 
-    /// Releases the connections that have got a backend, now that the kernel holds only those to `ports`.
+    /// Releases the connections that now have a backend. From now on, the kernel holds only connections to `ports`.
     pub fn end_change(&mut self, ports: Arc<WaitingPorts>, now: Instant) -> Effects {
         self.ports = ports;
         self.is_changing = false;
@@ -120,8 +120,8 @@ impl WaitingConnections {
         effects
     }
 
-    /// Ends the wait of a caller that wakes nothing. [`PacketVerdict::Drop`] is for one that the NetworkPolicies do not
-    /// allow, and [`PacketVerdict::Pass`] refuses one that the workload ignores.
+    /// Stops holding the packets of a caller that may not wake the workload. [`PacketVerdict::Drop`] is for one that
+    /// the NetworkPolicies do not allow, and [`PacketVerdict::Pass`] refuses one that the workload ignores.
     pub fn deny(&mut self, service: &str, caller: Caller, verdict: PacketVerdict, now: Instant) -> Effects {
         let Some(queue) = self.queues.get_mut(service) else { return Effects::default() };
         queue.sent_wakes.insert(caller, SentWake { at: now, denial: Some(verdict) });
@@ -181,7 +181,7 @@ impl WaitingConnections {
         }
     }
 
-    /// Removes a connection of the namespace that has the most. The new connection goes first.
+    /// Evicts a connection from the namespace that holds the most, preferring the new connection.
     fn evict_one(&mut self, service: &str, new: Flow) -> Option<HeldPacket> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (key, queue) in &self.queues {

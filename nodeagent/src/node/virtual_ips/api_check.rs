@@ -12,13 +12,14 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
-/// Only a server that listens at all addresses of the machine answers here.
+/// Only a server that listens on all addresses responds at this one.
 const ANY_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A slow server keeps the VIP for this long. A server that has exited is detected immediately.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keeps `is_ready` up to date while `plan` contains a VIP for the API. Never returns.
+/// Keeps `is_ready` up to date while `plan`, the list of VIPs that this node may hold, contains a VIP for the API.
+/// Never returns.
 pub(super) async fn monitor(plan: &watch::Sender<MovingAddresses>, is_ready: &watch::Sender<bool>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -48,7 +48,7 @@ pub struct NodeVirtualIps {
 }
 
 impl NodeVirtualIps {
-    /// Changes nothing yet.
+    /// Has no side effects.
     #[must_use]
     pub fn new(node: String, paths: Paths, services: Arc<NodeServices>) -> Self {
         let node_daemon = Mutex::new(NodeDaemon::new(paths.virtual_ips().join(LOCK)));
@@ -76,7 +76,7 @@ impl NodeVirtualIps {
     }
 
     /// Keeps the plan up to date, and the daemon running. `is_connected` says whether the agent is connected to an API
-    /// server. After each round, `report` gets the node's state. Never returns.
+    /// server. After each round, calls `report` with the node's state. Never returns.
     pub async fn run(self: &Arc<Self>, is_connected: impl Fn() -> bool, report: impl Fn(Option<NodeMovingAddresses>)) {
         loop {
             let this = Arc::clone(self);
@@ -87,7 +87,7 @@ impl NodeVirtualIps {
             let is_needed = status.is_some();
             report(status);
 
-            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            // Both arms are cancel safe: `Notify` stores a permit.
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = tokio::time::sleep(CHECK_EVERY), if is_needed => {}

@@ -20,10 +20,11 @@ const FILE: &str = "plan";
 /// If the file is not touched for longer than this, the agent counts as disconnected from the API servers.
 const GAP_MS: u64 = 5_000;
 /// How long the agent must be connected for the node to count as current, or disconnected for it to count as outdated.
-/// This is longer than agents need to notice that an API server has gone down or come up.
+/// This is longer than agents need to notice that an API server has gone down or come up. Current nodes take over the
+/// VIPs of outdated ones.
 const SETTLE_MS: u64 = 30_000;
 
-/// All addresses of a list or a plan.
+/// All VIPs (`MovingAddresses` in the API) in a list or a plan.
 pub(super) fn all(list: &MovingAddresses) -> impl Iterator<Item = Ipv4Addr> {
     list.of_services.values().chain(of_gateway(list)).chain([&list.of_api]).filter_map(|address| address.parse().ok())
 }
@@ -32,7 +33,8 @@ fn of_gateway(list: &MovingAddresses) -> impl Iterator<Item = &String> {
     list.of_classes.iter().chain([&list.of_gateway])
 }
 
-/// The VIPs at which this node can serve something. `gateway_ports` is the number of ports of its running gateway.
+/// The VIPs at which this node can serve something. `gateway_ports` is the number of ports on which its gateway
+/// (ingress proxy) listens.
 pub(super) fn served(
     plan: &MovingAddresses,
     node: &str,
@@ -55,7 +57,7 @@ pub(super) fn read(dir: &Path) -> Option<MovingAddresses> {
     MovingAddresses::decode(fs::read(dir.join(FILE)).ok()?.as_slice()).ok()
 }
 
-/// Only root may enter the directory, because the plan has the key of the heartbeats.
+/// Only root may enter the directory, because the plan contains the secret key for the election heartbeats.
 pub(super) fn write(dir: &Path, plan: &MovingAddresses, is_connected: bool) -> io::Result<()> {
     let path = dir.join(FILE);
     if read(dir).as_ref() == Some(plan) {

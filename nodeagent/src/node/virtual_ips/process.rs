@@ -1,4 +1,5 @@
-//! The main function of the node daemon that holds this node's virtual IPs (VIPs). It reads its configuration from the
+//! The main function of the daemon that holds this node's virtual IPs (VIPs; `MovingAddresses` in the API). It outlives
+//! the agent, and reads its configuration from the
 //! *plan* file that the agent writes.
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use crate::node::{daemon, gateway};
 
 /// With this first argument, the agent's binary runs as this process.
 pub const FLAG: &str = "--hold-addresses";
-/// The heartbeats must be on time also on a busy node.
+/// The election heartbeats must be sent on time, even on a busy node.
 const NICE: i32 = -10;
 
 /// Runs until the lock file or the plan is deleted or replaced. `arguments` are the arguments after [`FLAG`].
@@ -65,7 +66,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     if plan::read(dir).is_some() { Ok(()) } else { elector.run_round(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
 }
 
-/// Returns when the plan is gone, or has the key of another cluster.
+/// Returns when the plan is deleted, or contains another cluster's key.
 async fn run_election(
     elector: &mut VipElector,
     dir: &Path,
@@ -77,7 +78,7 @@ async fn run_election(
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut contact = ContactTracker::new(boot_ms());
     loop {
-        // Both arms are cancel safe. The voter reads the packets, so the second arm only peeks.
+        // Both arms are cancel safe. The elector reads the packets, so the second arm only peeks.
         let is_due = tokio::select! {
             biased;
             _ = beats.tick() => true,
@@ -87,7 +88,7 @@ async fn run_election(
         let freshness = contact.freshness(plan::stamp(dir), boot_ms());
         if elector.listen(freshness, boot_ms()) || is_due {
             let Some(newest) = plan::read(dir).filter(|newest| newest.key == plan.borrow().key) else { return Ok(()) };
-            // After an error the node sends no heartbeat, so another one takes its addresses.
+            // After an error the node sends no heartbeat, so another node takes over its VIPs.
             let _ = elector.run_round(&served(&newest), freshness, boot_ms());
             plan.send_replace(newest);
         }

@@ -1,4 +1,4 @@
-//! Renders the kubelet endpoint `/stats/summary`.
+//! Renders the kubelet endpoint ("page") `/stats/summary`.
 
 mod storage;
 mod types;
@@ -117,7 +117,8 @@ fn cgroup(stats: &CgroupStats, rates: &CpuRates) -> types::Cgroup {
     }
 }
 
-/// The default interface is the first one with the name of an Ethernet card, such as `eth0` or `enp1s0`, if any has.
+/// The default interface is the first one with the name of an Ethernet card, such as `eth0` or `enp1s0`, if there is
+/// one.
 fn network<'a>(all: impl IntoIterator<Item = (&'a str, Interface)>) -> Option<types::Network> {
     let shown = all.into_iter().map(|(name, Interface { receive, transmit })| types::Interface {
         name: name.to_owned(),

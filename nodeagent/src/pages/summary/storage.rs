@@ -21,7 +21,8 @@ fn of_container(paths: &Paths, pod: &PodStats, name: &str) -> [PathBuf; 2] {
     [paths.pod(&pod.uid).attempts(name), paths.log_dir(&pod.pod, &pod.uid, name)]
 }
 
-/// The directory of a volume. A measurement follows no link, and generated files are behind one.
+/// A volume's real directory. Measurements do not follow symlinks, and generated volumes such as ConfigMaps are behind
+/// one.
 fn of_volume(paths: &Paths, pod: &PodStats, volume: &v1::Volume) -> PathBuf {
     let dir = paths.pod(&pod.uid).volume(&volume.name);
     if is_projection(volume) { dir.read_link().unwrap_or(dir) } else { dir }
@@ -35,7 +36,7 @@ fn of_pod(paths: &Paths, pod: &PodStats) -> Vec<PathBuf> {
     containers.chain(volumes.map(|volume| of_volume(paths, pod, volume))).collect()
 }
 
-/// `pods` and their containers have the order of the summary.
+/// `pods` and their containers must be in the same order as in the summary.
 pub(super) fn add(summary: &mut Summary, pages: &KubeletPages, pods: &[PodStats]) {
     let paths = &pages.host.paths;
     let Some(disk) = FileSystem::of(&paths.pods_data()) else { return };

@@ -85,7 +85,7 @@ pub(super) struct Cpu {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Memory {
     pub time: Time,
-    /// Only with a limit.
+    /// Set only if there is a memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub available_bytes: Option<u64>,
     pub usage_bytes: u64,

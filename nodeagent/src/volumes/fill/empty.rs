@@ -1,4 +1,4 @@
-//! Populates an empty volume atomically.
+//! Atomically populates ("fills") an empty volume with initial content, from an image or a user's upload.
 //!
 //! ```text
 //! VOLUME/.minipod-fill/new     is being written; the next attempt discards it
@@ -26,13 +26,14 @@ pub(super) const NEW: &str = "new";
 pub(super) const COMPLETE: &str = "whole";
 const DISCARDED: &str = "gone";
 
-/// The extended attribute of a volume's top directory. Containers cannot see it, and copies of the claim keep it.
+/// The extended attribute that marks a volume's root directory. Containers cannot see it, and copies of the volume
+/// preserve it.
 const MARKER_XATTR: &str = "trusted.minipod.fill";
 /// The marker of a volume that has been populated.
 const FILLED: &[u8] = b"filled";
 /// The marker of a volume that has only received its owner, from an empty directory in an image.
 const OWNED: &[u8] = b"owned";
-/// Without extended attributes, this timestamp on the top directory marks a completed empty upload.
+/// Without extended attributes, this timestamp on the root directory marks a completed empty upload.
 const FILLED_TIME: Duration = Duration::from_secs(946_684_801);
 
 /// The delay between two attempts to lock a volume.
@@ -89,7 +90,7 @@ fn set_marker(top: &File, mark: &[u8]) -> io::Result<bool> {
     }
 }
 
-/// Many file servers let no client change owners. The volume is usable all the same.
+/// Many file servers do not allow clients to change owners. The volume is still usable.
 fn set_owner(dir: &File, (uid, gid, mode): (u32, u32, u32)) -> io::Result<()> {
     match fchown(dir, Some(uid), Some(gid)).and_then(|()| dir.set_permissions(Permissions::from_mode(mode & 0o7777))) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -106,7 +107,7 @@ fn copy_owner(from: &File, to: &File) -> io::Result<()> {
 fn move_up(whole: &File, name: &OsString, top: &File) -> io::Result<()> {
     match fs::renameat_with(whole, name, top, name, RenameFlags::NOREPLACE) {
         Err(Errno::EXIST) => Ok(()),
-        // NFS lacks the flag.
+        // NFS does not support `RENAME_NOREPLACE`.
         Err(Errno::INVAL) if fs::statat(top, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() => Ok(()),
         Err(Errno::INVAL) => Ok(fs::renameat(whole, name, top, name)?),
         result => Ok(result?),
@@ -120,7 +121,8 @@ fn commit_or_discard(top: &File) -> io::Result<()> {
         work => work?,
     };
 
-    // Another node may be writing to a shared volume. After this, it cannot call the rest of its content complete.
+    // Another node may be writing to a shared volume. After this rename, it cannot mark its remaining content as
+    // complete.
     let _ = fs::renameat(&work, NEW, &work, DISCARDED);
     let mut lacks_mark = false;
     match open_child(&work, COMPLETE) {
@@ -146,7 +148,7 @@ fn commit_or_discard(top: &File) -> io::Result<()> {
 }
 
 /// Whether the volume at `dir` has nothing but unfinished content. Unlike [`EmptyVolume::open`], this leaves that
-/// content alone: its writer may be another node, which the lock of a shared volume does not reach.
+/// content alone: its writer may be another node, and the lock on a shared volume does not apply across nodes.
 #[must_use]
 pub fn is_unfinished(dir: &Path) -> bool {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -156,10 +158,10 @@ pub fn is_unfinished(dir: &Path) -> bool {
 
 impl EmptyVolume {
     /// Opens the volume at `dir`, and finishes or discards an interrupted attempt. `None` if the volume has data, has
-    /// been filled, or is no writable directory. Blocks while somebody else fills it, until `stop` is set.
+    /// been filled, or is not a writable directory. Blocks while somebody else fills it, until `stop` is set.
     ///
     /// # Errors
-    /// `WouldBlock` if `stop` has ended the wait, and the errors of files.
+    /// `WouldBlock` if `stop` cancels the wait, or any file I/O error.
     pub fn open(dir: &Path, group: Option<u32>, stop: &AtomicBool) -> io::Result<Option<Self>> {
         let top = match fs::open(dir, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) {
             // The volume is a block device, or it is not mounted because no container uses it.
@@ -190,12 +192,12 @@ impl EmptyVolume {
         Ok((!is_filled(&top)?).then_some(Self { top, group }))
     }
 
-    /// Whether the volume's file system has extended attributes.
+    /// Whether the volume's file system supports extended attributes.
     pub(super) fn has_attributes(&self) -> bool {
         read_marker(&self.top) != Err(Errno::NOTSUP)
     }
 
-    /// Gives the volume a user, a group and a mode, unless it has got them before. It can still be filled afterwards.
+    /// Sets the volume's user, group and mode, unless they were set before. It can still be filled afterwards.
     pub(super) fn own(self, (uid, gid, mode): (u32, u32, u32)) -> io::Result<()> {
         if read_marker(&self.top).is_ok() {
             return Ok(());
@@ -209,7 +211,7 @@ impl EmptyVolume {
     /// `false` and changes nothing if another pod has written to the volume meanwhile.
     ///
     /// # Errors
-    /// Those of `write`, and of files. The volume then stays empty, or the next [`Self::open`] completes it.
+    /// When `write` or a file operation fails. The volume then stays empty, or the next [`Self::open`] completes it.
     pub fn fill(self, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<bool> {
         let staged = self.stage(write);
         let settled = commit_or_discard(&self.top);

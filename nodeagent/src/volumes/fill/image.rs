@@ -1,4 +1,4 @@
-//! Copies a directory of an image into an empty volume.
+//! Populates an empty volume with a directory from a container image.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -20,7 +20,8 @@ use crate::volumes::removal::unmount_below;
 /// The owner that a container sees for files of users outside of its user namespace, as with the kernel.
 pub const NOBODY: u32 = 65_534;
 
-/// The id under which a volume stores an id of the pod. `users` is `None` unless the volume has the node's ids.
+/// Maps a user or group id in the pod to the id stored in the volume. `users` is `None` unless the volume stores host
+/// ids.
 #[must_use]
 pub fn stored_id(users: Option<IdRange>, id: u32) -> u32 {
     users.map_or(id, |users| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY)))
@@ -33,7 +34,7 @@ struct ImageMount(PathBuf);
 
 impl Drop for ImageMount {
     fn drop(&mut self) {
-        // The pod's removal unmounts what stays.
+        // Anything that stays mounted is unmounted when the pod is removed.
         let _ = unmount_below(&self.0);
     }
 }
@@ -45,7 +46,7 @@ pub struct ImageDirectory {
     _mount: ImageMount,
 }
 
-/// Opens `path` in the image with these layers, as a container would. `None` if it is no directory.
+/// Opens `path` in the image with these layers, as a container would. `None` if it is not a directory.
 ///
 /// # Errors
 /// When the image cannot be mounted or read.
@@ -61,7 +62,7 @@ pub fn open_directory(layers: &[PathBuf], mount_point: &Path, path: &str) -> io:
     }
 }
 
-/// Gives the volume the content, the owner and the mode of `dir`. See [`stored_id`] for `users`.
+/// Copies the content, owner and mode of `dir` to the volume. See [`stored_id`] for `users`.
 ///
 /// # Errors
 /// When a file cannot be copied, or `stop` is set.
@@ -94,7 +95,7 @@ fn copy_tree(
         check_cancelled()?;
         let mut entry = entry.map_err(io::Error::other)?;
 
-        // A device file would give the pod a device of the node.
+        // A device file would give the pod access to a host device.
         if matches!(entry.kind, FileKind::CharDevice(_) | FileKind::BlockDevice(_)) {
             continue;
         }

@@ -1,6 +1,6 @@
-//! Populates volumes with initial content, which a pod requests with the annotation of [`minipod_proto::fill`]. This
-//! file decides which volumes get it, and from where. [`empty`] changes a volume, and [`image`] reads the content from
-//! an image.
+//! Populates ("fills") volumes with initial content, which a pod requests with the annotation defined in
+//! [`minipod_proto::fill`]. This file decides which volumes get it, and from where. [`empty`] writes to a volume, and
+//! [`image`] reads the content from an image.
 
 pub mod empty;
 pub mod image;
@@ -25,7 +25,7 @@ pub fn volumes_to_fill(pod: &Pod, source: FillSource) -> Vec<&Volume> {
 }
 
 /// The containers that mount the whole volume, each with its path. App containers come first, because an init container
-/// often has the image of a tool.
+/// often runs a utility image.
 #[must_use]
 pub fn whole_mounts<'a>(pod: &'a Pod, volume: &str) -> Vec<(&'a Container, &'a str)> {
     let spec = pod.spec();
@@ -39,8 +39,8 @@ pub fn whole_mounts<'a>(pod: &'a Pod, volume: &str) -> Vec<(&'a Container, &'a s
     found
 }
 
-/// Whether a container of the pod has ever run. Such a pod waits for no upload: nobody is there to send it after a
-/// reboot, and the pod may be of a release that ignored the annotation.
+/// Whether a container of the pod has ever run. Such a pod does not wait for a user to upload content: nobody is there
+/// to send it after a reboot, and the pod may date from a release that ignored the annotation.
 #[must_use]
 pub fn has_run(pod: &Pod) -> bool {
     let shows_run = |state: &ContainerState| state.running.is_some() || state.terminated.is_some();

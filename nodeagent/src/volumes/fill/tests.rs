@@ -1,4 +1,4 @@
-//! Tests of populating volumes with initial content. They need root.
+//! Tests of populating ("filling") volumes with initial content. They need root.
 
 use std::fs::{self, File, Permissions};
 use std::io;
