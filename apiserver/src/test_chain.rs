@@ -1,5 +1,5 @@
-//! A fixture for testing single controllers: the API server's write path on an embedded datastore, without listeners or
-//! other tasks.
+//! A fixture for testing single controllers: the API server's write chain (admission, validation and storage) on an
+//! embedded datastore, without listeners or other tasks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -71,7 +71,7 @@ pub async fn until(holds: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("the condition holds in time");
 }
 
-/// Lets each call of a webhook fail, without a connection.
+/// Fails every webhook call without opening a connection.
 struct FailingWebhookSender;
 
 impl WebhookSender for FailingWebhookSender {

@@ -1,5 +1,8 @@
 //! Tests of alert delivery, with a real etcd and receivers on loopback. `apiserver/alarms` tests the rules in virtual
 //! time.
+//!
+//! An alert target (`AlarmTarget`) is a URL that receives either alerts about the cluster's problems (persistent
+//! failures), or periodic heartbeats.
 
 #[allow(dead_code, reason = "the tests of clusters use the rest")]
 #[path = "../../tests/src/alarm_receiver.rs"]

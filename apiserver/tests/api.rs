@@ -133,7 +133,7 @@ async fn each_object_of_a_batch_create_succeeds_or_fails_independently() {
 async fn bad_input_is_refused_by_name_and_stores_nothing() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
-    // The namespace adds a revision to the store, which would disturb the comparison below.
+    // Creating the namespace advances the revision, which would disturb the comparison below.
     cluster.server.until_default_namespace().await;
     let before = objects.list(list("Pod")).await.expect("listed").into_inner().revision;
     let with = |change: fn(&mut Pod)| {
@@ -195,8 +195,8 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
     let status = cluster.server.scheduling().await.bind_batch(batch(vec![walking])).await.expect_err("walks");
     assert!(status.message().starts_with("items[0].node: "), "{status}");
     let after = objects.list(list("Pod")).await.expect("the server is alive").into_inner();
-    // Ignore the writes that the server makes by itself at its start: the records of its cryptographic keys, the
-    // default roles, the records for the controllers, and the default objects of each namespace.
+    // Ignore the writes that the server makes at startup: the records of its cryptographic keys, the default roles, the
+    // records for the controllers, and the default objects of each namespace.
     let own = [
         "/ca",
         "/encryption",
@@ -353,7 +353,7 @@ async fn lists_hold_one_revision_over_their_pages() {
     assert_eq!(page.items.len() + rest.items.len(), 5);
 }
 
-/// An etcd of three members survives the loss of one. The API server must do the same.
+/// A three-member etcd survives the loss of one. The API server must do the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn unavailable_etcd_members_fail_no_request() {
     let etcd = Etcd::start();
@@ -380,7 +380,7 @@ async fn unavailable_etcd_members_fail_no_request() {
     assert!(matches!(error, StoreError::Unavailable { .. }), "nothing was sent: {error}");
 }
 
-/// A watch that missed the deletion would leave the cache with a deleted object, and behind the store's revision.
+/// A watch that missed the deletion would leave the cache with a deleted object, and behind the datastore's revision.
 #[tokio::test]
 async fn a_store_watch_sees_a_deletion_at_the_compaction_revision() {
     let etcd = Etcd::start();
@@ -403,7 +403,8 @@ async fn a_well_known_namespace_is_created_on_first_use() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
 
-    // Only the start creates `kube-node-lease` in the background, so after its deletion only the request can.
+    // `kube-node-lease` is created in the background only at startup, so after its deletion only the request can
+    // recreate it.
     eventually("the namespace is deleted", || async {
         let deleted = cluster.server.objects().await.delete(delete("Namespace", "", "kube-node-lease")).await;
         deleted.map_err(|status| status.to_string())
@@ -526,8 +527,8 @@ async fn gangs_bind_whole_or_not_at_all() {
     let status = scheduling.bind_batch(many).await.expect_err("too many");
     assert!(status.message().contains("the store takes 128"), "{status}");
 
-    // The scheduler reports why the pod waits, which gives the pod a new revision. The server must still accept a
-    // binding that names the earlier revision.
+    // The scheduler reports why the pod is pending, which gives the pod a new revision. The server must still accept a
+    // binding that specifies the earlier revision.
     let report = report_unschedulable_request::Item {
         namespace: "default".into(),
         pod: "p2".into(),
@@ -588,15 +589,15 @@ async fn priorities_are_resolved_and_nodes_can_be_deleted() {
     let results = scheduling.bind_batch(bind(&later)).await.expect("answered").into_inner().results;
     assert_eq!(results[0].code(), Code::NodeGone, "{results:?}");
 
-    // The store's record of a node's used resources (its ledger) stays until the node's last pod is gone. So the old
-    // pod must still count on a new node with the same name.
+    // The datastore's record of a node's used resources (its ledger) stays until the node's last pod is gone. So the
+    // old pod must still count on a new node with the same name.
     register(server, node("n1", "1", "1Gi", "10")).await;
     let large = create_pod(server, pod("large", "400m", "1Mi")).await;
     let results = scheduling.bind_batch(bind(&large)).await.expect("answered").into_inner().results;
     assert_eq!((results[0].code(), results[0].message.as_str()), (Code::NoFit, "n1: cpu short by 100m"));
 
     objects.delete(delete("Node", "", "n1")).await.expect("deleted");
-    // A server that answers a list request has seen all earlier changes, so it knows that the node is gone.
+    // A server that responds to a list request has seen all earlier changes, so it knows that the node is gone.
     objects.list(list("Node")).await.expect("listed");
     let deleted = objects.delete(delete("Pod", "default", "urgent")).await.expect("deleted").into_inner();
     assert!(deleted.gone, "no agent is left that could report its end");
@@ -621,7 +622,7 @@ async fn pods_that_terminate_concurrently_on_one_node_release_all_resources() {
     };
     assert_eq!(bind(&pods).await, vec![Code::Bound; 64]);
 
-    // Each of these deletions changes the node's record of used resources, so they compete for one key in the store.
+    // Each of these deletions changes the node's record of used resources, so they compete for one datastore key.
     let ends = names.iter().map(|name| {
         let server = &cluster.server;
         async move {
@@ -696,7 +697,7 @@ async fn watches_are_resumed_by_another_server_until_the_past_is_compacted() {
     let third = Server::start(config(&cluster.etcd)).await;
     let refused = third.objects().await.watch(watch("Pod", start)).await.expect_err("too old");
     assert_eq!(refused.code(), Grpc::OutOfRange, "{refused}");
-    // Servers that start write some keys of their own, so the third one may begin at a later revision.
+    // Servers write some keys at startup, so the third one may begin at a later revision.
     let mut revisions = now..=storage.revision().await.expect("its revision");
     let is_named = |oldest| refused.message().contains(&format!("oldest resumable revision is {oldest}"));
     assert!(revisions.any(is_named), "{refused}");
@@ -762,7 +763,7 @@ async fn an_upgrade_deletes_no_pod_whose_owner_is_missing() {
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
 
-    // The first start makes the list, and the second one reads it.
+    // The first start creates the list, and the second one reads it.
     for name in ["new", "newer"] {
         let server = Server::start(config(&etcd)).await;
         create_pod(&server, exported(name)).await;
@@ -821,7 +822,8 @@ async fn all_servers_work_with_the_settings_in_the_store() {
         server.stop().await;
     }
 
-    // Without the record, this is a store of version 0.1.1. Its nodes and Services show the ranges.
+    // Without the settings record, this looks like a version 0.1.1 datastore. The ranges are inferred from its nodes
+    // and Services.
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::SETTINGS.into())]).await.expect("deleted");
     let upgraded = Server::start(without_flags()).await;
@@ -835,7 +837,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
     })
     .await;
 
-    // A server of version 0.1.1 could give a node a part of another range.
+    // A version 0.1.1 server could give a node a subnet of a different range.
     let mut stray = node("stray", "1", "1Gi", "10");
     stray.spec_mut().pod_cidr = "10.42.4.0/24".into();
     upgraded.objects().await.create(create(stray)).await.expect("a node");
@@ -849,7 +851,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
 #[tokio::test]
 async fn two_servers_give_each_address_to_one_service() {
     use minipod_apiserver_write::settings::ServiceRange;
-    // 13 addresses remain beside that of the API.
+    // 13 addresses remain besides the API's.
     let small = |config: &mut minipod_apiserver::serve::Config| {
         config.settings.values.services = ServiceRange { bits: 28, ..Default::default() }
     };

@@ -1,6 +1,6 @@
-//! Ten clients bind pods to nodes concurrently, with a real etcd. Afterwards the tests replay the store's history: at
-//! no revision may a pod be bound twice or a node be overcommitted. A *ledger* is the store's record of a node's
-//! resources and their use.
+//! Ten clients bind pods to nodes concurrently, with a real etcd. Afterwards the tests replay the datastore's history:
+//! at no revision may a pod be bound twice or a node be overcommitted. A *ledger* is the datastore's record of a node's
+//! resources and their usage.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -43,7 +43,7 @@ async fn bind_all(server: &Server, pods: Vec<Item>, seed: u64) -> BTreeMap<Code,
         let results = match scheduling.bind_batch(request).await {
             Ok(response) => response.into_inner().results,
             Err(status) => {
-                // A call may fail only while the store is unavailable. The client then tries the same items again,
+                // A call may fail only while the datastore is unavailable. The client then retries the same items,
                 // because some may have been bound.
                 assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
                 left.extend(items);
@@ -191,7 +191,7 @@ async fn ten_binders_never_bind_twice_and_never_overcommit() {
     assert_eq!(acked, world.first_nodes.len(), "every binding that was told of is in the store, and no other");
 }
 
-/// The store is killed and restarted while ten clients bind pods through two servers.
+/// The datastore is killed and restarted while ten clients bind pods through two servers.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_dies_loses_no_binding_and_makes_none_twice() {
     let mut cluster = Cluster::start().await;

@@ -1,5 +1,9 @@
 //! Table-driven tests of the decisions about PVC data: moves, restores, and failover to a standby copy (a replica on a
-//! second node). A *spare* is a replaced copy that is retained for a while.
+//! second node). A *spare* is a replaced copy that is retained for a while. An *epoch* is the generation number of a
+//! PVC's directory, and a *hold* is the lock that keeps pods off a PVC while that directory changes.
+//!
+//! A *stopped* workload is scaled to zero while idle (the sleep feature), a *silent* node is unreachable, and a
+//! *ledger* records a node's allocated resources.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -166,7 +170,7 @@ fn data_object(kind: Kind, name: &str, fields: &str) -> Object {
     Object::from_json(kind, json).expect("an object")
 }
 
-/// Node b has the destination `nas`, and would win by having the fewest claims.
+/// Node b hosts the backup destination `nas`, and would otherwise win by having the fewest PVCs.
 fn world_with_backups_on_b() -> World {
     let mut world = World::default();
     world.put(node("b")).put(node("c")).put(claim("other", "c"));
@@ -356,7 +360,7 @@ fn the_claims_of_a_workload_without_pods_move_together() {
     assert_eq!(ClaimGroup::moving(world.pod("p", "data-db-1", ""), &claim("log-db-1", "a")).names(), ["log-db-1"]);
 }
 
-/// A stopped StatefulSet with two pods, which have the claims `data-db-N` and `log-db-N`.
+/// A stopped StatefulSet with two pods, which have the PVCs `data-db-N` and `log-db-N`.
 fn stopped_set(pod_spec: &str) -> Object {
     parse(&format!(
         "{{apiVersion: apps/v1, kind: StatefulSet, metadata: {{namespace: n, name: db, \
@@ -453,7 +457,8 @@ fn pods_templates_and_sidecars_name_images() {
     assert_eq!(named_among(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
 }
 
-/// Changes the record as a whole "move", "restore" or "undo" does. A "failed undo" stops after locking the PVC.
+/// Updates the PVC's record of its copies as a complete "move", "restore" or "undo" does. A "failed undo" stops after
+/// locking the PVC.
 fn change(claim: &mut Claim, sort: &str, node: &str) {
     let epoch = claim.data().last_epoch + 1;
     let hold = Hold { by: format!("{sort} {epoch}"), node: node.into(), epoch, ..Hold::default() };
@@ -597,7 +602,7 @@ fn a_deleted_or_recreated_service_account_is_not_a_valid_author() {
     for (name, uid, is_author) in [
         ("system:serviceaccount:shop:ci", "second", true),
         ("system:serviceaccount:shop:ci", "first", false),
-        // Earlier releases have stored no uid.
+        // Earlier releases stored no uid.
         ("system:serviceaccount:shop:ci", "", true),
         ("system:serviceaccount:bank:ci", "", false),
         ("alice", "", true),

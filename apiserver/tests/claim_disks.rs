@@ -14,7 +14,7 @@ use minipod_proto::{
 
 const GIB: u64 = 1 << 30;
 
-/// A claim as an earlier release has stored it, with a copy from the second 100.
+/// A PVC as stored by an earlier release, with a standby copy made at second 100.
 fn stored(size: &str) -> Claim {
     let text = format!(
         "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: db, namespace: shop}}, \
@@ -30,7 +30,7 @@ fn stored(size: &str) -> Claim {
     claim
 }
 
-/// The claim after a user has asked for this size; `None` if the API server refuses that.
+/// The PVC after a user requests this size; `None` if the API server rejects that.
 fn resized(old: &Claim, size: &str) -> Option<Claim> {
     let mut new = Claim { spec: stored(size).spec, ..old.clone() };
     new.keep_place_of(old);

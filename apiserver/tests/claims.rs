@@ -1,5 +1,5 @@
-//! Tests of PersistentVolumeClaims, with a real etcd. A claim's data is on one node, so all its pods must be bound
-//! there, whichever nodes the schedulers propose. A deleted claim must disappear only when no pod uses it.
+//! Tests of PersistentVolumeClaims (PVCs), with a real etcd. A PVC's data is on one node, so all its pods must be bound
+//! there, whichever nodes the schedulers propose. A deleted PVC must disappear only when no pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -406,7 +406,7 @@ async fn a_claim_whose_node_is_deleted_is_lost_and_a_new_node_of_that_name_gets_
     })
     .await;
 
-    // Neither a new machine nor the claim's manifest makes the claim Bound, not even a manifest with an empty class.
+    // Neither a new machine nor reapplying the PVC's manifest makes it Bound, even if the manifest has an empty class.
     register(server, node("a", "4", "4Gi", "20")).await;
     let mut again = claim("data");
     again.meta_mut().annotations.insert(claim_class::ANNOTATION.into(), String::new());

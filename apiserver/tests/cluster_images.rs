@@ -1,5 +1,6 @@
 //! Tests of cluster images (uploaded with `minictl image load` and replicated among nodes), with a real etcd. The test
-//! simulates the agents.
+//! simulates the node agents, which receive the image table and requests on a control stream (session), and serve each
+//! request on a separate stream (tunnel). `keepers` are the nodes that hold an image's replicas.
 //!
 //! A blob is one hex digit repeated, and its digest is that digit 64 times. So a list of blobs is a string such as
 //! `123`.
@@ -51,14 +52,14 @@ fn content(digit: char) -> Bytes {
 struct FakeNode {
     blobs: BTreeSet<char>,
     room_bytes: u64,
-    /// Whether it breaks off in the middle of each blob that it sends.
+    /// Whether it aborts in the middle of each blob that it sends.
     is_flaky: bool,
     has_broken_disk: bool,
     table: ImageTable,
-    /// The last digit of the id that the table had for the name, when each pod came.
+    /// For each pod that arrived, the last digit of the id that the image name had in the table at that moment.
     seen_by_pods: Vec<Option<char>>,
     unpacked: String,
-    /// The last digit of the id of the unpacked image that has the name.
+    /// The last digit of the id that the image name points to among the unpacked images.
     named: Option<char>,
 }
 
@@ -172,7 +173,8 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
     }
 }
 
-/// Loads an image of these layers, and sends at most `limit` of the wanted blobs. Returns the wanted ones.
+/// Loads an image with these layers, and sends at most `limit` of the blobs that the server requests. Returns the
+/// requested ones.
 async fn try_load(
     server: &Server,
     layers: &str,
@@ -207,7 +209,7 @@ async fn stored(server: &Server) -> Result<ClusterImage, Status> {
     Ok(ClusterImage::read(object.get_ref()).expect("a ClusterImage"))
 }
 
-/// Waits until these nodes have whole copies of all versions, and until exactly these conditions are false.
+/// Waits until these nodes have complete replicas of all versions, and until exactly these conditions are false.
 async fn until_kept(server: &Server, nodes: &str, lacking: &[&str]) {
     eventually(&format!("the copies are on {nodes:?}"), || async {
         let image = stored(server).await.map_err(|error| error.to_string())?;
@@ -302,7 +304,7 @@ async fn lost_and_damaged_copies_are_made_again() {
     let b = join(server, "b", 800).await;
     until_kept(server, "ab", &[]).await;
 
-    // No node has a whole copy, but together they have each blob.
+    // No node has a complete replica, but together they have every blob.
     lock(&a).blobs.remove(&'1');
     lock(&b).blobs.remove(&'2');
     report_loss(server, "a").await;
@@ -368,7 +370,7 @@ async fn a_load_avoids_broken_disks() {
     assert_eq!((failure.code(), failure.message()), (Code::Internal, "node a: fake"));
     assert_eq!(load(server, "12", true).await.1.images[0].keepers.concat(), "bc");
 
-    // Node b lacks the least, and fails before the upload, when it gets a blob from c.
+    // Node b is missing the fewest blobs, and fails before the upload, while it fetches a blob from c.
     lock(&a).has_broken_disk = false;
     lock(&b).has_broken_disk = true;
     lock(&b).blobs = BTreeSet::from(['1', '3', '4']);

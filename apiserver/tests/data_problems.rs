@@ -1,5 +1,5 @@
-//! Tests that failing snapshots, expired certificates, a full datastore and full PVCs are reported as problems. The
-//! crate `minipod_apiserver_problems` tests the rules.
+//! Tests that failing snapshots, expired certificates, a full datastore and full PVCs are reported as problems (the
+//! persistent failures that `minictl problems` lists). The crate `minipod_apiserver_problems` tests the rules.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
     let server = Server::start(Config {
         store: StoreBackend::Embedded(dir.path().join("store")),
         store_quota_bytes: 4 << 20,
-        // A snapshot has the cluster's keys.
+        // A snapshot includes the cluster's keys.
         pki: minipod_apiserver_pki::PkiSettings { dir: dir.path().join("pki"), ..Default::default() },
         snapshots: Some(Schedule { timing: Timing::Every(Duration::from_secs(1)), keep: 1, dir: snapshots.clone() }),
         node_grace: Duration::from_millis(600),
@@ -103,7 +103,7 @@ async fn a_full_claim_is_listed_while_its_node_reports_it_and_json_does_not_show
     send(Message::NodeStatus(status)).await;
     until_listed(server, "ClaimNearlyFull/PersistentVolumeClaim/default/data", true).await;
 
-    // A client that writes the status as JSON does not know the report.
+    // A client that writes the status as JSON cannot see the node's report.
     patch(server, "Node", "n1", json!({"status": {"capacity": {"example.com/part": "1"}}})).await;
     let stored = server.objects().await.get(get("Node", "", "n1")).await.expect("the node").into_inner();
     assert!(stored.as_node().is_some_and(|node| node.status().warnings.is_some()), "{stored:?}");

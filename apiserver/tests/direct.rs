@@ -1,6 +1,6 @@
-//! An API server with an embedded store passes transactions to it directly, without an etcd client. Both ways must
-//! behave the same, so this test sends the same random transactions to two stores, one of them through a client, and
-//! compares the results.
+//! An API server with an embedded datastore passes transactions to it directly, without an etcd client. Both paths must
+//! behave the same, so this test sends the same random transactions to two datastores, one of them through a client,
+//! and compares the results.
 
 use std::path::Path;
 
@@ -22,8 +22,8 @@ async fn open(dir: &Path) -> (Store, Storage) {
     (store, storage)
 }
 
-/// Makes one part of a transaction: random conditions (guards) and writes for `keys`. Most guards expect the key's last
-/// read revision from `seen`, so that many of them hold.
+/// Builds one part of a transaction: random conditions (guards) and writes for `keys`. Most guards expect the key's
+/// last read revision from `seen`, so that many of them hold.
 fn part(test_rng: &mut TestRng, keys: std::ops::Range<usize>, seen: &[i64]) -> StoreTransaction {
     let key = |number: usize| format!("/minipod/{number}").into_bytes();
     let mut part = StoreTransaction::default();
@@ -89,7 +89,7 @@ async fn direct_and_client_transactions_have_the_same_result() {
     }
     assert!(done > ROUNDS / 4 && lost > ROUNDS / 4, "{done} held, {lost} did not");
 
-    // Both ways must also refuse the same transactions.
+    // Both paths must also reject the same transactions.
     let large = || vec![KeyWrite::Put(b"/minipod/large".to_vec(), vec![0; 2 << 20])];
     let ends = [by_client.txn(Vec::new(), large()).await, own.txn(Vec::new(), large()).await];
     for end in ends {

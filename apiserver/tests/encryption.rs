@@ -80,7 +80,8 @@ struct Agent {
 }
 
 impl Agent {
-    /// Registers the node and opens its session. Returns the routes too, which must be the first message.
+    /// Registers the node and opens its session (the agent's control stream). Returns the routes too, which must be the
+    /// first message.
     async fn join(server: &Server, node: Node) -> (Agent, Routes) {
         register(server, node.clone()).await;
         let mut agent = Agent::open(server, node).await;
@@ -103,7 +104,7 @@ impl Agent {
         Ok(message.and_then(|message| message.message).expect("the session goes on"))
     }
 
-    /// Skips messages until routes fulfil the condition, or the session ends.
+    /// Skips messages until routes satisfy the condition, or the session closes.
     async fn routes(&mut self, condition: impl Fn(&Routes) -> bool) -> Result<Routes, Status> {
         loop {
             match self.next().await? {
@@ -113,7 +114,7 @@ impl Agent {
         }
     }
 
-    /// Reports a change of the stage or of the paths, and waits until the server has stored it.
+    /// Reports a change of the stage or of the network paths to other nodes, and waits until the server has stored it.
     async fn report(&mut self, server: &Server, change: impl FnOnce(&mut NodeNetwork)) {
         change(network(&mut self.node));
         let message = Some(agent_message::Message::NodeStatus(self.node.status().clone()));
@@ -168,7 +169,7 @@ async fn the_encryption_stage_advances_when_all_nodes_have_applied_the_last_one(
     set_from(first, Sending, Prepared).await.expect("a repeated call");
     set(first, Off).await.expect("the last step waits for no node");
     assert_eq!(stage(first).await, Off);
-    // The node still reports the stage Sending, as after the restore of an older store.
+    // The node still reports the stage Sending, as after restoring an older datastore snapshot.
     assert_eq!(register(first, agent.node).await.encryption(), Off);
     assert!(until_event(first, "n1", "EncryptionOff").await.contains("minictl network encrypt"));
 }

@@ -322,7 +322,7 @@ async fn sidecar_rollouts_and_evictions_share_a_budget() {
         running(server, &format!("p{at}")).await;
     }
     server.objects().await.create(create(budget("web", LEAST))).await.expect("created");
-    // No agent reports, so each rollout keeps observing its first pod.
+    // No agent reports any status, so each rollout of an injected sidecar (`helper`) keeps observing its first pod.
     let release = async |number: usize| {
         let spec = json!({
             "selector": {}, "attach": "Running", "required": true, "rollout": {"deadlineSeconds": 3600},

@@ -1,5 +1,5 @@
-//! Tests of the routing table for the ingress gateway, with a real datastore and simulated node agents. No gateway
-//! runs.
+//! Tests of the routing table for the gateway (the built-in ingress proxy), with a real datastore and simulated node
+//! agents. No gateway runs. A *site* is a host name with its routes, and a route's *guards* are its access rules.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ struct Table {
     rows: BTreeMap<String, Row>,
     /// For port 80 and port 443.
     has_ports: (bool, bool),
-    /// The sites of the session's first message; `None` until it has come.
+    /// The number of sites in the first message on the agent's stream (session); `None` until it arrives.
     first_sites: Option<usize>,
 }
 
@@ -136,7 +136,7 @@ async fn until_field(server: &Server, kind: &str, key: &str, pointer: &str, want
     .await;
 }
 
-/// Waits for an event of an object. Returns its count.
+/// Waits for an event about an object. Returns its count.
 async fn until_event(server: &Server, name: &str, reason: &str) -> Json {
     eventually(&format!("{name} has the event {reason}"), || async {
         let events = server.objects().await.list(list("Event")).await.expect("a list").into_inner().items;
@@ -157,7 +157,7 @@ pub fn with(mut object: Json, field: &str, value: Json) -> Json {
     object
 }
 
-/// An Ingress that routes a host to the port 80 of the Service `web`.
+/// An Ingress that routes a host to port 80 of the Service `web`.
 pub fn ingress(key: &str, host: &str) -> Json {
     let path =
         json!({"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}});
@@ -215,7 +215,7 @@ async fn the_table_and_the_status_follow_an_ingress_from_its_start_to_its_end() 
     agent.report_ports(&[80, 443]).await;
     until_field(server, "Ingress", "a/shop", ADDRESSES, json!([{"ip": "192.0.2.1"}])).await;
 
-    // Events are written in their order, so a repetition of the first one would come before the second one.
+    // Events are written in order, so a duplicate of the first one would come before the second one.
     patch(server, "Ingress", "a/shop", json!({"spec": {"tls": [{"secretName": "later"}]}})).await;
     until_event(server, "shop", "CertificateMissing").await;
     assert_eq!(until_event(server, "shop", "NeedlessAnnotation").await, 1);
@@ -395,7 +395,7 @@ async fn the_class_is_the_default_only_in_a_new_cluster() {
     assert!(add(server, classless("a/new", "new.example")).await.contains("503"));
     agent.until("the default class serves it", |it| it.site("new.example").is_some()).await;
 
-    // A store of an earlier release differs only in that it lacks the class.
+    // A datastore from an earlier release differs only in that it lacks the class.
     remove(server, "IngressClass", "minipod").await;
     agent.until("the class has gone", |it| it.rows.is_empty()).await;
     assert_eq!(add(server, classless("a/old", "old.example")).await, "[]");

@@ -1,4 +1,4 @@
-//! Tests of the last log lines that are stored when a rollout fails, with a real etcd.
+//! Tests of the log tail that is stored for the pod that made a Deployment rollout fail, with a real etcd.
 
 use minipod_apiserver_pki::keyring::{Key, SharedKeyring};
 use minipod_apiserver_storage::{Encryption, KeyWrite, Storage};

@@ -29,7 +29,7 @@ async fn read(server: &Server, kind: &str, namespace: &str, name: &str) -> Objec
     server.objects().await.get(get(kind, namespace, name)).await.expect("it exists").into_inner()
 }
 
-/// Writes an object directly to the store. The API server adds no fields, so the object looks like one of version
+/// Writes an object directly to the datastore. The API server adds no fields, so the object looks like one from version
 /// 0.1.0.
 async fn store_old(cluster: &Cluster, kind: Kind, mut object: Object) {
     object.meta_mut().expect("an object").resource_version.clear();
@@ -37,7 +37,7 @@ async fn store_old(cluster: &Cluster, kind: Kind, mut object: Object) {
     storage.put(vec![KeyWrite::Put(keys::object(kind, &object.key()), object.encode_inner())]).await.expect("written");
 }
 
-/// Connects as the agent of the node `new`, requests a lease for `pods`, and disconnects after the answer.
+/// Connects as the agent of the node `new`, requests a lease for `pods`, and disconnects after the response.
 async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
     let hello = Message::Hello(AgentHello { node: "new".into(), boot_id: boot_id.into(), ..AgentHello::default() });
     let request = LeaseRequest { sent_ms: 100, pods: pods.iter().map(|pod| pod.uid().to_owned()).collect() };

@@ -1,4 +1,4 @@
-//! The API server as a process: its flags, its port file, its exit, and the endpoints for tools.
+//! Tests of the API server as a process: its flags, its port file, its shutdown, and the endpoints for tools.
 
 use std::{
     io::{Read, Write},

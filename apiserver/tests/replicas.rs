@@ -1,4 +1,4 @@
-//! Three API server processes, each with a replica of the store. The replicas use TLS among each other.
+//! Tests with three API server processes, each with a replica of the embedded datastore. The replicas connect over TLS.
 
 use std::{
     collections::BTreeSet,
@@ -111,7 +111,7 @@ impl Servers {
             async move {
                 match client.create(create(pod(name, "1m", "1Mi"))).await {
                     Ok(_) => Ok(()),
-                    // An earlier attempt succeeded, although its answer was lost.
+                    // An earlier attempt succeeded, although its response was lost.
                     Err(status) if status.code() == Code::AlreadyExists => Ok(()),
                     Err(status) if [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {
                         Err(status.to_string())
@@ -123,7 +123,7 @@ impl Servers {
         .await;
     }
 
-    /// Waits until a server's health check gives `expected`. Clients use this check to switch away from a server that
+    /// Waits until a server's health check returns `expected`. Clients use this check to switch away from a server that
     /// cannot serve.
     async fn until_health_is(&self, index: usize, expected: ServingStatus) {
         let url = format!("http://127.0.0.1:{}", self.members[index].api);
@@ -169,7 +169,7 @@ fn name_of(object: &Object) -> Option<String> {
     pod.metadata.as_ref().map(|meta| meta.name.clone())
 }
 
-/// Watches all pods from a revision on and sends the name of each added pod. When a stream ends, it continues at the
+/// Watches all pods from a revision on and sends the name of each added pod. When a stream closes, it resumes on the
 /// next server.
 async fn follow(clients: Vec<ObjectsClient<Channel>>, mut revision: i64, added: mpsc::UnboundedSender<String>) {
     for mut client in clients.into_iter().cycle() {
@@ -202,7 +202,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
         })
         .await;
     }
-    // No node is connected, so the servers can learn each other's addresses only from the store's list of members.
+    // No node is connected, so the servers can learn each other's addresses only from the datastore's member list.
     for index in 0..3 {
         let url = format!("http://127.0.0.1:{}", servers.members[index].api);
         let mut stores = StoresClient::new(Channel::from_shared(url).expect("an address").connect_lazy());
@@ -217,7 +217,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
     let (sender, mut added_names) = mpsc::unbounded_channel();
     let watcher = tokio::spawn(follow((0..3).map(|index| servers.objects(index)).collect(), from, sender));
 
-    // Kill each server once, so that the store's leader is killed too. The other servers must accept writes in the
+    // Kill each server once, so that the datastore's leader is killed too. The other servers must accept writes in the
     // meantime, and the restarted server must have these writes.
     for dead in 0..3 {
         servers.kill(dead);
@@ -229,7 +229,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
         servers.run(dead);
         servers.lists(dead, &pods).await;
     }
-    // A rolling restart with SIGTERM. Writes must go on at the other servers.
+    // A rolling restart with SIGTERM. Writes must keep working on the other servers.
     for ended in 0..3 {
         servers.terminate(ended).await;
         for number in 0..6 {

@@ -1,6 +1,6 @@
 //! Tests of in-place pod resize, with a real etcd. A request changes the CPU or memory in the pod's spec. If the node
-//! has capacity, the API server *grants* it by allocating the new amounts in the node's resource ledger. Otherwise the
-//! request stays pending.
+//! has capacity, the API server *grants* it by allocating the new amounts in the node's resource ledger (the
+//! datastore's record of its capacity and usage). Otherwise the request stays pending.
 
 use crate::support::*;
 use minipod_proto::Resource as _;
@@ -274,7 +274,7 @@ async fn invalid_resizes_are_refused() {
     let object = objects.get(get("Pod", "default", "a")).await.expect("there").into_inner();
     assert_eq!(object.meta().resource_version, made.meta().resource_version, "nothing was stored");
 
-    // A normal update cannot change the resources, and the error names the command that can.
+    // A normal update cannot change the resources, and the error mentions the command that can.
     let mut changed = made.clone();
     changed.spec_mut().containers[0].resources.get_or_insert_default().requests.insert("cpu".into(), "2".into());
     let request = UpdateRequest { object: Some(changed.into()), dry_run: false };

@@ -1,4 +1,5 @@
-//! Tests the search for the retained logs of deleted pods when nodes cannot respond.
+//! Tests the search for deleted (`gone`) pods, whose logs nodes retain for a day, when a node is unreachable (`silent`)
+//! or its agent is too old.
 
 use minipod_proto::{
     features,

@@ -3,7 +3,7 @@
 //! only the servers can prevent them.
 //!
 //! A *spread* is a topology spread constraint. A *gang* is a set of pods that are bound all together or not at all. A
-//! *conflict key* is a key in the store that bindings under the same rule compare and write, so that only one of two
+//! *conflict key* is a datastore key that bindings under the same rule compare and write, so that only one of two
 //! concurrent bindings succeeds.
 
 use std::{
@@ -40,10 +40,10 @@ mod reference;
 #[path = "support/ruled_pods.rs"]
 mod ruled_pods;
 
-/// The delay with which the second server sees changes in the store. It is many times longer than a binding takes.
+/// The delay with which the second server sees changes in the datastore. It is many times longer than a binding takes.
 const LATE: Duration = Duration::from_millis(150);
 
-/// Starts a proxy to the store. It passes requests on at once but delays all responses, and so all changes.
+/// Starts a proxy to the datastore. It forwards requests immediately but delays all responses, and so all changes.
 async fn start_delaying_proxy(target: String, late: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("its address").to_string();
@@ -264,8 +264,8 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
             let early = &both[first];
             let late = &both[1 - first];
 
-            // Wait until both servers know the pods. Otherwise the late server would read them from the store, and so
-            // get up to date.
+            // Wait until both servers know the pods. Otherwise the late server would read them from the datastore, and
+            // so catch up.
             pair.until_current().await;
             let binding = bind_one(&mut servers[server], &early.0, early.1).await;
             assert_eq!(binding.code(), Code::Bound, "{name}, first {first}, server {server}: {}", binding.message);
@@ -422,8 +422,8 @@ async fn eight_binders_that_propose_anything_break_no_rule() {
     assert!(bindings > 100 && count(Code::RuleBroken) > 100, "too little happened");
 }
 
-/// The server must remove announcements that no pod needs any more, and must enforce all remaining rules. An
-/// announcement is the selector of a rule in the store.
+/// An *announcement* is a rule's selector, registered in the datastore. The server must remove those that no pod needs
+/// any more, and must keep enforcing all remaining rules.
 #[tokio::test(flavor = "multi_thread")]
 async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     let pair = Pair::start(LATE, &NODES).await;
@@ -457,8 +457,8 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     assert_eq!(binding.code(), Code::Bound, "{}", binding.message);
 }
 
-/// The other server binds pods without a pause, so the late server always knows an outdated revision of the conflict
-/// key. The late server must still be able to bind its pod.
+/// The other server binds pods continuously, so the late server always knows an outdated revision of the conflict key.
+/// The late server must still be able to bind its pod.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_far_behind_is_not_starved() {
     /// More pods than the other server can bind while the late one makes all its attempts.
@@ -490,7 +490,7 @@ async fn a_server_that_is_far_behind_is_not_starved() {
     pair.until_current().await;
     let (stop_sender, mut stop_receiver) = tokio::sync::watch::channel(false);
     let other_binder = tokio::spawn(async move {
-        // Bind one pod after the other without a pause. Each binding changes the conflict key.
+        // Bind pods back to back. Each binding changes the conflict key.
         let mut bound = 0;
         for pod in &others {
             let result = bind_one(&mut prompt, pod, "a2").await;

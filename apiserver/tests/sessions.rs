@@ -1,9 +1,9 @@
-//! Tests of the API server's connections to nodes, with a real etcd. The test simulates the node's agent.
+//! Tests of the API server's connections to nodes, with a real etcd. The test simulates the node agent (minipod's
+//! kubelet).
 //!
 //! A *session* is the stream on which an agent receives its pods and sends reports. A *tunnel* is an additional stream
-//! that the agent opens to serve one request of a user, such as for logs. A server that does not have the node's
-//! session
-//! *relays* such a request to the server that has it.
+//! that the agent opens to serve one user request, such as for logs. A server without the node's session *relays* such
+//! a request to the server that has it. A node's *ledger* records its allocated resources.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ impl Agent {
         Agent::with_routes(server, node, None).await
     }
 
-    /// An agent that names the version of its routes. With `None` it is one of version 0.1.0.
+    /// An agent that reports the version of its route table. With `None`, it behaves like version 0.1.0.
     async fn with_routes(server: &Server, node: &str, routes_version: Option<String>) -> Agent {
         let hello = AgentHello { node: node.into(), boot_id: "b".into(), routes_version, ..AgentHello::default() };
         Agent::with_hello(server, hello).await
@@ -98,8 +98,7 @@ impl Agent {
         }
     }
 
-    /// Reports a pod's status. Returns the error text of the acknowledgement. Skips changes of the pod that arrive
-    /// earlier.
+    /// Reports a pod's status. Returns the acknowledgement's error message. Skips pod updates that arrive earlier.
     async fn report(&mut self, pod: &Pod, phase: &str, sequence: u64, finished: bool) -> String {
         let meta = pod.metadata.clone().unwrap_or_default();
         let ready = PodCondition { r#type: "Ready".into(), status: "True".into(), ..PodCondition::default() };
@@ -131,7 +130,7 @@ impl Agent {
         }
     }
 
-    /// Waits for the end of the session and returns the error message.
+    /// Waits for the session to close, and returns the error message.
     async fn end(&mut self) -> String {
         loop {
             let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
@@ -350,7 +349,7 @@ async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_serv
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let until_reserved = async |range: &str, api_address: &str| {
-        // The change ends all sessions, so the agent connects only when the server has the range.
+        // The change closes all sessions, so the agent connects only when the server has the range.
         eventually("the server has the range", || async {
             let found = register(server, node("n1", "4", "4Gi", "10")).await.api_servers.unwrap_or_default();
             if found.service_address == api_address { Ok(()) } else { Err(found.service_address) }
@@ -582,8 +581,8 @@ async fn an_unreachable_node_is_marked_and_recovers() {
     assert_eq!(results[0].code(), Code::Bound, "{results:?}");
     let back = until_event(server, "n1", "NodeConnected").await;
     assert!(back.contains("connected again"), "{back}");
-    // The agent does not know that it was marked unreachable. It still reports that the node is ready since the agent's
-    // start.
+    // The agent does not know that it was marked unreachable. It still reports that the node has been ready since the
+    // agent's start.
     let mut own = node("n1", "4", "4Gi", "10").status().clone();
     own.set_condition("Ready", "True", "AgentReady", "", minipod_proto::v1::Time::from_unix(1, 0));
     own.capacity.insert("example.com/new".into(), "1".into());
@@ -884,7 +883,7 @@ async fn a_session_on_another_server_is_recognized_and_reachable() {
         tokio::time::sleep(grace / 10).await;
     }
 
-    // A user requests the log from the first server, and the agent answers through the second one.
+    // A user requests the log from the first server, and the agent responds through the second one.
     let logs = LogsRequest { namespace: "default".into(), pod: "p".into(), ..LogsRequest::default() };
     let mut access = PodAccessClient::new(first.channel().await);
     let asking = logs.clone();
@@ -991,7 +990,8 @@ async fn exec_is_relayed(
     tokio::time::timeout(WAIT_TIMEOUT, left).await.expect("the agent sees that the user is gone");
 }
 
-/// Checks that the server refuses a relayed request that does not name this server, or that lacks its start frame.
+/// Checks that the server refuses a relayed request that is not addressed to this server, or that lacks its start
+/// frame.
 async fn relays_are_for_servers_alone(server: &Server) {
     let mut relays = RelaysClient::new(server.channel().await);
     let mut ask = async |frame| {
@@ -1148,7 +1148,7 @@ async fn a_node_with_pods_of_another_cluster_is_told_so() {
         assert_eq!((node.is_ready(), reason == "OtherCluster"), (!is_other, is_other), "{who}");
     }
 
-    // The store loses its data while the server runs.
+    // The datastore loses its data while the server runs.
     let data = cluster.etcd.lose_data();
     cluster.etcd.run();
     let refused = eventually("the empty store is refused", || {

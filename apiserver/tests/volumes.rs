@@ -45,7 +45,7 @@ async fn add_volume(server: &Server, name: &str, mode: &str, more: &str) {
     add(server, "PersistentVolume", name, &spec).await;
 }
 
-/// Makes the volume of a claim, and waits until the two are bound.
+/// Creates a PVC's volume, and waits until the two are bound.
 async fn provision(server: &Server, name: &str, mode: &str) {
     add_volume(server, name, mode, &format!("claimRef: {{namespace: default, name: {name}}}")).await;
     until_bound(server, name).await;
@@ -74,7 +74,7 @@ async fn all(server: &Server, kind: &str) -> Vec<Object> {
     server.objects().await.list(list(kind)).await.expect("listed").into_inner().items
 }
 
-/// Waits until exactly `count` objects of a kind have this text in their JSON.
+/// Waits until exactly `count` objects of a kind have this string in their JSON.
 async fn until(server: &Server, count: usize, kind: &str, text: &str) {
     eventually(text, || async {
         let found: Vec<String> = all(server, kind).await.iter().map(|it| it.to_json().to_string()).collect();
@@ -87,7 +87,7 @@ async fn new_user(server: &Server, name: &str, claim: &str) -> Pod {
     create_pod(server, user_of(name, &[claim.into()])).await
 }
 
-/// Proposes a node, and checks the result: a refusal with this text, or for `None` a binding.
+/// Tries to bind the pod to a node. Expects a rejection that contains `refusal`, or success if that is `None`.
 async fn propose(server: &Server, pod: &Pod, node: &str, refusal: Option<&str>) {
     let (code, why) = bind(server, vec![item(pod, node)], Mode::Each).await.remove(0);
     let want = if refusal.is_some() { Code::NoFit } else { Code::Bound };
@@ -159,7 +159,7 @@ async fn a_volume_for_one_node_goes_to_the_next_only_when_it_is_detached() {
     propose(server, &new_user(server, "new", "disk").await, "b", None).await;
     until(server, 1, "Event", "Multi-Attach").await;
 
-    // A shared volume goes to both nodes. Its attachments also show that the server has planned again.
+    // A shared volume is attached to both nodes. Its attachments also show that the server has reconciled again.
     add_claim(server, "share", "ReadWriteMany").await;
     provision(server, "share", "ReadWriteMany").await;
     for node in ["a", "b"] {
@@ -178,7 +178,7 @@ async fn a_volume_for_one_node_goes_to_the_next_only_when_it_is_detached() {
     patch(server, ATTACHMENT, name, json!({"metadata": {"finalizers": null}})).await.unwrap();
     until(server, 2, ATTACHMENT, r#""nodeName":"b""#).await;
 
-    // The machines are off, so b never says that the volume is free.
+    // The machines are off, so b never reports that the volume is free.
     let off =
         json!({"volumesInUse": ["kubernetes.io/csi/d^disk"], "conditions": [{"type": "Ready", "status": "False"}]});
     for node in ["a", "b"] {

@@ -1,5 +1,5 @@
 //! The API server combines the create requests of many callers into one transaction. Each request must still succeed or
-//! fail by itself.
+//! fail independently.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ fn in_default(names: impl IntoIterator<Item = String>) -> Vec<(String, String)> 
     names.into_iter().map(|name| ("default".to_owned(), name)).collect()
 }
 
-/// The creation revision and uid of every pod in the store, by name. Panics if a pod was written twice.
+/// The creation revision and uid of every pod in the datastore, by name. Panics if a pod was written twice.
 async fn stored_pods(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
     let mut stored_pods = BTreeMap::new();
     for (revision, events) in cluster.history().await {
@@ -54,7 +54,7 @@ async fn stored_pods(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
     stored_pods
 }
 
-/// Compares the servers' responses with the store. Every pod that a server has acknowledged must be there, with the
+/// Compares the servers' responses with the datastore. Every pod that a server has acknowledged must be there, with the
 /// same uid and revision.
 fn assert_stored(
     stored_pods: &BTreeMap<String, (i64, String)>,
@@ -249,7 +249,7 @@ async fn every_call_completes_exactly_once_during_a_store_outage() {
     cluster.etcd.run();
     let stored_pods = stored_pods(&cluster).await;
     assert_stored(&stored_pods, &names, &outcomes);
-    // The server continues to work. A client that got an uncertain answer learns the result by trying again.
+    // The server keeps working. A client whose request had an unknown outcome learns the result by retrying.
     let mut api = cluster.server.objects().await;
     for ((namespace, name), _) in names.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err()).take(20) {
         let there = stored_pods.contains_key(&format!("{namespace}/{name}"));

@@ -1,4 +1,5 @@
-//! Plans for HorizontalPodAutoscalers, after collecting their metrics from the nodes and the metrics adapters.
+//! Collects a HorizontalPodAutoscaler's metrics from the nodes and the metrics adapters, and computes its plan: the
+//! writes for this reconcile pass.
 
 use futures_util::future::join_all;
 use minipod_component_base::lock;

@@ -47,7 +47,8 @@ fn read((kind, mut json): (Kind, Json)) -> Option<Object> {
     Object::from_json(kind, json).ok()
 }
 
-/// Lets every user read the certificate of the gateway's CA. The keys beside it are encrypted.
+/// Lets every user read the CA certificate of the gateway (the built-in ingress proxy). The keys stored with it are
+/// encrypted.
 fn gateway_ca_reader() -> [(Kind, Json); 2] {
     let name = "minipod:gateway-ca-reader";
     let group = "rbac.authorization.k8s.io";
@@ -84,7 +85,7 @@ fn dns_service() -> Json {
     })
 }
 
-/// The default class, for volumes on nodes.
+/// The default StorageClass, for node-local volumes.
 fn storage_class() -> Json {
     json!({
         "metadata": {"name": claims::CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},

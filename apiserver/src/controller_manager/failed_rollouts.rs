@@ -10,7 +10,8 @@ use minipod_proto::{Kind, v1::Object};
 use super::Controllers;
 
 impl Controllers {
-    /// Runs before each plan. The plan that marks a rollout as failed deletes no pods, so the pod still exists.
+    /// Runs before each reconcile pass. The pass that marks a rollout as failed deletes no pods, so the pod still
+    /// exists.
     pub(super) async fn keep_last_lines(&self, task: &ControllerTask) {
         let ControllerTask::Control(Kind::Deployment, key) = task else { return };
         let Some(entry) = self.cache().get(Kind::Deployment, key) else { return };

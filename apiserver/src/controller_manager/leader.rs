@@ -4,7 +4,8 @@
 //! has more to write. So an idle cluster writes nothing. Another server takes over when it has seen no renewal for one
 //! *term*, measured by its own clock.
 //!
-//! A server that freezes in the middle of a plan may finish it later. This does no lasting harm:
+//! A server that freezes in the middle of a plan (the writes of one reconcile pass) may finish it later. This does no
+//! lasting harm:
 //!
 //! - Each change compares the object's revision or uid.
 //! - Pods of Jobs and StatefulSets have fixed names, so a second creation fails.
@@ -31,7 +32,7 @@ pub(crate) struct Leader {
     /// This server's id and address, separated by a space.
     name: String,
     term: Duration,
-    /// The revision that the leader key had when this server first looked at it; 0 if the key did not exist.
+    /// The revision that the leader key had when this server first read it; 0 if the key did not exist.
     found: OnceLock<i64>,
     /// When this server sent its last successful renewal.
     renewed: Mutex<Option<Instant>>,

@@ -8,8 +8,8 @@
 //!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──▶ throttle ──writes──▶ perform ──▶ store ──▶ cache
 //! ```
 //!
-//! Only the [`leader`] executes plans. A task counts as running until the cache reflects its writes, so that its next
-//! plan sees them.
+//! Only the [`leader`] executes plans, through the write chain (defaulting, admission and validation). A task counts as
+//! running until the cache reflects its writes, so that its next plan sees them.
 
 mod autoscalers;
 mod built_in;
@@ -116,7 +116,7 @@ impl Controllers {
             is_set_up.wait().await;
             loop {
                 registry.settings.until(|now| now.has_controllers).await;
-                // The controllers may be cancelled at any moment, as they do when their process is killed.
+                // The controllers are safe to cancel at any point, just as when the process is killed.
                 tokio::select! {
                     () = runner::run(Arc::clone(&self), Arc::clone(registry), self.queue_metrics.clone()) => {}
                     () = self.check_stopped() => {}
@@ -148,7 +148,7 @@ impl Controllers {
             Kind::MutatingWebhookConfiguration
             | Kind::MutatingAdmissionPolicy
             | Kind::MutatingAdmissionPolicyBinding => lock(&self.throttles).drain().map(|(task, _)| task).collect(),
-            // An object that named its owner before the owner's kind was defined has no other trigger.
+            // An object that referenced its owner before the owner's kind was defined has no other trigger.
             Kind::CustomResourceDefinition if changed.summary.is_terminating => {
                 let needs_it =
                     |object: &_| minipod_controllers::collector::needs_definition(self.cache(), object, &changed.key);
@@ -214,7 +214,7 @@ impl Controllers {
         self.perform_as_leader(task, plan, throttle).await
     }
 
-    /// Performs a plan if this server still leads, and waits until the cache shows its writes.
+    /// Executes a plan if this server is still the leader, and waits until the cache reflects its writes.
     async fn perform_as_leader(
         &self,
         task: &ControllerTask,

@@ -1,7 +1,8 @@
 //! Delays the completion of a deletion with the propagation policy `Orphan` while the owner's controller still writes.
 //!
-//! A plan from before the deletion may create or adopt dependents. If the owner were gone before such a write, the
-//! garbage collector would delete the dependent, although the user has asked to keep it.
+//! A plan (the writes of one reconcile pass) computed before the deletion may create or adopt dependents. If the owner
+//! were gone before such a write, the garbage collector would delete the dependent, although the user has asked to keep
+//! it.
 
 use std::{collections::HashSet, sync::Mutex};
 
@@ -15,7 +16,7 @@ use super::Controllers;
 /// How often the garbage collector checks whether the owner's controller has finished.
 const RETRY_MS: i64 = 20;
 
-/// The tasks that have started, and whose writes the cache may not show yet.
+/// The work queue tasks that have started, and whose writes the cache may not reflect yet.
 #[derive(Default)]
 pub(super) struct RunningTasks(Mutex<HashSet<ControllerTask>>);
 
@@ -43,7 +44,7 @@ impl Drop for RunningTask<'_> {
 }
 
 impl Controllers {
-    /// Makes the garbage collector's plan for the object of `task`.
+    /// Computes the garbage collector's plan for the object of `task`.
     pub(super) fn plan_collection(&self, task: &ControllerTask, kind: Kind, key: &str) -> ControllerPlan {
         // The order matters: a controller that starts after these checks sees the deletion, and adds no dependent.
         let is_terminating = self.cache().get(kind, key).is_some_and(|entry| entry.summary.is_terminating);

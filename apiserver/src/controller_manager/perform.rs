@@ -24,7 +24,7 @@ use super::{Controllers, queue::TaskOutcome};
 /// Maximum number of concurrent writes for one plan.
 pub(super) const WRITES_AT_ONCE: usize = 128;
 
-/// Collects the effects of one plan's writes for its throttle.
+/// Collects the effects of one plan's writes for the throttle, which delays writes that repeatedly have no effect.
 struct Observer {
     counting: OwnershipCheck,
     needs_dry_run: bool,
@@ -198,7 +198,7 @@ impl Controllers {
     }
 }
 
-/// Makes an update fail unless the stored object is the one that the plan has seen.
+/// Adds preconditions, so that the update fails unless the stored object is the one that the plan was based on.
 fn with_preconditions(mut object: Object, seen: &ObjectRef) -> Object {
     if let Some(meta) = object.meta_mut() {
         meta.uid.clone_from(&seen.uid);

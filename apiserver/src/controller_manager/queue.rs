@@ -16,7 +16,7 @@ use super::queue_metrics::QueueMetrics;
 /// The delay after a task's first failure. It doubles with each consecutive failure, up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(20);
-/// The delay before an outdated plan is recomputed, which lets the cache catch up with the datastore.
+/// The delay before a task is retried after a write conflict, which lets the cache catch up with the datastore.
 const REPLAN_DELAY: Duration = Duration::from_millis(5);
 
 /// The result of one run of a task.
@@ -27,7 +27,7 @@ pub(crate) enum TaskOutcome {
     },
     /// The task stays in the queue without a timer, until a change makes it due.
     Waiting,
-    /// An object has changed since the plan was made.
+    /// An object changed after the task had read it.
     Outdated,
     /// A write has failed. If the server has refused to create or scale an object, `refusal` is the reason.
     Failed {
@@ -47,20 +47,20 @@ impl TaskOutcome {
 
 #[derive(Default)]
 struct TaskState {
-    /// When the task shall start.
+    /// When the task should start.
     due: Option<Instant>,
     is_running: bool,
     failures: u32,
     refusal: Option<String>,
 }
 
-/// The tasks of one controller, each by its key.
+/// The tasks of one controller, by key.
 pub(crate) struct TaskQueue<Key> {
     states: HashMap<Key, TaskState>,
     /// The tasks that wait to start, ordered by their due time. Running tasks are not in this set.
     order: BTreeSet<(Instant, Key)>,
     metrics: QueueMetrics,
-    /// Whether the queue has a task. See [`super::Controller::follows_while_busy`].
+    /// Whether the queue has a task. See [`super::Controller::watches_while_busy`].
     pub(super) is_busy: Arc<AtomicBool>,
 }
 
@@ -69,7 +69,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
         TaskQueue { states: HashMap::new(), order: BTreeSet::new(), metrics, is_busy: Arc::default() }
     }
 
-    /// Updates the queue depth metric. A standby server only collects tasks, which does not count as a backlog.
+    /// Updates the queue depth metric. A non-leader only queues tasks, which does not count as a backlog.
     pub(super) fn note_depth(&mut self, may_lead: bool, now: Instant) {
         self.metrics.note_depth(self.order.iter().take_while(|(due, _)| may_lead && *due <= now), now);
     }
@@ -89,7 +89,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
         self.states.contains_key(task)
     }
 
-    /// Makes all tasks that the queue has due now.
+    /// Makes all queued tasks due now.
     pub(super) fn repeat_all(&mut self) {
         self.extend(Vec::from_iter(self.states.keys().cloned()));
     }

@@ -7,7 +7,7 @@ use std::{
 
 use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 
-/// Counting a long queue takes long, so it is counted at most this often.
+/// Counting a long queue is slow, so it is done at most this often.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]

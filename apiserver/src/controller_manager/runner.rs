@@ -4,8 +4,8 @@
 //!  cache ──changes──▶ Controller::on_change ──keys──▶ queue ──▶ Controller::reconcile ──writes──▶ store ──▶ cache
 //! ```
 //!
-//! Each `impl Controller` has its own loop and queue, so a slow one delays no other one. The controllers of the
-//! workloads and the garbage collector are one such type together.
+//! Each `impl Controller` has its own loop and queue, so a slow one does not delay the others. The workload controllers
+//! and the garbage collector share a single `impl`.
 
 use std::{
     fmt::Debug,
@@ -32,19 +32,19 @@ use super::{
     queue_metrics::QueueMetrics,
 };
 
-/// How often a standby server checks whether it may take over.
+/// How often a non-leader checks whether it may take over.
 pub(super) const STANDBY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// High enough that writes share transactions, and that one slow webhook or node does not block other tasks.
 const DEFAULT_MAX_RUNNING: usize = 8;
 
 /// Reconciles objects toward their desired state, one key at a time.
 pub(crate) trait Controller: Send + Sync + 'static {
-    /// Names one task, usually by the key of an object.
+    /// Identifies a task (a work queue item), usually by an object key.
     type Key: Clone + Debug + Hash + Ord + Send + Sync + 'static;
 
     /// The label `name` of the queue's metrics.
     const NAME: &'static str;
-    /// The warning in the log after an error of [`Controller::reconcile`]. Without it, the error has the level `debug`.
+    /// The warning to log when [`Controller::reconcile`] fails. With `None`, the error is logged at `debug` level.
     const WARNING: Option<&'static str> = None;
 
     /// Whether [`Controller::on_change`] gets the changes of this kind.
@@ -98,11 +98,11 @@ pub(crate) enum RunsOn<'a> {
     EveryServer,
     /// Like `EveryServer`, but only while the cluster settings enable the built-in controllers.
     EveryServerWithControllers,
-    /// The other servers only collect the tasks. So they can take over without reading all objects again.
+    /// The other servers only queue the tasks, so that they can take over without relisting all objects.
     Leader(&'a Leader),
 }
 
-/// A change of an object. An object that gets another uid has two changes: a deletion and a creation.
+/// A change to an object. A change of uid is reported as a deletion followed by a creation.
 pub(crate) struct ObjectChange<'a> {
     pub kind: Kind,
     /// `None` for a new object.
@@ -124,7 +124,7 @@ impl<'a> ObjectChange<'a> {
 
 /// Runs a controller until the future is dropped.
 pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registry>, metrics: QueueMetrics) {
-    // Waits until the cache has read the store.
+    // Wait for the cache's initial sync.
     registry.cache.wait_past_revision(0).await;
     until_turned_on(controller.runs_on(), &registry).await;
     let mut queue = TaskQueue::new(metrics);

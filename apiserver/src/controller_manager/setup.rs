@@ -25,7 +25,7 @@ use tokio::sync::SetOnce;
 use super::{Controller, ObjectChange, TaskOutcome, TaskQueue, built_in};
 use crate::tasks::retry::retry;
 
-/// An administrator who replaces the Service `kube-dns` deletes it first, and needs this time to create the other one.
+/// How long to wait before recreating a deleted Service, so that an administrator has time to replace `kube-dns`.
 const TIME_TO_REPLACE: Duration = Duration::from_secs(10);
 
 /// Records the objects whose owners the garbage collector must ignore, and creates the [`built_in`] objects.
@@ -33,16 +33,16 @@ pub(crate) struct SetupController {
     pub chain: Arc<WriteChain>,
     /// A time before this server accepted its first request.
     pub started: Time,
-    /// Set when [`SetupTask::Everything`] has first succeeded. The controllers of the workloads wait for that.
+    /// Set when [`SetupTask::Everything`] has first succeeded. The workload controllers wait for that.
     pub is_done: Arc<SetOnce<()>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum SetupTask {
-    /// Runs only at the start and for new settings, so that an administrator can delete a built-in object.
+    /// Runs only at startup and when the settings change, so that an administrator can delete a built-in object.
     Everything,
-    /// Creates the built-in Service with this key again after its deletion, because pods find the API and their
-    /// nameserver by these names.
+    /// Recreates the deleted built-in Service with this key, because pods find the API and their nameserver by these
+    /// names.
     Service(&'static str),
 }
 
@@ -111,13 +111,13 @@ async fn set_up(chain: &WriteChain, started: Time) {
     retry_while_unavailable(registry, "the ServiceCIDR", || update_service_cidr(registry, services)).await;
 }
 
-/// Repeats the write of a built-in object while the store is unavailable, and gives up after any other error.
+/// Retries the write of a built-in object while the datastore is unavailable, and gives up on any other error.
 async fn retry_while_unavailable<F: Future<Output = Result<(), ApiError>>>(
     registry: &Registry,
     object: &str,
     write: impl Fn() -> F,
 ) {
-    // The controllers must not wait for space in the store, because it may be their deletions that free it.
+    // The controllers must not wait for space in the datastore, because it may be their deletions that free it.
     let attempt = || async {
         match write().await {
             Err(error @ (ApiError::Store(_) | ApiError::Unavailable(_)))
@@ -141,7 +141,8 @@ async fn create_unless_cached(chain: &WriteChain, object: Object) -> Result<(), 
     }
 }
 
-/// Sets the ServiceCIDR's status and current range. Bypasses the write chain, which rejects changes to the range.
+/// Sets the ServiceCIDR's status and current range. Bypasses the write chain (admission and validation), which rejects
+/// changes to the range.
 async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Result<(), ApiError> {
     let written = registry.modify_without_admission(Kind::ServiceCIDR, DEFAULT_SERVICE_CIDR, |old| {
         let new = built_in::ready_service_cidr(old, services, registry.now());
@@ -208,7 +209,7 @@ mod tests {
 
         let [api, dns] = built_in::SERVICES.map(|key| (Kind::Service, key));
         let objects = [api, dns, (Kind::ServiceCIDR, DEFAULT_SERVICE_CIDR)];
-        // Whether the controller misses the deletions, the time after them, and the objects that exist then.
+        // Each case: whether the controller misses the deletions, the time elapsed since, and which objects then exist.
         for (is_missed, later, want) in [
             (true, Duration::ZERO, [true, true, false]),
             (false, TIME_TO_REPLACE, [true, true, false]),

@@ -1,5 +1,5 @@
-//! Executes the rollout plans of Sidecar objects, which inject a container into the pods that they select, and keeps
-//! state between plans.
+//! Rolls out Sidecar objects, which inject a container into the pods that they select. Each Sidecar has a work queue
+//! task that computes and executes a *plan* (the writes of one reconcile pass), and keeps state between plans.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -34,7 +34,7 @@ const COOLDOWN_FACTOR: u32 = 10;
 /// A machine that stalls during a plan must not delay a rollback.
 const MAX_COOLDOWN: Duration = Duration::from_secs(2);
 
-/// The state that the tasks of Sidecars keep and share.
+/// The state that the Sidecar tasks keep and share.
 #[derive(Default)]
 pub(super) struct SidecarRollouts {
     /// A task removes its entry while it runs.
@@ -60,7 +60,7 @@ impl SidecarRollouts {
 }
 
 impl Controllers {
-    /// Makes the plan for a Sidecar and performs it.
+    /// Computes and executes the plan for a Sidecar.
     pub(super) async fn step_sidecar(&self, task: &ControllerTask, object: (Kind, &str)) -> TaskOutcome {
         let mut busy = self.rollouts.busy.lock().await;
         let mut memory = lock(&self.rollouts.memories).remove(task).unwrap_or_default();
@@ -107,7 +107,7 @@ impl Controllers {
         }
 
         self.until_cached().await;
-        // A failed change triggers nothing, and the status has to show it.
+        // A failed pod update triggers no task, so run again to show it in the status.
         TaskOutcome::Done { again_at: Some(Instant::now()) }
     }
 

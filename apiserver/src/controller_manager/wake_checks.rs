@@ -37,7 +37,7 @@ const ADMITTED_FOR: Duration = Duration::from_secs(600);
 const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// A webhook that hangs must not hold up the other workloads for long.
 const CHECKS_AT_ONCE: usize = 16;
-/// The kinds that the admission of a pod reads, beside its namespace.
+/// The kinds that pod admission reads, besides the namespace.
 const ADMISSION_KINDS: [Kind; 12] = [
     Kind::ServiceAccount,
     Kind::LimitRange,
@@ -81,7 +81,7 @@ struct AdmissionResult {
 }
 
 impl Controllers {
-    /// Call this before each plan. If it returns an outcome, the task must return that outcome.
+    /// Call this before each reconcile pass. If it returns an outcome, the task must return that outcome.
     pub(super) async fn check_before_stop(&self, task: &ControllerTask) -> Option<TaskOutcome> {
         let ControllerTask::Control(kind, key) = task else { return None };
         let key = SLEEPING_KINDS.contains(kind).then(|| (*kind, key.clone()))?;
@@ -146,7 +146,8 @@ impl Controllers {
         let mut agrees = plan.writes.is_empty();
 
         if !agrees && has_disagreed {
-            // In an idle cluster nobody leads. A takeover needs no new plan here: the write compares the revision.
+            // An idle cluster has no leader. There is no need to replan after a takeover, because the write is
+            // conditional on the revision.
             self.leader.confirm().await;
             let task = ControllerTask::Control(key.0, key.1.clone());
             let outcome = Box::pin(self.perform_as_leader(&task, plan, &mut WriteThrottle::default())).await;
@@ -158,7 +159,7 @@ impl Controllers {
         }
     }
 
-    /// `None` if the server cannot tell now.
+    /// `None` if the result cannot be determined right now.
     async fn admit_next_pods(&self, subject: &CheckedWorkload, inputs: (i64, u64)) -> Option<AdmissionResult> {
         let next = subject.next_pods(&self.context(None));
         let mut pods = Vec::new();
@@ -194,7 +195,7 @@ impl Controllers {
     }
 }
 
-/// A number that changes with each object that the admission of a pod in this namespace reads.
+/// A digest that changes whenever an object read by pod admission in this namespace changes.
 fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     let rules =
@@ -205,7 +206,8 @@ fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
     hasher.finish()
 }
 
-/// Capacity used by terminating pods, or by pods that this one would preempt, counts as free.
+/// Whether the pod fits in the node's ledger (its record of allocated resources). Capacity used by terminating pods, or
+/// by pods that this one would preempt, counts as free.
 fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
     let stored = cache.ledgers(std::iter::once(node)).pop().flatten();
     let (Some((stored, _)), Ok(charge)) = (stored, ledger::charge(pod)) else { return true };

@@ -1,5 +1,5 @@
-//! Shares one problem scanner among API requests, metrics scrapes and subscribers. While there are none, no scan runs
-//! and no state is kept.
+//! Shares one scanner for cluster problems (persistent failures) among API requests, metrics scrapes and subscribers.
+//! While there are none, no scan runs and no state is kept.
 
 use std::{
     sync::{Arc, Mutex},

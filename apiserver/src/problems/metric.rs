@@ -8,7 +8,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::{FoundProblems, ProblemFinder};
 
-/// The most namespaces with series of their own. Those with the most severe problems come first.
+/// The maximum number of namespaces with their own series. Those with the most severe problems come first.
 const MAX_NAMESPACES: usize = 100;
 /// The label of all remaining namespaces. No namespace can have this name.
 const OTHER_NAMESPACES: &str = "(other)";

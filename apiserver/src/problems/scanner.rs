@@ -41,8 +41,8 @@ pub struct FoundProblems {
     pub problems: Vec<Problem>,
     /// See [`ProblemReport::early_reports`]. Only `minictl check` shows them.
     pub early_reports: Vec<Problem>,
-    /// The sorted ids of the states that have not lasted long enough, or that another problem hides. If such a state
-    /// was a problem before, then that problem is not resolved.
+    /// The sorted ids of the failure states that have not lasted long enough, or that another problem masks. If such a
+    /// state was already reported as a problem, that problem is not resolved.
     pub unconfirmed: Vec<String>,
     /// The `unconfirmed` states that predate the scanner and have no stored start time. They may have lasted for days.
     pub unproven: Vec<ProblemId>,
@@ -95,7 +95,7 @@ impl FoundProblems {
     }
 }
 
-/// The parts of the server that the rules read.
+/// The server components that the problem detection rules read.
 pub struct ProblemSources {
     pub cache: Arc<Cache>,
     pub sessions: Arc<Sessions>,
@@ -113,7 +113,7 @@ impl ProblemSources {
         (uptime > BOOT_WINDOW).then(|| Timers::now().steady_since_ms)
     }
 
-    /// Whether each node has had a session at some API server since this time.
+    /// Whether every node's agent has been connected to some API server since this time.
     fn have_all_nodes_connected(&self, since_ms: i64) -> bool {
         self.cache.all(Kind::Node).iter().all(|node| {
             let has_node = |names: &[String]| names.iter().any(|name| **name == *node.key);
@@ -186,7 +186,7 @@ impl ProblemScanner {
         let revision = cache.revision();
         let earlier_debt_ends = earlier.as_ref().map(|earlier| earlier.debt_ends);
 
-        // The revision goes back if the store is restored from a snapshot.
+        // The revision decreases if the datastore is restored from a snapshot.
         let (mut tracker, noted_until) = match earlier {
             Some(earlier) if (1..=revision).contains(&earlier.noted_until) => (earlier.tracker, earlier.noted_until),
             _ => (ProblemTracker::new(sources.time_scale), 0),

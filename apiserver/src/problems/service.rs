@@ -1,4 +1,5 @@
-//! The gRPC service behind `minictl problems`. It reads only the cache, so it works even without a datastore quorum.
+//! The gRPC service behind `minictl problems`, which lists the cluster's persistent failures. It reads only the cache,
+//! so it works even without a datastore quorum.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Filters the cluster's problem list by a user's RBAC permissions. No I/O.
+//! Filters the list of cluster problems (persistent failures) by a user's RBAC permissions. No I/O.
 
 use minipod_apiserver_problems::ProblemId;
 use minipod_identity::{
@@ -13,7 +13,7 @@ use minipod_proto::{
 /// The maximum number of problems in a response, which keeps it below 1 MB.
 const MAX_PROBLEMS: usize = 1_000;
 
-/// A user who asks for the problems of one namespace, or for all.
+/// A user who requests the problems of one namespace, or of all.
 pub(super) struct Viewer<'a> {
     pub policy: &'a Policy,
     pub user: &'a User,
@@ -38,7 +38,7 @@ impl Viewer<'_> {
             "Backups" if namespace.is_empty() => Some(Kind::ClusterBackupPlan),
             "Backups" => Some(Kind::BackupPlan),
             "Clock" | "Network" | "Scheduler" => Some(Kind::Node),
-            // A custom resource has the problems of its pods.
+            // A custom resource's problems are really those of its pods.
             other => Kind::from_name(other).or((!namespace.is_empty()).then_some(Kind::Pod)),
         };
         self.asks_for(namespace) && kind.map_or_else(|| self.may_see_store(), |kind| self.may_list(kind, namespace))
@@ -95,9 +95,9 @@ fn add(list: &mut ProblemList, problem: impl FnOnce() -> Option<Problem>) {
     }
 }
 
-/// A problem of the cluster as the team of a namespace sees it. `None` if no pod of the namespace suffers from it.
+/// A cluster-level problem as shown to the users of one namespace. `None` if it affects no pod there.
 ///
-/// The original cause names the workloads of other teams, and the original command needs an administrator.
+/// The original cause mentions other tenants' workloads, and the original suggested command needs an administrator.
 #[must_use]
 pub fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
     let count = *problem.affected_pods.get(namespace)?;

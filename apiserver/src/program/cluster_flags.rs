@@ -35,7 +35,7 @@ impl ClusterFlags {
     /// The settings given by flags, with defaults for the rest.
     ///
     /// # Errors
-    /// When the ranges do not fit together.
+    /// When the ranges are incompatible.
     pub fn chosen(&self) -> Result<ConfiguredSettings, String> {
         let defaults = Settings::default();
         let pods = self.cluster_cidr.unwrap_or(defaults.pods);

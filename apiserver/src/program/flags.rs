@@ -215,7 +215,7 @@ impl Args {
         Some(Schedule { timing, keep: self.snapshot_keep.into(), dir: self.snapshot_dir() })
     }
 
-    /// The directory of the snapshots. It may have some even if they are off now.
+    /// The snapshot directory. It may contain snapshots even if they are currently disabled.
     pub fn snapshot_dir(&self) -> PathBuf {
         self.snapshot_dir.clone().unwrap_or_else(|| self.data_dir.join("snapshots"))
     }
@@ -297,7 +297,7 @@ impl Args {
     }
 }
 
-/// The address on which a member serves the others, from its first URL.
+/// A datastore member's peer listen address, derived from its first URL.
 fn listen_of(members: &Members, name: &str) -> Result<SocketAddr, FlagsError> {
     let known = || members.keys().cloned().collect::<Vec<_>>().join(", ");
     let unknown = || FlagsError::Name { name: name.to_owned(), known: known() };
@@ -309,7 +309,7 @@ fn listen_of(members: &Members, name: &str) -> Result<SocketAddr, FlagsError> {
 /// The default number of the secure port, as in Kubernetes.
 const DEFAULT_SECURE_PORT: u16 = 6443;
 
-/// The address of a port that can be off.
+/// The address of a port that can be disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Port {
     At(SocketAddr),
@@ -361,8 +361,8 @@ fn quota(text: &str) -> Result<u64, String> {
 fn txn_ops(text: &str) -> Result<usize, String> {
     let count: usize =
         text.parse().map_err(|_| format!("{text:?} is no number of operations; etcd's default is 128"))?;
-    // A binding transaction has keys for the pod, the node's resource ledger, the registered inter-pod rules, up to 16
-    // conflict keys, and the pod's PVCs.
+    // The transaction that binds a pod has keys for the pod, the node's record of allocated resources, the registered
+    // inter-pod (affinity and spread) rules, the pod's PVCs, and up to 16 keys that detect conflicting bindings.
     if count < 32 { Err(format!("{text}: at least 32 are needed")) } else { Ok(count) }
 }
 
@@ -391,7 +391,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     minipod_proto::duration::parse_ms(text).map(Duration::from_millis)
 }
 
-/// Flags that do not fit together.
+/// An invalid combination of flags.
 #[derive(Debug, thiserror::Error)]
 pub enum FlagsError {
     #[error("{0}")]

@@ -75,7 +75,7 @@ fn parse(words: Vec<OsString>) -> Args {
 fn run(args: Args) -> Result<(), MainError> {
     minipod_component_base::panics::abort_on_panic();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    // The connection to a collector of traces needs the runtime.
+    // The connection to the trace collector needs the runtime.
     runtime.block_on(async { telemetry::init() })?;
     minipod_component_base::open_file_limit::raise_open_files();
     runtime.block_on(serve(args))

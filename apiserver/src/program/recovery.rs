@@ -14,7 +14,8 @@ use crate::{
     tasks::snapshots::SnapshotDir,
 };
 
-/// The `--data-mark` of the systemd unit, which `minictl init` manages.
+/// The `--data-mark` of the systemd unit that `minictl init` manages: a marker file that records that this server has a
+/// datastore.
 const SERVICE_MARK: &str = "/etc/minipod/apiserver.data";
 /// This file exists if the machine is a node too.
 const AGENT_MARK: &str = "/etc/minipod/nodeagent.data";
@@ -51,11 +52,11 @@ enum Launcher {
     Other,
 }
 
-/// The facts that decide on the remedy.
+/// The information that determines the recovery advice.
 pub(super) struct Recovery<'a> {
     store: &'a StoreBackend,
     launcher: Launcher,
-    /// `None`: the server has joined others, and their number is unknown.
+    /// `None` if the server has joined an unknown number of other members.
     other_members: Option<usize>,
     snapshot: Option<PathBuf>,
 }
@@ -82,7 +83,7 @@ impl<'a> Recovery<'a> {
         self.snapshot.is_some()
     }
 
-    /// The text for the operator. A restore command is alone on the last line.
+    /// The advice for the operator. A restore command, if any, is alone on the last line.
     pub fn advice(&self) -> String {
         match (self.other_members, &self.snapshot) {
             (Some(0), Some(snapshot)) => format!(
@@ -145,7 +146,7 @@ fn member_flags(replica: &Replica) -> String {
     format!("--name={} --peers={}", shell_quote(&replica.name), shell_quote(&peers.join(",")))
 }
 
-/// The path as one word that works in any directory.
+/// The path as a single shell argument that works from any directory.
 fn quote_path(path: &Path) -> String {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
 

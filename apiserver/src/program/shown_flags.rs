@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, ArgMatches, Command};
 
-/// Stands for a secret value, as in Kubernetes.
+/// The placeholder for a secret value, as in Kubernetes.
 const CLASSIFIED: &str = "CLASSIFIED";
 
 /// Each flag with its value from the command line, the environment or the default. A flag that hides its value in

@@ -31,7 +31,8 @@ pub(super) fn new_host(url: &str, advertise: &str) -> Option<String> {
     Some(advertised.map_or_else(of_machine, str::to_owned))
 }
 
-/// Whether a lone member must give up its `url`: `--advertise` names another host, or the machine has lost the address.
+/// Whether the datastore's only member must change its peer `url`, because `--advertise` specifies another host or the
+/// machine has lost the address.
 pub(super) fn is_outdated(url: &str, advertise: &str) -> bool {
     match advertised_host(advertise) {
         Some(advertised) => host_and_port(url).is_some_and(|(host, _)| host != advertised),
@@ -43,8 +44,8 @@ fn advertised_host(advertise: &str) -> Option<&str> {
     advertise.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']))
 }
 
-/// Returns the task that checks the address. Call it before the server writes `admin.conf`, which has the address of
-/// the previous start.
+/// Returns the task that checks the address. Call it before the server writes `admin.conf`, which still has the address
+/// from the previous run.
 pub(super) fn watch(config: &Config, identity: &Identity) -> impl Future<Output = ()> + use<> {
     let advertise = config.advertise.clone();
     let admin = config.pki.dir.join("admin.conf");
@@ -68,7 +69,7 @@ pub(super) fn watch(config: &Config, identity: &Identity) -> impl Future<Output 
     }
 }
 
-/// The URL at which the other members know this one, if it has joined others.
+/// This server's datastore peer URL, if it has joined other members.
 fn member_url(store: &StoreBackend) -> Option<String> {
     let StoreBackend::Embedded(dir) = store else { return None };
     let is_alone = joining::saved_peer_urls(dir).is_some_and(|others| others.is_empty());

@@ -10,9 +10,9 @@ use minipod_store::peer::tls::{PeerTls, check_urls};
 
 use super::{Config, StartError, StoreBackend};
 
-/// The identity of this server, and its certificates for other API servers. A server with a replicated embedded store
-/// receives relayed requests at the store's peer address, and any other server at the address of the API. `bound` is
-/// the address of the secure port.
+/// The identity of this server, and its certificates for other API servers. A server with a replicated embedded
+/// datastore receives relayed requests at the datastore's peer address, and any other server at its API address.
+/// `bound` is the address of the secure port.
 pub fn identity(
     config: &Config,
     plaintext: Option<SocketAddr>,
@@ -91,8 +91,8 @@ fn secure_address(advertise: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> 
     SocketAddr::new(address, bound.port()).to_string()
 }
 
-/// The address of the secure port for machines that lack the IP family of the address `first`. A host name can have
-/// both families itself.
+/// The secure port's address for machines that lack the IP family of `first`. A host name can itself resolve to both
+/// families.
 fn second_address(first: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> Option<String> {
     let first = first.parse::<SocketAddr>().ok().filter(|_| bound.ip() == Ipv6Addr::UNSPECIFIED)?;
     let other = of_machine.iter().find(|address| address.is_ipv4() != first.is_ipv4())?;

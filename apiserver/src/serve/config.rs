@@ -15,18 +15,18 @@ use crate::tasks::snapshots::Schedule;
 /// The datastore that holds the cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreBackend {
-    /// An etcd, or another store with etcd's API, at `host:port` addresses.
+    /// An etcd, or another database with etcd's API, at `host:port` addresses.
     Etcd(Vec<String>),
-    /// An embedded store in this directory. It starts with one member, and other API servers can join it.
+    /// An embedded datastore in this directory. It starts with one member, and other API servers can join it.
     Embedded(PathBuf),
-    /// A member of an embedded store with a fixed list of members.
+    /// A member of an embedded datastore with a static member list.
     Replica(Replica),
 }
 
-/// One member of an embedded store. Each member runs in a different API server.
+/// One Raft member of an embedded datastore. Each member runs in a different API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replica {
-    /// The directory of the store's data.
+    /// The data directory.
     pub dir: PathBuf,
     /// The member's name in `members`.
     pub name: String,
@@ -38,7 +38,7 @@ pub struct Replica {
     pub tls: Option<TlsFiles>,
 }
 
-/// The name and the address that a [`StoreBackend::Embedded`] gets when the store has several members.
+/// The name and the address that a [`StoreBackend::Embedded`] gets when the datastore has several members.
 #[derive(Debug, Clone, Default)]
 pub struct MemberSettings {
     /// `None`: the host name.
@@ -48,7 +48,7 @@ pub struct MemberSettings {
 }
 
 impl StoreBackend {
-    /// The directory of an embedded store.
+    /// The data directory of an embedded datastore.
     pub(crate) fn dir(&self) -> Option<PathBuf> {
         match self {
             StoreBackend::Embedded(dir) | StoreBackend::Replica(Replica { dir, .. }) => Some(dir.clone()),
@@ -72,12 +72,13 @@ impl std::fmt::Display for StoreBackend {
     }
 }
 
-/// How the embedded store is served to clients such as etcdctl and `minictl store snapshot`.
+/// How the embedded datastore is served to clients such as etcdctl and `minictl store snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreListen {
-    /// The address on which the store is served.
+    /// The listen address.
     pub address: SocketAddr,
-    /// TLS. Clients must show a certificate of its CA. `None`: plain HTTP, which is allowed only on a loopback address.
+    /// TLS. Clients must present a certificate from its CA. `None`: plain HTTP, which is allowed only on a loopback
+    /// address.
     pub tls: Option<TlsFiles>,
 }
 
@@ -100,19 +101,19 @@ pub struct SecureListen {
 /// The configuration of a server.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The store of the cluster's objects.
+    /// The datastore that holds the cluster's objects.
     pub store: StoreBackend,
-    /// This server's name and address as a member of a store that other API servers join.
+    /// This server's name and address as a member of a datastore that other API servers join.
     pub member: MemberSettings,
-    /// The schedule for automatic snapshots of the store, if any.
+    /// The schedule for automatic datastore snapshots, if any.
     pub snapshots: Option<Schedule>,
     /// The certificates and credentials for an external etcd.
     pub etcd: EtcdAccess,
-    /// How the embedded store is served to clients, if at all.
+    /// How the embedded datastore is served to clients, if at all.
     pub store_listen: Option<StoreListen>,
-    /// Largest size of the embedded store in bytes; 0 for no limit.
+    /// The embedded datastore's size limit in bytes; 0 for no limit.
     pub store_quota_bytes: u64,
-    /// Maximum number of operations that the store accepts in a transaction.
+    /// Maximum number of operations in a datastore transaction.
     pub max_txn_ops: usize,
     /// The address of the plaintext port (no TLS, no authentication), and who may use it. `None` disables the port.
     pub listen: Option<(SocketAddr, PlaintextAccess)>,
@@ -129,13 +130,13 @@ pub struct Config {
     pub metrics_listen: Option<SocketAddr>,
     /// The settings that this server proposes to the cluster.
     pub settings: ConfiguredSettings,
-    /// Maximum number of the controllers' tasks that run at the same time, at least 1.
+    /// Maximum number of concurrent reconcile tasks, at least 1.
     pub controller_tasks: usize,
     /// How long a node may miss heartbeats before it is marked not ready.
     pub node_grace: Duration,
     /// Scales how long a failure must last before it is reported as a problem.
     pub problem_time_scale: TimeScale,
-    /// How long the store keeps its history; `None`: somebody else compacts the store.
+    /// How long the datastore retains history. With `None`, something else must compact it.
     pub keep_history: Option<Duration>,
     /// The audit log.
     pub audit: AuditArgs,

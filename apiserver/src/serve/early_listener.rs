@@ -21,7 +21,7 @@ use super::{Config, StoreBackend};
 /// How long the listener accepts connections. A server that never gets the cluster CA must not accumulate them forever.
 const OPEN_FOR: Duration = Duration::from_secs(30);
 
-/// Accepts connections with the CA in this server's files, and holds them back.
+/// Accepts connections using the CA on this server's disk, and parks them.
 pub struct EarlyListener {
     listener_kind: ListenerKind,
     /// The certificate of that CA.

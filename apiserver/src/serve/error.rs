@@ -13,33 +13,33 @@ pub enum StartError {
     Listen {
         /// The configured address.
         address: SocketAddr,
-        /// The error of the operating system.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// A flag for the audit log or for OpenID Connect is wrong.
+    /// An audit log or OpenID Connect flag is invalid.
     #[error(transparent)]
     Flag(#[from] minipod_apiserver_auth::FlagError),
     /// Both ports are off.
     #[error("--listen and --secure-listen are both off, so nobody could reach this server")]
     NoPort,
-    /// The addresses of the store are invalid.
+    /// The datastore addresses are invalid.
     #[error("--store: {0}")]
     Store(#[from] StoreError),
-    /// The embedded store cannot be opened.
+    /// The embedded datastore cannot be opened.
     #[error("--data-dir {path}: {source}", path = dir.display())]
     Embedded {
-        /// The directory of the store's data.
+        /// The data directory.
         dir: PathBuf,
-        /// The store's error.
+        /// The underlying error.
         source: minipod_store::service::StoreError,
     },
-    /// The server cannot start as a joined member of the embedded store.
+    /// The server cannot start as a joined member of the embedded datastore.
     #[error(transparent)]
     Member(#[from] minipod_apiserver_members::joining::MembershipError),
-    /// The TLS configuration for the members of the store is invalid.
+    /// The datastore's peer TLS configuration is invalid.
     #[error("--peers: {}", minipod_store::replica::run::with_causes(.0))]
     Tls(#[from] TlsError),
-    /// Everybody who reaches the address could read and write the store.
+    /// Anyone who can reach the address could read and write the datastore.
     #[error(
         "--store-listen {address}: whoever reaches this address could read and write everything, Secrets with it; listen on 127.0.0.1, or give \
          --store-cert-file, --store-key-file and --store-trusted-ca-file (`minipod-store certs` makes them)"
@@ -48,10 +48,10 @@ pub enum StartError {
         /// The configured address.
         address: SocketAddr,
     },
-    /// The TLS configuration for the store's clients is invalid.
+    /// The datastore's client TLS configuration is invalid.
     #[error("--store-listen: {}", minipod_store::replica::run::with_causes(.0))]
     StoreTls(TlsError),
-    /// The server cannot connect to its embedded store.
+    /// The server cannot connect to its embedded datastore.
     #[error("speak to the embedded store: {0}")]
     Channel(#[from] etcd_client::Error),
     /// The reflection service, which describes the API, cannot be set up.

@@ -34,10 +34,10 @@ pub struct EtcdFlags {
 }
 
 impl EtcdFlags {
-    /// Reads the files that the flags name.
+    /// Reads the files that the flags refer to.
     ///
     /// # Errors
-    /// When a file cannot be used, or these flags are given for an embedded store.
+    /// When a file cannot be used, or these flags are given for an embedded datastore.
     pub fn load(&self, store: &StoreBackend) -> Result<EtcdAccess, String> {
         if !matches!(store, StoreBackend::Etcd(_)) && (self.etcd_cafile.is_some() || self.etcd_user.is_some()) {
             return Err(

@@ -1,4 +1,7 @@
-//! Assembles the API server's gRPC services and its Kubernetes HTTP API, and serves them.
+//! Assembles the API server's gRPC services (documented in api.proto) and its Kubernetes HTTP API, and serves them.
+//!
+//! Services that write objects use the *write chain*, which applies defaults, admission and validation. Those that need
+//! data from a node use *tunnels*: streams that the node's agent opens to serve one request each.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -62,19 +65,19 @@ use super::{Components, Config, StartError, StoreBackend, upgrades};
 use crate::{problems::ProblemsApi, tasks::alerts::AlertsApi};
 
 /// The keepalive ping interval. If a client does not respond within [`PING_TIMEOUT`], its connection is closed along
-/// with its sessions and watches. The timer wakes even a connection that needs no ping; at this interval, once every
-/// three node heartbeats.
+/// with its node agent streams (sessions) and watches. The timer wakes even a connection that needs no ping; at this
+/// interval, once every three node heartbeats.
 const PING_EVERY: Duration = Duration::from_secs(16);
 /// How long to wait for the response to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a scheduler's explanation of why a pod is pending, in bytes. It may have an entry for every node.
 const EXPLANATION_LIMIT_BYTES: usize = 64 << 20;
 
-/// The gRPC services, and the layer that answers all other requests.
+/// The gRPC services, and the layer that handles all other requests.
 pub struct Services(Routes, KubernetesLayer);
 
-/// Serves `services` on the connections. `guard` authenticates and authorizes each request first. When the shutdown
-/// begins, the server stops accepting connections. It returns when the last connection has closed.
+/// Serves `services` on the connections. The auth middleware authenticates and authorizes each request first. When the
+/// shutdown begins, the server stops accepting connections. It returns when the last connection has closed.
 pub async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
     Services(services, kubernetes): Services,
@@ -106,7 +109,7 @@ pub async fn serve(
     server.serve_with_incoming_shutdown(connections, async move { shutdown.requested().await }).await
 }
 
-/// Puts all services together.
+/// Assembles all services.
 pub fn services(
     components: &Components,
     config: &Config,
@@ -170,7 +173,8 @@ pub fn services(
     });
     services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
     services.add_service(NodeVolumesServer::new(NodeVolumesApi { chain: chain(), identities }));
-    // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
+    // Other API servers relay requests for the nodes that are connected here. With a replicated embedded datastore,
+    // those arrive at the datastore's peer address instead.
     if !matches!(config.store, StoreBackend::Replica(_)) {
         let relays = RelayApi::new(tunnels(), components.pki.clone());
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));

@@ -1,4 +1,4 @@
-//! `--join`: an additional API server gets the cluster's keys with a join token, before its store starts.
+//! `--join`: an additional API server gets the cluster's keys with a join token, before its datastore starts.
 
 use std::path::{Path, PathBuf};
 
@@ -36,8 +36,8 @@ pub struct JoinFlags {
 }
 
 impl JoinFlags {
-    /// Fetches and saves the cluster's keys. For an embedded store, it also saves the addresses of the members to join.
-    /// Does nothing without a token, or if the server already has the keys. Waits until an API server answers.
+    /// Fetches and saves the cluster's keys. For an embedded datastore, it also saves the addresses of the members to
+    /// join. Does nothing without a token, or if the server already has the keys. Waits until an API server responds.
     ///
     /// # Errors
     /// When the cluster refuses the token or the name, the data directory belongs to another cluster, or a file cannot
@@ -65,14 +65,15 @@ impl JoinFlags {
         };
         let (keys, join_at) = daemon::cluster_keys_as(&directory.0, &token, store_dir.is_some(), joining).await?;
 
-        // Write the record first. If only the keys were saved, a restart would create a second store for the cluster.
+        // Write the member record first. If only the keys were saved, a restart would create a second datastore for the
+        // cluster.
         if let Some(dir) = store_dir {
             MemberRecord { join_at, ..record.unwrap_or_default() }.write(dir)?;
         }
         Ok(directory.write(&keys)?)
     }
 
-    /// The name and the URL that this server's member will have.
+    /// The name and peer URL that this server will have as a datastore member.
     fn describe_member(&self, dir: &Path, record: MemberRecord, config: &Config) -> Result<JoiningMachine, StartError> {
         let plain = config.listen.map(|(address, _)| address);
         let (identity, _) = advertise::identity(config, plain, config.secure.map(|secure| secure.address))?;

@@ -13,7 +13,7 @@
 //! | `early_listener.rs` | TLS handshakes while the datastore opens |
 //! | `grpc.rs` | assembles and serves the services |
 //! | `state_metrics.rs` | metrics about the process and the stored objects |
-//! | `workload_metrics.rs` | metrics about sleeping workloads and sidecar rollouts |
+//! | `workload_metrics.rs` | metrics about scaled-to-zero or paused workloads and sidecar rollouts |
 //! | `upgrades.rs` | serves connections that may upgrade to WebSocket or SPDY |
 
 mod address_change;
@@ -127,7 +127,8 @@ pub struct RunningServer {
     pub ended: JoinHandle<Result<(), ServeError>>,
 }
 
-/// The components that the background tasks and the API services share.
+/// The components that the background tasks and the API services share. `chain` runs writes through admission and
+/// validation, `registry` commits them, and `tunnels` sends requests to node agents.
 struct Components {
     /// The current list of virtual IPs.
     addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
@@ -154,7 +155,7 @@ struct Components {
     claim_data: Arc<claim_data::Cluster>,
 }
 
-/// The components of a server that does not serve yet, and the values that each go to a single task.
+/// The components of a server that is not serving yet, and the values that are each moved into a single task.
 struct Assembly {
     components: Components,
     embedded_store: Option<Store>,
@@ -167,7 +168,7 @@ struct Assembly {
 /// Starts a server. It accepts requests immediately, but returns UNAVAILABLE until it has reached the datastore.
 ///
 /// # Errors
-/// When the server cannot listen or cannot open its embedded store, or its configuration is invalid.
+/// When the server cannot listen or cannot open its embedded datastore, or its configuration is invalid.
 pub fn start(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<RunningServer, StartError>> {
     // Without boxing, every crate that awaits this future would recompile it and all of its tasks.
     Box::pin(start_server(config, shutdown))
@@ -217,7 +218,8 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     let cache = Cache::new(config.limits, &metrics);
     state_metrics::register(&metrics, Arc::clone(&cache));
 
-    // The server reaches nodes through its own sessions, and through relays to other API servers.
+    // The server reaches a node through its agent's session, or by relaying through the API server that has the
+    // session.
     let slot = SharedPki::default();
     let (identity, tls) = advertise::identity(config, ports.plaintext_address, ports.secure_address)?;
     let sessions = Sessions::new(identity, Arc::clone(&cache), &metrics);
@@ -243,8 +245,8 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         grace: config.node_grace,
     });
 
-    // Load the keys for Secrets before the cache first reads the store, so that the cache can decrypt Secrets. If
-    // loading fails, the task `pki` tries again and logs the reason.
+    // Load the Secret encryption keys before the cache first reads the datastore, so that the cache can decrypt
+    // Secrets. If loading fails, the `pki` task retries and logs the reason.
     let _ = key_manager.load();
 
     let mut registry = Registry::new(storage, cache, &metrics);
@@ -465,8 +467,8 @@ impl Components {
         }
     }
 
-    /// Starts the background tasks. Returns the state shared by all node sessions, including the tables that these
-    /// tasks maintain.
+    /// Starts the background tasks. Returns the state shared by all node sessions, including the route, Service and
+    /// other tables that these tasks maintain.
     fn start_loops(
         &self,
         config: &Config,

@@ -1,5 +1,5 @@
-//! Finds likely typing errors in `--peers`. They are only warnings, because a member may have several addresses, and
-//! because the list of an existing datastore cannot change.
+//! Finds likely typos in `--peers`, the embedded datastore's member list. They are only warnings, because a member may
+//! have several addresses, and because the list of an existing datastore cannot change.
 
 use minipod_store::members::Members;
 

@@ -16,7 +16,7 @@ use nix::{
 pub(super) fn register(metrics: &Registry, cache: Arc<Cache>) {
     let started = Time::from(minipod_clock::now());
     metrics.append(move || {
-        // A new registry has no lines for the kinds and APIServices that are deleted.
+        // Use a fresh registry, so that deleted kinds and APIServices leave no stale series.
         let metrics_registry = Registry::default();
         build(&metrics_registry);
         process(&metrics_registry, started);

@@ -34,21 +34,21 @@ use tonic::service::Routes;
 
 use super::{Config, Replica, StartError, StoreBackend, StoreListen, address_change, peer_list};
 
-/// The default port on which joined members serve each other.
+/// The default peer port of members that joined with a token.
 const DEFAULT_PEER_PORT: u16 = 7660;
 
-/// The store, open or connected.
+/// An opened embedded datastore, or a connection to etcd.
 pub struct OpenStore {
-    /// Reads and writes the store's keys.
+    /// Key-value access to the datastore.
     pub storage: Storage,
-    /// The store's members.
+    /// The datastore's members.
     pub members: Members,
-    /// The store itself, if it is embedded.
+    /// The datastore itself, if it is embedded.
     pub embedded: Option<Store>,
 }
 
-/// Opens the store. `dialer` connects to the API servers that run the store's other members. `tunnels` carries out the
-/// requests for nodes that those API servers relay to this server.
+/// Opens the datastore. `dialer` connects to the API servers that run its other members. `tunnels` delivers the
+/// requests that those servers relay to the node agents connected here.
 pub async fn open(
     config: &Config,
     dialer: Dialer,
@@ -74,7 +74,7 @@ pub async fn open(
     Ok(OpenStore { storage, members, embedded: Some(store) })
 }
 
-/// Opens an embedded store without a fixed list of members: alone, or as a joined member (see [`joining`]).
+/// Opens an embedded datastore without a static member list: as the only member, or as a joined one (see [`joining`]).
 async fn open_joinable(
     dir: &Path,
     config: &Config,
@@ -96,7 +96,7 @@ async fn open_joinable(
         if !join_at.is_empty() {
             options.cluster = Cluster::Join { at: join_at, own_urls: vec![url] };
         } else if !joining::has_log(dir) {
-            // Without this check the member would create a second, empty store with the cluster's keys.
+            // Without this check the member would create a second, empty datastore with the cluster's keys.
             return Err(lost("log").into());
         }
 
@@ -112,9 +112,8 @@ async fn open_joinable(
     Ok((store, members))
 }
 
-/// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
-/// stay unchanged, because the other members know them. Only a member without others follows its machine, or
-/// `--advertise`, to a new address.
+/// This server's name and addresses as a joined member. A name and URL in `record` are kept, because the other members
+/// know them. Only a sole member adopts a new machine address or `--advertise` value.
 pub(super) fn member_identity(
     dir: &Path,
     mut record: MemberRecord,
@@ -141,17 +140,17 @@ pub(super) fn member_identity(
     MemberSettings { dir: dir.to_owned(), record, listen, takes_both_families, client_urls, tls: PeerTls::unset() }
 }
 
-/// Opens an embedded store, and serves it to clients if the configuration says so.
+/// Opens an embedded datastore, and serves it to clients if configured.
 async fn open_embedded(
     mut options: minipod_store::service::Config,
     config: &Config,
     metrics: &Arc<Metrics>,
 ) -> Result<Store, StartError> {
-    // Bind the address first, so that a wrong one is reported before the directory is changed.
+    // Bind the address first, so that an invalid one is reported before the directory is changed.
     let listener = match &config.store_listen {
         Some(wanted) => {
             if wanted.tls.is_none() {
-                // Every client of the store can read and write everything.
+                // Every datastore client can read and write everything.
                 if !wanted.address.ip().is_loopback() {
                     return Err(StartError::Exposed { address: wanted.address });
                 }
@@ -181,7 +180,7 @@ async fn open_embedded(
     Ok(store)
 }
 
-/// Opens one member of a replicated store, and serves it to the other members. The store need not have a leader yet.
+/// Opens one member of a replicated datastore, and serves it to its peers. There need not be a leader yet.
 async fn open_replica(
     replica: &Replica,
     config: &Config,
@@ -198,11 +197,11 @@ async fn open_replica(
     options.name = replica.name.clone();
     options.cluster = Cluster::New { members: replica.members.clone(), token: "minipod".to_owned() };
     // Each member publishes its client URLs when it runs. If a member that has published a URL starts with an empty
-    // directory, the other members know that it has lost its data. So a member needs a URL even if the store serves no
-    // clients. In that case it publishes the URL of the API.
+    // directory, the other members know that it has lost its data. So a member needs a URL even if the datastore serves
+    // no clients. In that case it publishes the URL of the API.
     let api = || format!("http://{}", tunnels.identity().address);
     options.client_urls = vec![config.store_listen.as_ref().map_or_else(api, StoreListen::url)];
-    // Bind the address first, so that a wrong one is reported before the directory is changed.
+    // Bind the address first, so that an invalid one is reported before the directory is changed.
     let listener = TcpListener::bind(replica.listen).await;
     let listener = listener.map_err(|source| StartError::Listen { address: replica.listen, source })?;
     let mut store = open_embedded(options, config, metrics).await?;
@@ -214,7 +213,7 @@ async fn open_replica(
     Ok(store)
 }
 
-/// A client for the embedded store's status and members.
+/// A client for the embedded datastore's status and members.
 async fn own_member(store: &Store) -> Result<MemberClient, StartError> {
     Ok(MemberClient::with(store.client(None).await?, "the store of this process"))
 }

@@ -1,5 +1,5 @@
-//! Serves the connections of clients that have not asked for HTTP/2, so that `kubectl exec` can switch its connection
-//! to WebSocket or SPDY.
+//! Serves the connections of clients that did not negotiate HTTP/2, so that `kubectl exec` can switch its connection to
+//! WebSocket or SPDY.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -15,12 +15,11 @@ use minipod_apiserver_kubernetes::MayUpgrade;
 use tonic::{body::Body, codegen::http::Request, transport::server::Connected};
 use tower::{Service, ServiceExt};
 
-/// The server closes a connection on which no request has come for this time. It is longer than the 90 s for which
-/// Kubernetes' clients keep an idle connection.
+/// The server closes a connection that has been idle this long. Kubernetes clients keep idle connections for only 90 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Maximum size of the headers of an HTTP/2 request. A token of OpenID Connect with 4,000 groups fits. hyper's limit
-/// for HTTP/1 is larger.
+/// Maximum size of the headers of an HTTP/2 request. An OpenID Connect token with 4,000 groups fits. hyper's limit for
+/// HTTP/1 is larger.
 pub const HEADER_LIMIT_BYTES: u32 = 256 << 10;
 
 /// Serves one connection until it closes or upgrades to another protocol.

@@ -19,7 +19,8 @@ const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 /// The key of the certificate in that ConfigMap's data.
 const CA_DATA_KEY: &str = "ca.crt";
 
-/// Creates the objects that a namespace lacks, and corrects a ConfigMap with other data.
+/// Creates the objects that a namespace lacks, and corrects the ConfigMap if its data differs. `chain` runs these
+/// writes through admission and validation.
 pub(crate) struct AccountController {
     pub chain: Arc<WriteChain>,
     pub pki: SharedPki,

@@ -6,10 +6,10 @@ use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_pki::kubeconfigs;
 use tokio::sync::watch;
 
-/// The record of a dead server is deleted some time after `running` has changed, so the task also polls.
+/// A dead server's datastore record is deleted some time after `running` has changed, so the task also polls.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
-/// Runs for ever. `running` changes when an API server comes or goes.
+/// Runs forever. `running` changes when an API server starts or stops.
 pub async fn run(key_manager: Arc<KeyManager>, mut running: watch::Receiver<Vec<String>>) {
     let pki = key_manager.slot.wait().await;
     loop {

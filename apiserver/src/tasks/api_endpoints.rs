@@ -1,5 +1,5 @@
-//! Publishes where the API servers run: in the Endpoints and the EndpointSlices of the Service `kubernetes`, and by a
-//! label of their nodes. The nodes do not route by these objects.
+//! Publishes where the API servers run: in the Endpoints and the EndpointSlices of the Service `kubernetes`, and as a
+//! label on their nodes. The nodes do not use these objects for routing.
 //!
 //! A server writes when its own list of the running servers changes, and when one of the objects is deleted. It does
 //! not react to the writes of others. So two servers that disagree for a while do not overwrite each other forever.
@@ -38,13 +38,14 @@ const SERVICE_NAME: &str = "kubernetes";
 const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "apiserver.minipod.dev";
 const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// Time limit for finding the addresses of one API server's name.
+/// Timeout for resolving one API server's host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The addresses of the API servers, by their port.
 type Addresses = BTreeMap<u16, BTreeSet<Ipv4Addr>>;
 
-/// Has one task, for all API servers.
+/// Reconciles all API servers in a single task. `sessions`, which tracks node agent connections, also knows which
+/// servers are running. `chain` runs writes through admission and validation.
 pub(crate) struct ApiEndpointController {
     pub chain: Arc<WriteChain>,
     pub sessions: Arc<Sessions>,
@@ -78,7 +79,7 @@ impl Controller for ApiEndpointController {
         self.chain.registry.catch_up().await?;
         let servers = self.sessions.running_servers();
 
-        // The Service has only IPv4, which a server with an advertised IPv6 address may have too.
+        // The Service is IPv4-only, but a server that advertises an IPv6 address may have an IPv4 address too.
         let seconds = second_addresses(self.sessions.identity(), &self.chain.registry.cache);
         let all = Vec::from_iter(servers.iter().chain(servers.iter().filter_map(|first| seconds.get(first))).cloned());
         let written = write_endpoints(&self.chain, &resolve(&all).await).await;
@@ -176,7 +177,7 @@ fn document<T: KindContent>(name: &str, labels: &[(&str, &str)], content: &T) ->
     (T::KIND, content.to_document(meta))
 }
 
-/// Labels the nodes that have registered before their machine got an API server.
+/// Labels the nodes that registered before an API server was started on their machine.
 async fn label_nodes(registry: &Registry, servers: &[String]) -> Result<(), ApiError> {
     let labelled = |object: &Object| control_plane::labelled(object.as_node()?, servers, &registry.cache);
     for entry in registry.cache.all(Kind::Node) {

@@ -32,14 +32,14 @@ use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// How often to check an unavailable server, whose clients are waiting for the condition.
 const CHECK_INTERVAL_WHILE_DOWN: Duration = Duration::from_secs(2);
-/// Time limit for the check of one server.
+/// Timeout for checking one server.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The namespace and the name of the ConfigMap with the CAs. Kubernetes' library for API servers reads it.
 const AUTH_NAMESPACE: &str = "kube-system";
 const AUTH_CONFIG_MAP: &str = "extension-apiserver-authentication";
 
-/// Checks each APIService again and again. A cluster without any costs nothing after its start.
+/// Checks each APIService periodically. In a cluster without any, it is idle after startup.
 pub(crate) struct ApiServiceController {
     pub chain: Arc<WriteChain>,
     pub outbound: Arc<Outbound>,
@@ -116,7 +116,7 @@ impl ApiServiceController {
         };
         let delay = if condition.0 == "False" { CHECK_INTERVAL_WHILE_DOWN } else { CHECK_INTERVAL };
 
-        // A client that has waited for the condition must find the resources, so they come first.
+        // A client that has waited for the condition must find the resources, so publish them first.
         self.outbound.set_resources(name, served);
         self.write_condition(&stored, condition).await.map(|()| TaskOutcome::again_after(delay))
     }
@@ -168,8 +168,9 @@ async fn publish_ca_certificates(chain: &WriteChain, cluster: &CertificateAuthor
     chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await
 }
 
-/// Creates the Role for reading [`AUTH_CONFIG_MAP`], which charts bind to their service accounts. If a stored binding names
-/// the missing Role, the Role waits for the first APIService with a server, so that an upgrade grants nothing.
+/// Creates the Role for reading [`AUTH_CONFIG_MAP`], which charts bind to their service accounts. If an existing
+/// binding already refers to the missing Role, creation waits for the first APIService that is backed by a server, so
+/// that an upgrade grants nothing.
 async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
     let namespace = AUTH_NAMESPACE;
     let map = AUTH_CONFIG_MAP;

@@ -1,5 +1,5 @@
-//! Keeps the status of disruption budgets up to date. Users read it, and schedulers use it to choose the pods that they
-//! preempt.
+//! Keeps the status of PodDisruptionBudgets up to date. Users read it, and schedulers use it to choose the pods that
+//! they preempt.
 //!
 //! Every API server does this, and writes a status only if it differs, so a second server finds nothing to do.
 //! Evictions do not depend on the status, because they count the pods themselves ([`Registry::evict`]).
@@ -22,7 +22,7 @@ use minipod_proto::{
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Changes of pods within this time cause only one recount.
+/// Pod changes within this window are batched into one recount.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Writes the status of budgets.

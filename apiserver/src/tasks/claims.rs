@@ -21,13 +21,13 @@ use minipod_proto::{
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// How often to recheck a PVC that a workload scaled to zero by sleep still needs.
+/// How often to recheck a PVC that is still needed by a workload that is scaled to zero while idle.
 const IN_USE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for a node's response. The node responds as soon as it has moved the directory away, before it deletes the
 /// files.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Removes deleted claims.
+/// Removes deleted PVCs. `tunnels` sends the requests that make node agents delete the data, including spare copies.
 pub(crate) struct ClaimRemovalController {
     pub registry: Arc<Registry>,
     pub tunnels: Arc<Tunnels>,
@@ -40,7 +40,7 @@ impl ClaimRemovalController {
 }
 
 impl Controller for ClaimRemovalController {
-    /// The key of a claim.
+    /// The key of a PVC.
     type Key = String;
 
     const NAME: &'static str = "claims";
@@ -102,7 +102,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
     let is_retained = claim.node().is_some() && is_retained(registry, claim).await?;
     remove_spares_of_deleted(registry, tunnels, claim, is_retained).await?;
     if let Some(node) = claim.node()
-        // If the node no longer exists, the claim's data is gone with it.
+        // If the node no longer exists, the PVC's data is gone with it.
         && registry.read(Kind::Node, node).await?.is_some()
         && !is_retained
     {
@@ -126,7 +126,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
         let meta = stored.meta();
         let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !has_other_finalizer(meta);
 
-        // A copy that was recorded meanwhile is deleted in the next pass, which that write has queued.
+        // A copy of the data that was recorded meanwhile is deleted in the next pass, which that write has queued.
         let has_same_data = stored.as_claim().is_some_and(|stored| stored.data() == claim.data());
         Ok(if is_this && has_same_data { UpdateDecision::Delete } else { UpdateDecision::Keep })
     };

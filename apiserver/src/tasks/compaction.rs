@@ -9,11 +9,11 @@ use std::{
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::{KeyWrite, PREFIX, Storage, StoreError};
 
-/// The number of rounds within the time for which the history is kept.
+/// The number of compaction rounds per retention period.
 const ROUNDS: u32 = 5;
 
-/// Compacts the store up to the revision that it had `keep` ago. So the store keeps each change for at least `keep`,
-/// and for at most one round longer.
+/// Compacts the datastore up to the revision that it had `keep` ago. So each change is retained for at least `keep`,
+/// and at most one round longer.
 pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
     let mut revisions = VecDeque::new();
     let mut compacted = 0;
@@ -44,7 +44,7 @@ async fn revision_to_keep(storage: &Storage, cache: &Cache) -> Result<i64, Store
     }
 
     let mark = KeyWrite::Put(mark_key(), now.to_string().into_bytes());
-    // A full store refuses the write, and needs the compaction all the more.
+    // A full datastore rejects the write, and needs the compaction all the more.
     if let Err(error) = storage.txn(Vec::new(), vec![mark]).await {
         tracing::debug!(%error, "a continue token expires only after the next write");
     }

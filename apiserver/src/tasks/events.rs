@@ -1,5 +1,5 @@
-//! Writes the events that `minipod_apiserver_write::events` has queued. Equal events are counted in one object, and old
-//! events are deleted.
+//! Writes the events that `minipod_apiserver_write::events` has queued. Identical events are aggregated into one
+//! object, and old events are deleted.
 
 use std::{
     sync::Arc,
@@ -21,7 +21,7 @@ use minipod_proto::{
 };
 
 /// Maximum number of events that are written in a burst. After a burst, at most [`PER_SECOND`] events are written each
-/// second. Both limits are a small part of what the store can write.
+/// second. Both limits are a small fraction of the datastore's write throughput.
 const BURST: f64 = 200.0;
 const PER_SECOND: f64 = 50.0;
 /// An event that precedes a pod's start waits this long, so that its write does not slow down the start.
@@ -32,11 +32,10 @@ const QUIET: Duration = Duration::from_millis(100);
 const EVENT_TTL_S: i64 = 3_600;
 /// How often expired events are deleted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum number of old events that are deleted at the same time: about as many as fit into one transaction of the
-/// store.
+/// Maximum number of concurrent deletions of old events: about as many as fit into one datastore transaction.
 const SWEPT_AT_ONCE: usize = 128;
 
-/// Writes the events of a queue.
+/// Writes the queued events through `chain`, the API server's admission and storage pipeline.
 pub async fn run(chain: Arc<WriteChain>, mut queue: Queue) {
     let mut last_event = Instant::now();
     let mut tokens = TokenBucket { level: BURST, at: last_event };
@@ -93,8 +92,8 @@ async fn sweep_old(chain: &WriteChain) -> Result<(), ApiError> {
     results.into_iter().collect()
 }
 
-/// When the event last happened, in milliseconds since the epoch. If the clock of the event's author is ahead, the time
-/// of the object's creation counts.
+/// When the event last happened, in milliseconds since the epoch. If the reporter's clock is ahead, the object's
+/// creation time is used.
 fn seen_at(object: &Object, timers: Timers) -> Option<i64> {
     let Some(object::Kind::Event(event)) = &object.kind else { return None };
     let at = event.last_timestamp.or(event.first_timestamp).filter(|at| !timers.is_ahead(at.unix_ms()));

@@ -9,7 +9,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 /// Interval between two checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Checks the cache regularly, and tells `reporter` whenever the serving status changes.
+/// Checks the cache regularly, and notifies `reporter` whenever the serving status changes.
 pub async fn run(reporter: HealthReporter, cache: Arc<Cache>) {
     let mut tick = tokio::time::interval(CHECK_EVERY);
     let mut reported = None;

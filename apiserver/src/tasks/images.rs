@@ -12,10 +12,10 @@ use minipod_proto::Kind;
 
 use crate::controller_manager::{Controller, Leader, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
-/// Each copy loads the disks and the network of two nodes.
+/// Each copy operation puts load on the disks and the network of two nodes.
 const COPIES_AT_ONCE: usize = 2;
 
-/// Only the leader works, so that two servers do not make the same copy.
+/// Runs only on the leader, so that two servers do not create the same replica.
 pub(crate) struct ImageController {
     pub upkeep: ImageReconciler,
     pub cache: Arc<Cache>,
@@ -24,9 +24,9 @@ pub(crate) struct ImageController {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum ImageTask {
-    /// The copies of the ClusterImage with this name.
+    /// The replicas of the ClusterImage with this name.
     Copies(String),
-    /// The older versions of all images, because one search through the workloads serves all.
+    /// The older versions of all images, because one scan of the workloads covers them all.
     OldVersions,
 }
 

@@ -1,6 +1,7 @@
 //! Removes pods from lost and deleted nodes. [`minipod_proto::node_loss`] decides for each pod.
 //!
-//! To *move* a pod is to replace it with a new, unscheduled one. A node runs movable pods only while it holds a
+//! To *move* a pod is to replace it with a new, unscheduled one. A node runs *movable* pods (those with failover
+//! enabled) only while it holds a
 //! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when it is unreachable and its lease has expired.
 //! A pod that is not movable but has a controller to replace it is simply removed. Pods leave lost nodes only while at
 //! least half of all nodes are reachable.
@@ -175,12 +176,13 @@ impl<'a> LostPodRemover<'a> {
     }
 }
 
-/// Whether a node is unreachable and its lease has expired. `lease` is the remaining time of the lease in the store.
+/// Whether a node is unreachable and its lease has expired. `lease` is the stored lease's remaining time, and `silence`
+/// the time since the last heartbeat.
 fn is_lost(lease: Option<Duration>, silence: Duration, grace: Duration) -> bool {
     match lease {
         Some(rest) => rest.is_zero() && silence >= grace,
-        // Without a stored lease, wait as long as a lease lasts. The node may still hold one if the store was restored
-        // from an older snapshot.
+        // Without a stored lease, wait as long as a lease lasts. The node may still hold one if the datastore was
+        // restored from an older snapshot.
         None => silence >= grace + MOVE_AFTER_GRACE,
     }
 }

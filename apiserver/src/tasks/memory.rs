@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use minipod_apiserver_cache::Cache;
 use minipod_component_base::memory;
 
-/// Interval between two calls. Objects that are in use have to be decoded again after each call.
+/// The interval between runs. Cached objects that are in use must be decoded again after each run.
 const GIVE_BACK_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs forever.

@@ -7,7 +7,7 @@
 //! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces and custom kinds |
 //! | [`budgets`] | keeps the status of disruption budgets up to date |
 //! | [`claims`] | removes deleted PVCs and their data |
-//! | [`volumes`] | binds PersistentVolumes to claims, attaches them, and creates the claims of ephemeral volumes |
+//! | [`volumes`] | binds PersistentVolumes to PVCs, attaches them, and creates the PVCs of ephemeral volumes |
 //! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
 //! | [`credentials`] | gives token Secrets their token, and approved requests their certificate |
 //! | [`api_services`] | checks whether the servers of APIServices are available |
@@ -15,7 +15,7 @@
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
 //! | [`virtual_ips`] | assigns pool addresses to LoadBalancers, and lists the virtual IPs for the nodes |
 //! | [`service_ranges`] | writes the status of additional ServiceCIDRs, and removes deleted ones |
-//! | [`images`] | keeps two copies of each loaded image; only the leader runs it |
+//! | [`images`] | keeps two replicas of each image from `minictl image load`; only the leader runs it |
 //! | [`roles`] | writes the default roles, and watches all roles |
 //! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //!
@@ -29,20 +29,20 @@
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`network`] | keeps the table of Services for the nodes |
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
-//! | [`site_certificates`] | issues, orders and renews the certificates of the gateway's hosts |
+//! | [`site_certificates`] | issues, orders and renews the certificates of the ingress proxy's hosts |
 //! | [`gateway`] | keeps the ingress proxy's routing table, host name ownership, and the status of Ingresses |
 //! | [`alerts`] | sends alerts, and heartbeats to external monitors |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the datastore is |
-//! | [`data_facts`] | monitors the datastore, the API servers and the certificates for the problem list |
+//! | [`data_facts`] | monitors the datastore, the API servers and the certificates for `minictl problems` |
 //! | [`snapshots`] | saves snapshots of the datastore, and deletes old ones |
 //! | [`compaction`] | compacts the datastore's history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`settings`] | stores the settings that all API servers share, and watches them |
-//! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
+//! | [`pki`] | gets the cluster's CA and Secret encryption keys, and renews certificates |
 //! | [`admin_kubeconfig`] | keeps the list of all API servers in `admin.conf` |
 //! | [`refused_nodes`] | writes into an unreachable node's status why its agent was refused |
-//! | [`memory`] | gives unused memory back to the operating system |
+//! | [`memory`] | returns unused memory to the operating system |
 //!
 //! Every API server runs all of these tasks. So each step must be harmless if another server performs it too. The task
 //! that fills the cache is in `minipod_apiserver_cache::reflector`, because nothing else may write to the cache.
@@ -92,7 +92,7 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static, shutdown: &Shutdow
     spawn_boxed(Box::pin(task), shutdown.clone());
 }
 
-/// Is not generic, so that tokio's code for a task is compiled once and not for each task.
+/// Not generic, so that tokio's task code is compiled once rather than per task.
 fn spawn_boxed(task: BoxFuture<'static, ()>, shutdown: Shutdown) {
     tokio::spawn(async move {
         tokio::select! {

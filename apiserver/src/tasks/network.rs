@@ -23,9 +23,9 @@ use tokio::sync::watch;
 
 /// The minimum interval between two updates of the table, because each update sends a message to every node.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
-/// How often the addresses of the servers are determined anew, while a Service may want one of them.
+/// How often the servers' addresses are refreshed while a Service might claim one of them.
 const RESERVE_EVERY: Duration = Duration::from_secs(5);
-/// Time limit for the list of the store's members. The changes of Services wait meanwhile.
+/// Timeout for listing the datastore's members. Service updates are blocked meanwhile.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Keeps the table up to date.
@@ -154,14 +154,14 @@ fn exposed_addresses(route: &ServiceRoute) -> Option<Vec<String>> {
     is_exposed.then(|| route.external_ips.iter().chain(limited).cloned().collect())
 }
 
-/// A node's secondary addresses are known only if it has refused a port on them.
+/// A node's secondary addresses are known only if it has refused a Service port on them.
 fn own_addresses(node: Option<&Node>) -> Vec<String> {
     let Some(node) = node else { return Vec::new() };
     let additional = node.status().refused_ports.iter().filter(|refused| refused.is_own_address && node.is_ready());
     additional.map(|refused| refused.address.as_str()).chain(node.address("InternalIP")).map(str::to_owned).collect()
 }
 
-/// The own addresses of the nodes, and the external IPs of the Services.
+/// The nodes' own addresses, and the Services' external IPs.
 #[derive(Default)]
 struct ExternalAddresses {
     /// Each address, with the kind and the key of an object that has it.
@@ -192,10 +192,10 @@ impl ExternalAddresses {
     }
 }
 
-/// The addresses of the API servers and of the store's members.
+/// The addresses of the API servers and of the datastore's members.
 struct ServerAddresses {
     members: Members,
-    /// The last known addresses of the store's members.
+    /// The last known addresses of the datastore's members.
     of_store: Vec<String>,
     due: Instant,
 }

@@ -92,7 +92,7 @@ impl NodeMonitor {
         let replicas = registry.cache.replicas();
         let mut writes = Vec::new();
 
-        // A lone server without nodes writes nothing, so that an idle store stays idle.
+        // A lone server without nodes writes nothing, so that an idle datastore stays idle.
         let is_alone = replicas.keys().all(|id| *id == ours.id);
         let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
 
@@ -147,7 +147,8 @@ impl NodeMonitor {
             // While the datastore watch is down, this server misses the heartbeats that other servers receive.
             if registry.cache.unhealthy_reason().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
-                    // This makes agents and watchers connect to another API server, which may still reach the store.
+                    // This makes agents and watchers connect to another API server, which may still reach the
+                    // datastore.
                     sessions.end_all(CloseReason::NoStore);
                     registry.cache.disconnect_watchers();
                 }
@@ -191,8 +192,8 @@ impl NodeMonitor {
         }
     }
 
-    /// Tells the agents of deleted nodes about the deletion, and forgets the contacts and sessions of these nodes.
-    /// The record of a session stays while any server has that session.
+    /// Notifies the agents of deleted nodes, and drops those nodes' heartbeat times and sessions. A session's record is
+    /// kept while any server has that session.
     async fn forget_deleted(&self) -> Result<(), ApiError> {
         let NodeMonitor { registry, sessions, .. } = self;
         sessions.end_revoked();
@@ -204,7 +205,7 @@ impl NodeMonitor {
                 continue;
             }
             let key = keys::session(&node);
-            // The guard keeps the record of a session that has begun meanwhile.
+            // The precondition protects the record of a session that has started meanwhile.
             registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;
         }
 
@@ -217,7 +218,7 @@ impl NodeMonitor {
         let grace = self.grace;
         let now = Instant::now();
         for entry in registry.cache.evicting_nodes() {
-            // Another server may have marked the node because it learned of the contact too late. The agent does not
+            // Another server may have marked the node because it learned of a heartbeat too late. The agent does not
             // correct the mark, because its session continues and it reports only changes.
             if sessions.silence(&entry.key, now) < grace
                 && entry.object.as_node().is_some_and(|node| self.has_outdated_mark(&entry.key, node))
@@ -258,7 +259,7 @@ impl NodeMonitor {
         let message = format!("the node has not been heard from for more than {} s", grace.as_secs_f64());
         let mut is_marked = false;
         let written = registry.modify_without_admission_while(Kind::Node, name, Some(no_new_session), |object| {
-            // The agent may have sent a message while this server waited for the store.
+            // The agent may have sent a message while this server waited for the datastore.
             let unresponsive = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
             let unresponsive = object.as_node().filter(unresponsive);
             is_marked = unresponsive.is_some();

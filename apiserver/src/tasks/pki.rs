@@ -1,4 +1,4 @@
-//! Gets the cluster's CA and its keys for Secrets, and renews this server's certificate and `admin.conf`.
+//! Gets the cluster's CA and Secret encryption keys, and renews this server's certificate and `admin.conf`.
 
 use std::{
     collections::BTreeSet,
@@ -37,7 +37,7 @@ pub async fn run(
         Vec::from_iter(own_hosts().into_iter().chain(of_api).collect::<BTreeSet<String>>())
     };
 
-    // The certificate has the first address of the cluster's range of Services.
+    // The certificate includes the first address of the Service CIDR.
     let mut services = settings.until(|_| true).await.services;
     let mut certified_hosts = hosts();
     let mut issued = minipod_clock::now();
@@ -92,7 +92,7 @@ fn is_due(issued: SystemTime, now: SystemTime) -> bool {
     !now.duration_since(issued).is_ok_and(|age| age <= RENEW_AFTER)
 }
 
-/// Fetches the keys for Secrets that this server lacks, and takes part in rotations.
+/// Fetches the Secret encryption keys that this server lacks, and takes part in rotations.
 pub async fn follow_keys(key_manager: Arc<KeyManager>, snapshots: Option<Arc<Snapshotter>>) {
     loop {
         key_manager.cache.encryption_changed().await;

@@ -56,7 +56,8 @@ async fn run(registry: Arc<Registry>, change_listener: Arc<ChangeListener>, tabl
     }
 }
 
-/// The object of a change, if the change may matter to a policy or to the clients that a workload ignores.
+/// The changed object, if the change may affect a policy, or the set of clients whose traffic does not wake an idle
+/// workload.
 fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     fn selected_by(entry: Option<&Arc<CachedObject>>) -> Option<impl PartialEq> {
         let object = &entry?.object;

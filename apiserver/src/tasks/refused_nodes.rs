@@ -15,7 +15,7 @@ const SEPARATOR: &str = "; the API server has refused its agent: ";
 /// Limits the writes that a refused node can cause.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs for ever. It drops a refusal that it cannot write yet, because the agent tries again every few seconds.
+/// Runs forever. A rejection that cannot be written yet is dropped, because the agent retries every few seconds.
 pub async fn run(registry: Arc<Registry>, access: Arc<AccessControl>) {
     loop {
         for (node, refusal) in access.next_refusals().await {

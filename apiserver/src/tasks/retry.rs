@@ -1,4 +1,4 @@
-//! Repeats a task's step until it succeeds, for example while the store has no leader.
+//! Retries a background task's step until it succeeds, for example while the datastore has no leader.
 
 use std::{
     fmt::Display,
@@ -11,7 +11,7 @@ use minipod_component_base::backoff::Backoff;
 /// The initial and the maximum delay between attempts.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// Failures are not logged for this long, because a store that starts has no leader yet.
+/// Failures are not logged for this long, because a datastore that is starting has no leader yet.
 const QUIET_START: Duration = Duration::from_secs(1);
 
 /// Repeats an attempt until it succeeds. Logs `warning` with each error that differs from the last logged one.
@@ -36,8 +36,9 @@ where
     }
 }
 
-/// Waits until the cache has everything that was in the store when this server started. Before that, the cache is empty
-/// or shows a past revision. A table built from it could lack nodes or Services, and the agents would remove them.
+/// Waits until the cache has everything that was in the datastore when this server started. Before that, the cache is
+/// empty or shows a past revision. A route or Service table built from it could lack entries, and the node agents would
+/// remove them.
 pub(super) async fn caught_up(registry: &Registry) {
     registry.cache.wait_past_revision(0).await;
     retry("a table for the nodes waits for the store", || registry.catch_up()).await;

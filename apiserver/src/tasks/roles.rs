@@ -20,7 +20,7 @@ use tokio::sync::OnceCell;
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Has one task that reads, and one that writes. So authorization works even while the store refuses writes.
+/// Reads and writes in separate tasks, so that authorization works even while the datastore rejects writes.
 pub(crate) struct RoleController {
     pub chain: Arc<WriteChain>,
     /// Set when this server has written the default roles. It does so only once.
@@ -118,7 +118,7 @@ async fn write_aggregated(chain: &WriteChain) -> Result<(), ApiError> {
     });
     let outdated = ClusterObjects { roles: outdated.collect(), bindings: Vec::new() };
 
-    // Tools that compare roles with their manifests know this manager.
+    // Tools that compare roles with their manifests know this field manager.
     let apply = |role| chain.apply_as_server(role, "rules", "clusterrole-aggregation-controller");
     join_all(to_objects(&outdated).into_iter().map(apply)).await.into_iter().collect()
 }

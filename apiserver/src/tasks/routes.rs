@@ -1,5 +1,6 @@
-//! Maintains the node-to-node route table: the network's encryption stage, each node's address, pod CIDR and WireGuard
-//! key, and the owners of virtual IPs. It is pushed to the node agents whenever it changes.
+//! Maintains the node-to-node route table: how far WireGuard encryption is enabled (the encryption stage), each node's
+//! address, pod CIDR and WireGuard key, and the owners of virtual IPs. It is pushed to the node agents whenever it
+//! changes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval grows by this time for each node, so that the updates need a bounded share of the CPU in any cluster.
 const UPDATE_INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
 
-/// Keeps the table up to date. It sends nothing before the cache has caught up with the store.
+/// Keeps the table up to date. It sends nothing before the cache has caught up with the datastore.
 pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
     super::retry::caught_up(&registry).await;
     let cache = &registry.cache;
@@ -58,7 +59,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
         let moving = match &*lists.borrow_and_update() {
             _ if stage.stage == EncryptionStage::Off => BTreeMap::new(),
             Some(list) => holders.of(list),
-            // A server without the cluster's keys never gets a list.
+            // A server without the cluster's keys never gets a virtual IP list.
             None if exposure::stored_pool(&**cache).is_none() => BTreeMap::new(),
             // A table without the virtual IPs would tell the nodes that there are none.
             None => continue,

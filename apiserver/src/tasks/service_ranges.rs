@@ -1,5 +1,5 @@
 //! Sets the status and finalizer of additional ServiceCIDRs, and removes a deleted one when no Service needs it.
-//! [`minipod_decisions::service_ranges`] decides.
+//! [`minipod_decisions::service_ranges`] has the logic.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use minipod_proto::Kind;
 use super::writes::write_unless_changed;
 use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
-/// Has one task for all ServiceCIDRs, because each can take over the Services of another one.
+/// Reconciles all ServiceCIDRs in a single task, because one can take over another's Services.
 pub(crate) struct ServiceRangeController {
     pub registry: Arc<Registry>,
 }
@@ -118,7 +118,7 @@ mod tests {
             let request = WriteRequest::by_client(&admin, Operation::Delete, kind);
             chain.delete(&request, key, &Default::default()).await.expect("a deletion");
         };
-        // The cluster IP of a new Service, or the refusal.
+        // The cluster IP of a new Service, or the error.
         let address = async |name: &str, spec: &str| {
             if let Err(refusal) = create(Kind::Service, name, &format!("spec: {{ports: [{{port: 80}}], {spec}}}")).await
             {

@@ -1,5 +1,5 @@
-//! Stores the cluster's settings when this server starts, and then watches for changes that other servers make. The
-//! rules are in `minipod_apiserver_write::settings`.
+//! Stores the cluster-wide settings (such as the pod and Service CIDRs) when this server starts, and then watches for
+//! changes that other servers make. The rules are in `minipod_apiserver_write::settings`.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -56,7 +56,7 @@ impl SettingsTask {
             let stored = item.as_ref().and_then(decode);
             let agrees = stored.as_ref().is_some_and(|stored| self.ignored(&stored.values).next().is_none());
 
-            // The usual start reads no nodes and Services.
+            // A normal startup reads no nodes or Services.
             let in_use = if agrees { AddressesInUse::default() } else { read_in_use(storage).await? };
             let chosen = decide(stored.as_ref(), &self.own, &in_use);
             if stored.as_ref() != Some(&chosen) {
@@ -92,7 +92,7 @@ impl SettingsTask {
         if before != Some(settings) {
             tracing::info!(settings = settings.flags().join(" "), "this server works with the cluster's settings");
         }
-        // An agent learns the ranges when it registers, which it does before each session.
+        // A node agent learns the ranges when it registers, so close its stream (session) to make it register again.
         if before.is_some_and(|before| before.pods != settings.pods || before.services != settings.services) {
             self.sessions.end_all(CloseReason::NewRanges);
         }
@@ -103,7 +103,7 @@ impl SettingsTask {
         self.own.named.iter().copied().filter(move |setting| self.own.values.flag(*setting) != settings.flag(*setting))
     }
 
-    /// Logs and records all that an operator would not expect from this server's command line.
+    /// Logs, and records events for, anything that an operator would not expect given this server's flags.
     fn report(&self, stored: Option<&ConfiguredSettings>, now: &Settings, in_use: &AddressesInUse) {
         let server = &self.sessions.identity().address;
         let warn = |reason: &str, message: String| {
@@ -154,7 +154,7 @@ fn decode(item: &Item) -> Option<ConfiguredSettings> {
     decoded.inspect_err(|error| tracing::error!(%error, "the cluster's settings in the store are damaged")).ok()
 }
 
-/// Reads the addresses from the store and not from the cache, which may need much longer to load all pods.
+/// Reads the addresses from the datastore rather than the cache, which may need much longer to load all pods.
 async fn read_in_use(storage: &Storage) -> Result<AddressesInUse, StoreError> {
     let (reserved, revision) = storage.all(&keys::pod_cidr_prefix(), 0).await?;
     let mut indices: HashMap<&[u8], u32> = HashMap::new();

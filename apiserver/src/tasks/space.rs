@@ -17,7 +17,7 @@ pub async fn run(space: Arc<SpaceMonitor>, members: Members) {
         tick.tick().await;
         let reports: Vec<MemberStatus> =
             members.statuses().await.into_iter().filter_map(|(_, report)| report.ok()).collect();
-        // If no member of the store answers, `space` keeps its value. The store accepts no writes then anyway.
+        // If no member responds, `space` keeps its value. The datastore accepts no writes then anyway.
         if !reports.is_empty() {
             space.set(space::evaluate(&reports));
         }

@@ -1,5 +1,6 @@
-//! Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node. These deletions
-//! pass webhooks, so they have a task of their own: a slow webhook must not delay the failover of a lost node.
+//! Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node. These deletions go
+//! through admission webhooks, so they have a task of their own: a slow webhook must not delay the failover of a lost
+//! node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,14 +22,15 @@ use minipod_proto::{
 
 use crate::controller_manager::{Controller, ObjectChange, TASKS_AT_ONCE, TaskOutcome, TaskQueue};
 
-/// The wall clock may jump while a pod's toleration runs, so its task rechecks after at most this time.
+/// The wall clock may jump while a pod's toleration is counting down, so its task rechecks after at most this time.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// The polling interval while the cache is out of sync. Recovery changes no object, so it triggers no task.
 const STALE_CACHE_DELAY: Duration = Duration::from_secs(1);
 /// The delay after a failed deletion. It is long, because each attempt calls the webhooks and records an event.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Has a task for each pod of a tainted node. The node has a waiting task too, so that the controller watches pods.
+/// Reconciles each pod on a tainted node. The node itself stays queued as a waiting task, which keeps the controller
+/// watching pods.
 pub(crate) struct TaintController {
     pub chain: Arc<WriteChain>,
 }
@@ -85,7 +87,7 @@ fn has_evicting_taint(entry: &CachedObject) -> bool {
         && entry.object.as_node().is_some_and(|node| node_loss::evicting_taints(node).next().is_some())
 }
 
-/// For how much longer the pod tolerates the taint; `None`: for ever.
+/// How much longer the pod tolerates the taint; `None`: forever.
 pub(super) fn tolerance_left(pod: &Pod, taint: &Taint, timers: Timers) -> Option<Duration> {
     let (seconds, starts) = node_loss::tolerance(pod, taint)?;
     let end_ms = starts.iter().map(|start| timers.end_ms(start.unix_ms(), seconds)).max()?;
@@ -98,7 +100,8 @@ fn first_eviction<'a>(pod: &Pod, node: &'a Node, timers: Timers) -> Option<(&'a 
     ends.min_by_key(|(_, left)| *left).filter(|_| !pod.is_terminal() && !pod.is_terminating())
 }
 
-/// Whether no agent will report a deleted pod's termination. A movable pod is handled when its node's lease expires.
+/// Whether no agent will report a deleted pod's termination. A movable pod (one with failover enabled) is handled when
+/// its node's lease expires.
 fn is_stranded(pod: &Pod, node: &Node) -> bool {
     // On a node with an older agent, the taint may date from when it did not force-delete pods.
     let gives_up_pods = node.declares(PERSISTENT_VOLUMES);
@@ -185,7 +188,7 @@ mod tests {
         Object::from_json(kind, json).expect("an object")
     }
 
-    /// Checks the time that a pod's task gives to the queue. The test does not wait for that time.
+    /// Checks the requeue delay that a pod's task returns, without waiting for it.
     async fn expect_pause(controller: &TaintController, pod: &str, pause_s: u64) {
         let before = Instant::now();
         let delay = Duration::from_secs(pause_s);

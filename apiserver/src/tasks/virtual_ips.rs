@@ -1,5 +1,6 @@
-//! Assigns addresses from the pool to LoadBalancer Services, and maintains the list of virtual IPs (VIPs) for the
-//! nodes. Another node takes over a VIP when its owner fails. The protocol calls the list `MovingAddresses`.
+//! Assigns addresses from the cluster's address pool to LoadBalancer Services, and maintains the list of virtual IPs
+//! (VIPs) for the nodes. Another node takes over a VIP when its owner fails. The protocol calls the list
+//! `MovingAddresses`.
 
 use std::{
     collections::BTreeSet,
@@ -23,12 +24,12 @@ use tokio::sync::watch;
 use super::writes::write_unless_changed;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Changes within this time cause only one run, which reads all LoadBalancers and nodes.
+/// Changes within this window are batched into one run, which reads all LoadBalancers and nodes.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Kubernetes' label for a node that should get no connections from outside.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// Has one task, for the whole pool.
+/// Reconciles the whole pool in a single task.
 pub(crate) struct VirtualIpController {
     pub chain: Arc<WriteChain>,
     pub pki: SharedPki,
@@ -120,7 +121,7 @@ fn is_last_resort(entry: &CachedObject) -> bool {
     object.as_node().is_some_and(|node| node.spec().unschedulable || node.meta().labels.contains_key(EXCLUDED))
 }
 
-/// The own addresses of the nodes and of the API servers.
+/// The nodes' and API servers' own addresses.
 fn own_addresses(nodes: &[Arc<CachedObject>], cache: &Cache) -> BTreeSet<Ipv4Addr> {
     let of_nodes = nodes.iter().filter_map(|node| node.object.as_node()).flat_map(|node| &node.status().addresses);
     let of_servers = cache.replicas().into_values().filter_map(|seen| seen.secure.rsplit_once(':')?.0.parse().ok());

@@ -11,7 +11,7 @@ pub const CORE: &str = "/api/v1/namespaces/default";
 pub const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
 const GONE: &str = r#""code":404"#;
 
-/// The Deployment [`WEB`]. `more` has fields of its spec, each with a comma.
+/// The Deployment [`WEB`]. `more` holds additional spec fields, each followed by a comma.
 pub fn web(more: &str) -> String {
     let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: a}]}}";
     format!(

@@ -19,7 +19,7 @@ use crate::{
 struct Log(TempDir);
 
 impl Log {
-    /// Makes the directory, and the server's flags for log files of 1 MiB in it. `policy` has the fields of the audit
+    /// Creates the directory, and returns server flags for 1 MiB log files in it. `policy` has the fields of the audit
     /// policy in YAML's flow style. If it is empty, the server gets no policy file.
     fn new(policy: &str) -> (Log, AuditArgs) {
         let dir = tempfile::tempdir().expect("a directory");

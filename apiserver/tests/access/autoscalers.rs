@@ -1,4 +1,5 @@
-//! Tests of autoscalers with metrics adapters and custom resources. The test simulates the node and the adapter's pod.
+//! Tests of autoscalers with metrics adapters and custom resources. The test simulates the adapter's pod, and the node
+//! agent's stream (session) to the API server.
 
 use std::sync::{Arc, Mutex};
 
@@ -28,12 +29,12 @@ const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const DEPLOYMENT: &str = "apiVersion: apps/v1, kind: Deployment, name: web";
 const ACCOUNT: &str = "system:serviceaccount:kube-system:horizontal-pod-autoscaler";
 
-/// The heads of the requests that the adapter has got, each with its number on its connection.
+/// The HTTP request heads that the adapter has received, each with its sequence number on its connection.
 #[derive(Clone, Default)]
 struct Adapter(Arc<Mutex<Vec<(usize, String)>>>);
 
 impl Adapter {
-    /// Makes the pod `a` the server of both APIs for metrics. It accepts only the front proxy.
+    /// Serves the custom and external metrics APIs from the pod `a`. It accepts only the front proxy.
     async fn start(secure: &Arc<SecureCluster>, admin: &User<'_>) -> Adapter {
         let hosts = vec!["adapter.default.svc".into()];
         let subject = Subject { name: "adapter".into(), group: String::new(), hosts, lifetime: MONTH };
@@ -83,7 +84,7 @@ impl Adapter {
         None
     }
 
-    /// Waits for a request of the autoscalers. `api` is `custom` or `external`.
+    /// Waits for a request from the autoscalers. `api` is `custom` or `external`.
     async fn until_asked(&self, api: &str, version: &str, path: &str) {
         let line = format!("GET /apis/{api}.metrics.k8s.io/{version}/namespaces/default/{path} ");
         let head = eventually(&line, || async {

@@ -1,5 +1,5 @@
 //! Tests of node authorization (a node may access only itself and its own pods), and of the daemons' client
-//! certificates.
+//! certificates (logins).
 
 use std::time::{Duration, SystemTime};
 
@@ -31,7 +31,7 @@ pub async fn two_nodes() -> SecureCluster {
     with_two_nodes(SecureCluster::start().await).await
 }
 
-/// As [`two_nodes`], for a server that runs already.
+/// As [`two_nodes`], for a server that is already running.
 pub async fn with_two_nodes(secure: SecureCluster) -> SecureCluster {
     for name in ["a", "b"] {
         register(&secure.cluster.server, node(name, "4", "8Gi", "10")).await;
@@ -64,7 +64,8 @@ pub async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Mes
     next.expect("no error").and_then(|next| next.message).expect("a message")
 }
 
-/// Opens the tunnel for the next request that `is_wanted`, sends `frames`, and then sends nothing more.
+/// Opens the tunnel (the agent's per-request stream) for the next request that `is_wanted`, sends `frames`, and then
+/// sends nothing more.
 pub async fn open_tunnel(
     secure: &SecureCluster,
     session: &mut Streaming<ServerMessage>,
@@ -190,7 +191,8 @@ async fn a_stream_counts_for_its_user() {
 
     for path in ["log?follow=true", "proxy/"] {
         let request = format!("GET /api/v1/namespaces/default/pods/a/{path}");
-        // The agent never opens the stream, so the request has no answer yet.
+        // The agent never opens the stream, so the request has no response yet. `party` is the tenant that the stream
+        // is charged to.
         let tenant = tokio::select! {
             tenant = next_tenant() => tenant,
             response = user.send(&request, "application/json", String::new()) => panic!("{path}: {response:?}"),
@@ -223,7 +225,7 @@ async fn a_call_to_an_api_service_stops_when_its_permission_is_revoked() {
     let mut session = session(&secure, None).await;
 
     let revoke = async {
-        // The API server's own check of the APIService asks for tunnels too.
+        // The API server's own check of the APIService requests tunnels too.
         let is_of_user = |open: &OpenStream| open.party.contains("service accounts");
         let tunnel = open_tunnel(&secure, &mut session, is_of_user, Vec::new()).await;
         unbind(&secure, "system:serviceaccount:default:cluster-admin").await;
@@ -255,7 +257,7 @@ async fn image_and_snapshot_transfers_stop_when_their_permission_is_revoked() {
     let (saved, _saving) = tokio::join!(saver.save(request), open_tunnel(&secure, &mut session, |_| true, first_bytes));
     let saved = saved.expect("the image begins").into_inner();
 
-    // With this window, the server cannot send the whole snapshot before the test reads it.
+    // With this flow control window, the server cannot send the whole snapshot before the test reads it.
     let credentials = secure.options("eve", "").credentials.expect("a login");
     let narrow = credentials.channel(&secure.url(), |endpoint| endpoint.initial_stream_window_size(1_u32 << 16));
     let mut store = StoreAdminClient::new(narrow.expect("a channel"));

@@ -1,4 +1,4 @@
-//! Tokens whose account, pod, Secret or node is deleted while a finalizer keeps the object.
+//! Tests of tokens whose ServiceAccount, pod, Secret or node is deleted while a finalizer keeps the object.
 
 use minipod_client::DeleteOptions;
 use minipod_proto::{Kind, v1::CreateTokenRequest};

@@ -1,4 +1,4 @@
-//! Tests of daemons whose client certificates have expired or are not yet valid.
+//! Tests of daemons whose client certificates (logins) have expired or are not yet valid.
 
 use std::time::{Duration, SystemTime};
 
@@ -104,7 +104,7 @@ async fn a_removal_revokes_certificates_of_all_dates_and_a_join_records_the_key(
     renew(&secure, &credentials[0], &key).await.expect("renewed");
     secure.admin().delete_object(Kind::Node, "", "a", &DeleteOptions::default()).await.expect("deleted");
 
-    // The revocation now has a date in the future, as after a removal by a clock that was ahead.
+    // The revocation now has a date in the future, as after a removal by a server whose clock was ahead.
     let new = Key::of_node();
     let request = JoinRequest {
         token: secure.join_token("node", 1).await.bootstrap.to_string(),
@@ -152,7 +152,7 @@ async fn of_other_users_only_a_scheduler_with_a_not_yet_valid_certificate_may_re
     let renewed = renew(&secure, &scheduler.login(ca, 800), &scheduler).await.expect("renewed");
     let renewed = Certificate::from_pem(&renewed.certificate).expect("PEM");
 
-    // Nobody knows which of the two times is the right one.
+    // There is no way to know which of the two times is correct.
     assert!(renewed.is_valid_at(SystemTime::now()) && renewed.is_valid_at(SystemTime::now() + 27 * MONTH));
 }
 

@@ -28,7 +28,8 @@ impl User<'_> {
         User { secure, token: secure.account(&account).await }
     }
 
-    /// `request` is a method and a path. The body of a PATCH is a merge patch unless `media_type` names another kind.
+    /// `request` is a method and a path. The body of a PATCH is a merge patch unless `media_type` specifies another
+    /// type.
     pub async fn send(&self, request: &str, media_type: &str, body: String) -> http::Response<Body> {
         self.send_body(request, media_type, Body::new(body)).await
     }
@@ -51,8 +52,7 @@ impl User<'_> {
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
     }
 
-    /// Sends a body of YAML, checks the code of the response, and returns the response. The method `APPLY` is a
-    /// server-side apply.
+    /// Sends a YAML body, checks the status code, and returns the response. The method `APPLY` is a server-side apply.
     pub async fn expect(&self, request: &str, body: &str, code: u16) -> Json {
         let body = yaml(body).to_string();
         let (found, mut lines) = match request.strip_prefix("APPLY") {

@@ -1,4 +1,4 @@
-//! Tests of the metrics that dashboards and alerts for Kubernetes read.
+//! Tests of the metrics that standard Kubernetes dashboards and alerts use.
 
 use http_body_util::BodyExt;
 
@@ -11,7 +11,7 @@ impl User<'_> {
         String::from_utf8_lossy(&body.collect().await.expect("a body").to_bytes()).into_owned()
     }
 
-    /// Waits until `/metrics` contains a text.
+    /// Waits until `/metrics` contains a string.
     pub async fn until_metric(&self, text: &str) {
         eventually(text, || async {
             let page = self.page("/metrics").await;

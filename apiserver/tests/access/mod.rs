@@ -77,7 +77,7 @@ impl SecureCluster {
         self.admin().create_object(object, false).await.expect("an administrator creates it")
     }
 
-    /// Creates a service account in `default`, and returns a token of it.
+    /// Creates a service account in `default`, and returns a token for it.
     async fn account(&self, name: &str) -> String {
         self.add(object("ServiceAccount", &format!("name: {name}"), "")).await;
         let request = CreateTokenRequest { namespace: "default".into(), name: name.into(), ..Default::default() };

@@ -16,8 +16,8 @@ const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1/mutatingadmissionp
 const BINDINGS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicybindings";
 const GROUP: &str = "apiVersion: admissionregistration.k8s.io/v1";
 
-/// A policy for all operations on a resource. An expression that begins with `[` is a JSON patch. `more` has further
-/// fields of the spec.
+/// A policy for all operations on a resource. An expression that begins with `[` is a JSON patch. `more` has additional
+/// spec fields.
 fn policy(resource: &str, expressions: &[&str], more: &str) -> String {
     let mutation = |expression: &&str| match expression.starts_with('[') {
         true => json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}),
@@ -46,7 +46,7 @@ async fn apply(user: &User<'_>, collection: &str, name: &str, body: &str) -> (u1
     (code, lines.pop().unwrap_or_default())
 }
 
-/// Creates or replaces a policy and its binding. `reference` has further fields of the binding.
+/// Creates or replaces a policy and its binding. `reference` has additional fields for the binding.
 async fn set(admin: &User<'_>, name: &str, policy: &str, reference: &str) {
     for (collection, body) in [(POLICIES, policy), (BINDINGS, binding(name, reference).as_str())] {
         let (code, response) = apply(admin, collection, name, body).await;
@@ -123,7 +123,7 @@ async fn a_mutation_changes_the_object_or_fails_as_a_whole() {
         assert_eq!(admin.expect(&create, &web("replicas: 3,"), code).await["spec"]["replicas"], replicas);
     }
 
-    // Only a rule for the subresource gets a change of the scale.
+    // Only a rule for the `scale` subresource matches a scale update.
     admin.expect(&format!("DELETE {POLICIES}/a"), "{}", 200).await;
     admin.expect(&format!("APPLY {WEB}?fieldManager=a"), &web("replicas: 0,"), 201).await;
     for (resource, want) in [("deployments", 1), ("deployments/scale", 2)] {

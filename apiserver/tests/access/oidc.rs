@@ -55,7 +55,7 @@ impl Provider {
             issuer: format!("https://{}/realm", listener.local_addr().expect("an address")),
             ca_file: NamedTempFile::new().expect("a file"),
             published: Arc::default(),
-            // The library ring cannot generate RSA keys, so the key comes from a file. It is only for tests and not a
+            // The ring crate cannot generate RSA keys, so the key comes from a file. It is only for tests and not a
             // secret.
             rsa: RsaKeyPair::from_pkcs8(include_bytes!("../../testdata/test-provider-rsa.der")).expect("a key"),
             p256: EcdsaKeyPair::from_pkcs8(curve, p256.as_ref(), &random).expect("a key"),
@@ -82,7 +82,7 @@ impl Provider {
         };
     }
 
-    /// Makes a token with valid claims, except that the fields of `changes` replace or extend them.
+    /// Creates a token with valid claims, except that the fields of `changes` replace or extend them.
     fn token(&self, algorithm: &str, changes: Json) -> String {
         let end = Time::from(SystemTime::now()).seconds + 600;
         let mut claims =

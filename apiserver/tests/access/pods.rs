@@ -1,4 +1,4 @@
-//! Tests of what the API server adds to a new pod, and of pods that name their node.
+//! Tests of what the API server adds to a new pod, and of pods that are created with `nodeName`.
 
 use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_proto::{
@@ -108,7 +108,7 @@ async fn only_namespaces_of_an_upgraded_cluster_get_no_service_environment_varia
     assert!(has_links(&add(&secure, "name: a", "").await));
     assert!(!has_links(&add(&secure, "name: b", "enableServiceLinks: false").await));
 
-    // An earlier release has written the namespace, but not this key.
+    // Simulate an earlier release, which wrote the namespace but not this key.
     let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
     storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::service_links_decided())]).await.expect("deleted");
     let upgraded = Server::start(config(&secure.cluster.etcd)).await;

@@ -17,7 +17,7 @@ fn deployment(name: &str, label: &str, replicas: u32) -> Json {
     json!({"metadata": {"name": name, "labels": {label: "yes"}}, "spec": spec})
 }
 
-/// Sends a request, checks the code of the response, and returns its message.
+/// Sends a request, checks the status code, and returns the response's message.
 pub(super) async fn expect(user: &User<'_>, request: String, body: Json, code: u16) -> String {
     let (found, response) = user.ask(&request, body).await;
     assert_eq!(found, code, "{request}: {response}");

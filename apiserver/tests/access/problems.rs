@@ -22,7 +22,7 @@ fn shorten_thresholds(config: &mut Config) {
     config.problem_time_scale = TimeScale::divided_by(1_000);
 }
 
-/// Waits until the list is certain and has exactly these problems, each as `KIND NAMESPACE/NAME`.
+/// Waits until the list has no caveats (`doubts`) and contains exactly these problems, each as `KIND NAMESPACE/NAME`.
 async fn until_listed(client: &Client, namespace: &str, wanted: &[&str]) -> ProblemList {
     eventually(&format!("the problems are {wanted:?}"), || async {
         let list = client.problems(namespace).await.map_err(|error| error.to_string())?;
@@ -100,7 +100,8 @@ async fn problems_cost_no_write_and_are_listed_without_the_store() {
     let monitor = User::with_role(&secure, "system:monitoring", "").await;
     monitor.until_metric(r#"minipod_problems{kind="PodFailed",namespace="default",severity="warning"} 1"#).await;
 
-    // The server's own setup may still write. A list that wrote would never leave the revision as it is.
+    // The server's own setup may still be writing. If listing problems caused writes, the revision would never stay the
+    // same.
     let revision = async || admin.list::<Pod>(&Query::namespace("default")).await.expect("the pods").revision;
     eventually("requests leave the store as it is", || async {
         let before = revision().await;

@@ -1,4 +1,4 @@
-//! Tests that Kubernetes' HTTP API has the codes, causes and phrases that clients of Kubernetes look for.
+//! Tests that the Kubernetes HTTP API returns the status codes, causes and messages that Kubernetes clients look for.
 
 use std::time::Duration;
 

@@ -127,8 +127,8 @@ async fn nobody_grants_more_than_they_have() {
     let herself = r#"{"subjects": [{"kind": "User", "name": "eve"}]}"#;
     refused(eve.patch_object(Kind::RoleBinding, "default", "boss", herself).await, "cannot grant");
 
-    // The escalation check must see the same object that the store would get. So a second namespace inside the content,
-    // or an unreadable time, must not get a role past the check.
+    // The escalation check must see the same object that would be stored. So a second namespace inside the content, or
+    // an unparsable timestamp, must not get a role past the check.
     let mut document = Document::try_from(object("Role", "name: s", EVERYTHING)).expect("a document");
     let content = format!(r#"{{"metadata": {{"namespace": "own"}}, {EVERYTHING}}}"#);
     refused(eve.create_object(Document { content, ..document.clone() }.into(), false).await, "content: found");

@@ -100,7 +100,7 @@ async fn an_upgraded_cluster_keeps_external_ips_for_all() {
         .await;
     refused(create().await, "cannot use externalips");
 
-    // Version 0.1.1 has written the default roles, but not this key.
+    // Simulate version 0.1.1, which wrote the default roles but not this key.
     storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::external_ips_decided())]).await.expect("deleted");
     let _upgraded = Server::start(config(&secure.cluster.etcd)).await;
     eventually("the right", || async { create().await.map_err(|error| error.to_string()) }).await;

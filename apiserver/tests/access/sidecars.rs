@@ -1,5 +1,5 @@
-//! Tests of Sidecar objects that need no node: validation, authorization, and the admission of pods with injected
-//! sidecars (`spec.helpers`).
+//! Tests of Sidecar objects, which inject a container into the pods that they select (`spec.helpers`). These tests need
+//! no node: they cover validation, authorization and pod admission.
 
 use minipod_proto::{
     Kind, Resource, helpers,
@@ -93,7 +93,7 @@ async fn a_cluster_sidecar_comes_first_and_takes_kube_system_only_by_name() {
 
 #[tokio::test]
 async fn a_grpc_client_cannot_write_the_injected_sidecars() {
-    // No controller repairs the list.
+    // Disable the controllers, which would repair the list of injected sidecars.
     let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     let stored = add_pod(&secure, "name: a").await;
@@ -160,7 +160,7 @@ async fn admission_tries_a_revision_on_workloads_without_pods() {
     let baseline = "{metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}}";
     admin.expect(&format!("PATCH {CORE}"), baseline, 200).await;
 
-    // The quota admits the app only with the default of the limit range.
+    // The quota admits the app only with the LimitRange's default.
     secure.add(object("LimitRange", "name: a", "spec: {limits: [{type: Container, defaultRequest: {cpu: 1}}]}")).await;
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {requests.cpu: 2}}")).await;
 
@@ -187,7 +187,7 @@ async fn admission_tries_a_revision_on_workloads_without_pods() {
     }
 }
 
-/// The container that the node runs. Users must see the same one.
+/// The injected sidecar that the node runs. Users must see the same one.
 fn helper(pod: &Pod) -> &Container {
     let shown = &pod.spec().init_containers[0];
     assert_eq!(pod.spec().helper("helper").and_then(|helper| helper.container.as_ref()), Some(shown));

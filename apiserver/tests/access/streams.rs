@@ -1,4 +1,5 @@
-//! Tests of WebSocket and of the subresource `proxy`, over HTTP/1.1. The test simulates the node and the pod.
+//! Tests of WebSocket and of the subresource `proxy`, over HTTP/1.1. The test simulates the pod and the node agent,
+//! which receives requests on its control stream (session) and opens a separate stream (tunnel) for each.
 
 use minipod_identity::{
     authority::{MONTH, Subject},

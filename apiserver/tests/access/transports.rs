@@ -187,7 +187,7 @@ impl Subject<'_> {
             let mut patch = patch.clone();
             patch["metadata"]["resourceVersion"] = stored.meta().resource_version.as_str().into();
             let response = self.send(verb, &patch).await;
-            // A task of the server may have written the status meanwhile.
+            // A background task may have written the status meanwhile.
             if !says(&response, "the object has been modified") {
                 return response;
             }
@@ -207,7 +207,7 @@ impl Subject<'_> {
             Verb::Patch => ("PATCH", "/NAME", patch.clone()),
             Verb::PatchStatus => ("PATCH", "/NAME/status", patch.clone()),
             Verb::Evict => ("POST", "/NAME/eviction", json!({})),
-            // gRPC has this policy for all kinds. Kubernetes' default for Jobs is another one.
+            // gRPC uses this policy for all kinds, whereas Kubernetes has a different default for Jobs.
             Verb::Delete => ("DELETE", "/NAME", json!({"propagationPolicy": "Background"})),
         };
 
@@ -265,7 +265,7 @@ fn comparable(object: &Object) -> Json {
         time.take();
     }
 
-    // Tasks of the server write these at their own pace.
+    // Background tasks write these asynchronously.
     if let Some(
         Kind::Namespace
         | Kind::CustomResourceDefinition

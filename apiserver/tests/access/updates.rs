@@ -93,8 +93,8 @@ async fn an_update_with_a_uid_does_not_bring_a_deleted_object_back() {
     assert!(error.is_not_found(), "{error}");
 }
 
-/// The least number of parses in some runs of a request. The server shares the test's thread, and its tasks may parse
-/// other documents meanwhile.
+/// The minimum number of JSON parses over several runs of a request. The server shares the test's thread, and its
+/// background tasks may parse other JSON-encoded objects (`Document`) meanwhile.
 async fn parses_of(admin: &User<'_>, request: &str, body: &Json, code: u16) -> u64 {
     let mut least = u64::MAX;
     for _ in 0..10 {
@@ -106,7 +106,7 @@ async fn parses_of(admin: &User<'_>, request: &str, body: &Json, code: u16) -> u
     least
 }
 
-/// The parses of the dry runs of a creation and of a patch, for objects of four kinds that get the given name.
+/// The parse counts of a dry-run create and a dry-run patch, for objects of four kinds with the given name.
 async fn parses_by_kind(secure: &SecureCluster, admin: &User<'_>, name: &str) -> Vec<(&'static str, u64, u64)> {
     let cases = [
         (
@@ -152,8 +152,9 @@ async fn parses_by_kind(secure: &SecureCluster, admin: &User<'_>, name: &str) ->
 async fn the_steps_of_a_write_share_one_parse() {
     let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
-    // A creation has one parse for the steps, and one for the response. A patch has one more for its base, and one for
-    // the steps' stored object. The read of a stored Service or Ingress has a further one, for the cache's indexes.
+    // A create parses once for the admission and validation steps, and once for the response. A patch also parses its
+    // base, and the stored object for those steps. Reading a stored Service or Ingress adds one parse, for the cache's
+    // indexes.
     let plain = [("Deployment", 2, 4), ("Service", 2, 5), ("Ingress", 2, 5), ("PersistentVolume", 2, 4)];
     assert_eq!(parses_by_kind(&secure, &admin, "a").await, plain);
 
@@ -198,7 +199,7 @@ async fn a_field_without_effect_gets_a_warning_even_if_the_server_drops_it() {
     }
 }
 
-/// The deletion comes while the controller adopts the claim. Kubernetes has this race, see
+/// The deletion arrives while the controller is adopting the PVC. Kubernetes has this race, see
 /// <https://github.com/kubernetes/kubernetes/issues/131284>.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_survives_an_orphaning_deletion_during_its_adoption() {

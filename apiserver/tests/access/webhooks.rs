@@ -1,4 +1,4 @@
-//! Tests of what admission webhooks get. The test serves them on loopback.
+//! Tests of the requests that admission webhooks receive. The test serves the webhooks on loopback.
 
 use std::{
     sync::{Arc, Mutex},
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::identity::SecureCluster;
 
-/// The reviews that the webhooks of a test have got, each with the name of its webhook in the member `webhook`.
+/// The AdmissionReviews that a test's webhooks have received, each with its webhook's name in the field `webhook`.
 #[derive(Clone, Default)]
 pub struct Reviews {
     received: Arc<Mutex<Vec<Json>>>,

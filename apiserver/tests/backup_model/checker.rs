@@ -22,9 +22,9 @@ const QUIET_SECONDS: i64 = 3 * DAY;
 
 #[derive(Default)]
 pub struct InvariantChecker {
-    /// For each claim, the true time of its newest good copy.
+    /// For each PVC, the true time (ignoring clock errors) of its newest good backup.
     newest: BTreeMap<String, i64>,
-    /// For each claim, the last time at which a user had a reason not to expect a fresh backup.
+    /// For each PVC, the last time at which a user had a reason not to expect a fresh backup.
     excused_at: BTreeMap<String, i64>,
     /// Repositories with corruption that verification may not have found yet, each with the deadline for finding it.
     pub corrupt_until: BTreeMap<String, i64>,

@@ -1,4 +1,5 @@
-//! An in-memory backup destination that can simulate a full disk, bit rot and a crash of its writer.
+//! An in-memory backup destination (the storage for restic repositories) that can simulate a full disk, bit rot and a
+//! crash of its writer.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +27,7 @@ pub struct DiskState {
     written: Vec<String>,
     /// The capacity for restic pack files. Other files use reserved space, as in a real directory.
     pub capacity_bytes: Option<usize>,
-    /// The API server dies after so many further changes.
+    /// The API server crashes after this many more changes.
     pub changes_left: Option<u32>,
 }
 

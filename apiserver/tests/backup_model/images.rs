@@ -26,7 +26,7 @@ fn digest(number: u64) -> String {
     hash.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
 }
 
-/// Loads an image. Without `is_kept`, it has lost all its copies.
+/// Loads an image. If `is_kept` is false, no node holds a replica of it.
 fn load(world: &World, name: &str, layers: &[u64], is_kept: bool) {
     let layer = |number: &u64| ImageLayer { digest: digest(*number), ..ImageLayer::default() };
     let nodes = Vec::from_iter(is_kept.then(|| "keeper".to_owned()));
@@ -38,7 +38,7 @@ fn load(world: &World, name: &str, layers: &[u64], is_kept: bool) {
     world.state().blobs.extend(layers.iter().filter(|_| is_kept).map(|number| (digest(*number), content(*number))));
 }
 
-/// The layers that a restore gets whole.
+/// The layers that can be restored intact.
 async fn restorable(world: &World) -> Vec<u64> {
     let found = Arc::new(world.repository("").find_blobs(&BTreeSet::from_iter((0..4).map(digest))).unwrap());
     let mut numbers = Vec::new();
@@ -53,7 +53,7 @@ async fn restorable(world: &World) -> Vec<u64> {
     numbers
 }
 
-/// The layers that the backups have requested from replica holders since the last call.
+/// The layers that the backups have requested from the nodes that hold the image since the last call.
 fn asked(world: &World) -> Vec<u64> {
     let journal = std::mem::take(&mut world.state().journal);
     (0..4).filter(|number| journal.contains(&digest(*number))).collect()

@@ -1,6 +1,6 @@
-//! Simulates months of backups in virtual time, with the API server's real backup code and in-memory repositories.
-//! `MINIPOD_BACKUP_SEEDS=100` runs more histories. A seed determines the events, but not the names of pack files, which
-//! depend on random keys. So the day on which maintenance reads a corrupt pack can vary.
+//! Simulates months of backups in virtual time, with the API server's real backup code and in-memory restic
+//! repositories. `MINIPOD_BACKUP_SEEDS=100` runs more histories. A seed determines the events, but not the names of
+//! pack files, which depend on random keys. So the day on which backup verification reads a corrupt pack can vary.
 
 mod checker;
 mod disk;
@@ -23,7 +23,7 @@ use self::{
 };
 
 const DAYS: i64 = 90;
-/// Retention keeps at most 5 backups per plan, for its objects and for each of two PVCs.
+/// Retention keeps at most 5 backups per backup plan, for its objects and for each of two PVCs.
 const MAX_BACKUPS: usize = 2 * 5 * 3;
 
 struct History {

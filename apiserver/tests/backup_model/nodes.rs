@@ -1,5 +1,5 @@
-//! The backup simulation's implementations of [`Destination`] and [`BackupEnvironment`]. Its nodes save real files with
-//! the real backup library.
+//! The backup simulation's implementations of [`Destination`] (where backups are stored) and [`BackupEnvironment`]. Its
+//! nodes save real files with the real backup library.
 
 use std::{fs, io::Cursor, sync::Arc, time::Duration};
 
@@ -31,8 +31,8 @@ pub fn scratch() -> TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap()
 }
 
-/// The files of a claim at a time. All backups share the first file.
-/// Its content equals restic's record of an empty directory.
+/// A PVC's files at the given time. All backups share the first file, whose content equals restic's encoding of an
+/// empty directory.
 pub fn files_of(claim: &str, seconds: i64) -> [(&'static str, String); 2] {
     [("constant", "{\"nodes\":[]}\n".to_owned()), ("changing", format!("{claim} at {seconds}"))]
 }
@@ -125,7 +125,7 @@ impl Destination for World {
 
 pub struct ModelEnvironment {
     pub world: Arc<World>,
-    /// The plan's namespace.
+    /// The backup plan's namespace.
     pub namespace: String,
 }
 
@@ -179,7 +179,7 @@ impl ModelEnvironment {
     }
 }
 
-/// The pod of a woken workload, which stops when this is dropped.
+/// The pod of a scaled-to-zero workload that was woken for a backup. It stops when this is dropped.
 struct WokenPod(Arc<World>, Pod);
 
 impl Drop for WokenPod {
@@ -215,7 +215,7 @@ impl BackupEnvironment for ModelEnvironment {
         Box::pin(ready(WakeOutcome { guard: Arc::new(WokenPod(Arc::clone(&self.world), pod)), failure }))
     }
 
-    /// The program `false` fails.
+    /// The command `false` fails.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>> {
         self.world.state().journal.push(format!("{} in {}", hook.command[0], pod.name()));
         Box::pin(ready(if hook.command[0] == "false" { Err(JobError::Fail("exit code 1".to_owned())) } else { Ok(()) }))

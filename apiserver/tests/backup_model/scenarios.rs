@@ -1,4 +1,8 @@
 //! Hand-written scenarios for the backup simulation, with exact expected results.
+//!
+//! A *destination* stores one restic repository per namespace, and one for the cluster's datastore. *Maintenance*
+//! (`care`) verifies and prunes them. *Hooks* are commands that run in a pod before and after its PVCs are saved, and
+//! wake a workload that is sleeping (scaled to zero).
 
 use minipod_apiserver_claim_data::{
     decide::retention::expired,
@@ -20,7 +24,7 @@ use super::{
 
 const NIGHTLY: &str = "'0 3 * * *', keep: 1";
 
-/// Each backup as its month and day, and its claims. `!` marks one that is not complete.
+/// Formats each backup as its month and day, and its PVCs. `!` marks an incomplete one.
 async fn shown(world: &World, namespace: &str) -> Vec<String> {
     world.listed(namespace).await.iter().map(describe).collect()
 }

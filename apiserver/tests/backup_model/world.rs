@@ -1,4 +1,5 @@
-//! The cluster of the backup simulation: its objects, its clock, and the user actions and failures that affect it.
+//! The cluster of the backup simulation: its objects, its clock, and the user actions and failures that affect it. A
+//! BackupDestination stores the backups, and its `CareRecord` tracks their verification and pruning.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,9 +40,9 @@ type Objects = BTreeMap<(Kind, String), SharedObject>;
 /// A deliberate bug that the invariant checker must detect.
 #[derive(Clone, Copy, PartialEq)]
 pub enum InjectedBug {
-    /// A bit of each backup changes on its way to the destination.
+    /// One bit of each backup is flipped during the upload.
     WrongUpload,
-    /// Each backup deletes those before it, whatever it lacks.
+    /// Each backup deletes the earlier ones, even if it is incomplete.
     BlindRetention,
     /// A schedule waits for its stored time, however far away that is.
     TrustedTime,
@@ -56,27 +57,27 @@ pub struct World {
 #[derive(Default)]
 pub struct WorldState {
     objects: Objects,
-    /// The true time since the start. Each running claim has this number as its data.
+    /// The true time since the start. Each PVC in use has this number as its data.
     pub seconds: i64,
     pub clock_error_seconds: i64,
-    /// The claims that cannot be saved. `Wait` stands for a dead node.
+    /// The PVCs that cannot be saved. `Wait` stands for a dead node.
     pub failures: BTreeMap<String, JobError>,
-    /// The claim whose backup never finishes.
+    /// The PVC whose backup never finishes.
     pub hanging: &'static str,
-    /// The namespace that is deleted while a node saves the next claim.
+    /// The namespace that is deleted while a node saves the next PVC.
     pub deleted_by_next_save: &'static str,
-    /// The claim and the true time of each snapshot.
+    /// The PVC and the true time of each snapshot.
     pub saved: BTreeMap<String, (String, i64)>,
-    /// The store in each backup of the cluster.
+    /// The datastore content in each cluster backup.
     stores: BTreeMap<String, Objects>,
-    /// Each claim that a node has tried to save, and each hook that ran.
+    /// Each PVC that a node has tried to save, and each hook that ran.
     pub journal: Vec<String>,
     pub repositories: BTreeMap<String, Arc<Repository>>,
     pub locks: BTreeMap<String, Arc<()>>,
     /// The namespaces in which a backup hangs now.
     pub stuck: BTreeSet<String>,
     pub injected_bug: Option<InjectedBug>,
-    /// The content that image replica holders return for each digest.
+    /// The image blobs that nodes return, by digest.
     pub blobs: BTreeMap<String, Vec<u8>>,
 }
 
@@ -139,7 +140,7 @@ impl World {
         object
     }
 
-    /// Adds the plan `auto` of a namespace, or of the cluster. `spec` begins with the schedule.
+    /// Adds the backup plan `auto` of a namespace, or of the cluster. `spec` begins with the schedule.
     pub async fn add_plan(self: &Arc<Self>, namespace: &str, spec: &str) {
         let kind = if namespace.is_empty() { Kind::ClusterBackupPlan } else { Kind::BackupPlan };
         self.apply(&format!(
@@ -178,7 +179,7 @@ impl World {
         self.get(Kind::PersistentVolumeClaim, key)?.as_claim().cloned()
     }
 
-    /// The claim is created, or restored, or its node is back.
+    /// Simulates that the PVC is created or restored, or that its node has recovered.
     pub fn revive(&self, key: &str) {
         let (namespace, name) = key.split_once('/').unwrap();
         let mut claim = self.claim(key).unwrap_or_default();
@@ -207,7 +208,7 @@ impl World {
         state.stores.insert(backup.to_owned(), state.objects.clone());
     }
 
-    /// All machines are lost, and a new one starts with the store of this backup.
+    /// Simulates losing all machines, and starting a new one from the datastore in this backup.
     pub fn restore_store(&self, backup: &str) {
         let objects = self.state().stores[backup].clone();
         self.state().objects = objects;

@@ -29,7 +29,7 @@ use tonic::transport::Channel;
 /// The timeout for all waits. It only guards against hangs, so it is generous enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A small random number generator with a seed. A failed test names its seed, so that the run can be repeated.
+/// A small seeded random number generator. A failing test prints its seed, so that the run can be reproduced.
 pub struct TestRng(pub u64);
 
 impl TestRng {
@@ -70,7 +70,7 @@ impl Etcd {
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &format!("default={peer}"), "--logger", "zap", "--log-level", "error"])
-            // On a busy disk, one fsync can outlast the API server's time limits. Tests kill only the process, and the
+            // On a busy disk, one fsync can outlast the API server's timeouts. Tests kill only the process, and the
             // kernel then still has all that etcd has written.
             .env("ETCD_UNSAFE_NO_FSYNC", "true")
             .stdout(Stdio::null())
@@ -246,7 +246,7 @@ impl Cluster {
         Cluster { etcd, server }
     }
 
-    /// All changes in the store until now, grouped by revision.
+    /// All datastore changes so far, grouped by revision.
     pub async fn history(&self) -> Vec<(i64, Vec<RawEvent>)> {
         let storage = Storage::connect(&[self.etcd.address()], &Default::default(), 128).expect("the store");
         let last = storage.revision().await.expect("its revision");

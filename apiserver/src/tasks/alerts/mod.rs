@@ -1,5 +1,5 @@
-//! Sends alerts about the cluster's problems, and heartbeats to external monitors. `minipod_apiserver_alarms` has the
-//! logic; this module does the I/O.
+//! Sends alerts about the cluster's problems (persistent failures), and heartbeats to external monitors.
+//! `minipod_apiserver_alarms` has the logic; this module does the I/O.
 //!
 //! Each alert target (`AlarmTarget`) has its own task, so a hung receiver does not delay the others.
 
@@ -19,7 +19,7 @@ use tokio::{sync::watch, task::JoinSet};
 pub(crate) use self::service::AlertsApi;
 use crate::problems::ProblemFinder;
 
-/// The parts that the tasks of all targets share.
+/// The state that the tasks of all targets share. `tunnels` fetches pod logs from the nodes.
 pub(crate) struct AlertsTask {
     pub registry: Arc<Registry>,
     pub tunnels: Arc<Tunnels>,
@@ -27,7 +27,7 @@ pub(crate) struct AlertsTask {
     pub identity: Identity,
     /// Another server takes over a target when the sending server has been unreachable for this long.
     pub grace: Duration,
-    /// A directory that this server has with any kind of store; empty if it has none.
+    /// A local directory that this server has with either datastore backend; empty if it has none.
     pub dir: PathBuf,
 }
 

@@ -1,4 +1,4 @@
-//! Persists the alert about a datastore outage in a local file, since it cannot be written to the datastore.
+//! Persists the alert (`Alarm`) about a datastore outage in a local file, since it cannot be written to the datastore.
 //!
 //! Administrators often restart the server to fix an outage. The file lets the new process send the resolved
 //! notification.
@@ -14,7 +14,7 @@ use tokio::{fs, time::timeout};
 /// The disk may be the cause of the outage, and the alert must not wait for it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The file for one target. It is deleted once the receiver knows that the outage is resolved.
+/// The file for one alert receiver. It is deleted once the receiver has been notified that the outage is resolved.
 pub(super) struct OutageFile {
     path: Option<PathBuf>,
     pub alarms: Vec<Alarm>,

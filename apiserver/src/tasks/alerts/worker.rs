@@ -1,4 +1,5 @@
-//! The task for one alert target. It executes the steps that the target's [`Notifier`] decides on.
+//! The task for one alert target (`AlarmTarget`): a URL that receives either alerts about the cluster's problems
+//! (persistent failures), or periodic heartbeats. It executes the steps that the target's [`Notifier`] decides on.
 
 use std::{
     sync::Arc,
@@ -27,12 +28,12 @@ use crate::{
 
 type ProblemWatch = watch::Receiver<Option<Arc<FoundProblems>>>;
 
-/// The target and its problems. Both are computed again only after a change.
+/// The target and its problems. Both are recomputed only after a change.
 #[derive(Default)]
 struct TargetView {
     target: AlarmTarget,
     revision: i64,
-    /// `None` for a heartbeat, which must not keep the search for problems running.
+    /// `None` for a heartbeat target, which must not keep the problem scanner running.
     list: Option<ProblemWatch>,
     found: Option<Arc<FoundProblems>>,
     findings: TargetProblems,

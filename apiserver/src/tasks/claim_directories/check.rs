@@ -1,4 +1,5 @@
-//! Checks the PVCs on one node: queries the node for their data directories, and updates their state.
+//! Checks the PVCs whose data is in a local directory on one node: queries the node's agent for those directories,
+//! through a per-request stream (tunnel), and updates the PVCs' state.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -33,11 +34,11 @@ pub enum NodeAvailability {
 }
 
 impl DirectoryController {
-    /// Checks these claims of a node. Returns whether all of them are settled: none had to change, and none waits for
+    /// Checks these PVCs on a node. Returns whether all of them are settled: none had to change, and none waits for
     /// something that only another check would notice.
     ///
     /// # Errors
-    /// When the node does not answer, or a claim cannot be written.
+    /// When the node does not respond, or a PVC cannot be written.
     pub async fn check(
         &self,
         node: &str,
@@ -74,7 +75,7 @@ impl DirectoryController {
         Ok(is_settled)
     }
 
-    /// The users of the claims that may have no directory yet, by the claim's `namespace/name`.
+    /// The state of the pods that use each PVC that may have no directory yet, by the PVC's `namespace/name`.
     fn users(&self, node: &str, all: &[&PersistentVolumeClaim]) -> BTreeMap<String, ClaimUsers> {
         let open = all.iter().filter(|claim| matches!(claim.directory(), Directory::Unknown | Directory::NotMade));
         let mut users: BTreeMap<String, ClaimUsers> = open.map(|claim| (claim.key(), ClaimUsers::None)).collect();
@@ -96,7 +97,7 @@ impl DirectoryController {
         users
     }
 
-    /// The paths of the node's directories, by the end of their name: see [`PersistentVolumeClaim::copy_id`].
+    /// The paths of the node's directories, by name suffix: see [`PersistentVolumeClaim::copy_id`].
     pub(super) async fn query_directories(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let late = |_| ApiError::Unavailable(format!("node {node} has not listed its claims' directories in time"));
         tokio::time::timeout(NODE_TIMEOUT, self.list(node)).await.map_err(late)?
@@ -113,7 +114,7 @@ impl DirectoryController {
         Err(ApiError::Unavailable(format!("node {node} has not listed its claims' directories")))
     }
 
-    /// Replaces the state `seen` by `next`, unless the claim has changed since.
+    /// Replaces the state `seen` with `next`, unless the PVC has changed since.
     async fn write(
         &self,
         seen: &PersistentVolumeClaim,

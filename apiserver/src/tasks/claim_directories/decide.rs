@@ -1,6 +1,8 @@
-//! Computes the next state of a bound PVC from what is known about its node. No I/O.
+//! Computes the next state of a bound PVC, whose data is a directory on one node, from what is known about that node.
+//! No I/O.
 //!
-//! An *epoch* numbers a PVC's data directory. Each move, restore or promotion of a standby copy increments it.
+//! An *epoch* is the generation number of that directory. Each move, restore or promotion of a standby replica
+//! increments it. *Spares* are additional copies that the PVC keeps track of but does not use.
 
 use minipod_proto::{
     Resource,
@@ -13,7 +15,7 @@ use minipod_proto::{
 const MAX_EPOCH: u64 = 1 << 32;
 const MAX_SPARES: usize = 32;
 
-/// The result of a search for a claim's directory on its node.
+/// The result of a search for a PVC's directory on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DirectoryFinding<'a> {
     /// The Node object does not exist.
@@ -26,7 +28,7 @@ pub enum DirectoryFinding<'a> {
     Missing,
 }
 
-/// The pods that are bound with a claim.
+/// The state of the bound pods that use a PVC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClaimUsers {
     /// There is no such pod.
@@ -61,14 +63,14 @@ pub fn next_state(
     let had_directory = match claim.directory() {
         Directory::Made | Directory::At(_) => true,
         Directory::NotMade => users == ClaimUsers::Started,
-        // Only the binding of a pod gives a claim its node. If that pod is gone, it has most likely run.
+        // A PVC gets its node only when a pod is bound. If that pod no longer exists, it most likely ran.
         Directory::Unknown => users != ClaimUsers::Waiting,
     };
 
     let mut next = claim.clone();
     match finding {
         DirectoryFinding::Present(path) => next.mark_found(path),
-        // The node may have made the directory without a report.
+        // The node may have created the directory without reporting it.
         DirectoryFinding::NodeGone => next.mark_lost(),
         DirectoryFinding::Missing if had_directory => next.mark_lost(),
         DirectoryFinding::CannotTell if had_directory => next.mark_made(),
@@ -92,13 +94,13 @@ pub fn with_newer_copy(
     let (uid, epoch) = split_copy_id(id);
     let data = claim.data();
 
-    // The entry of a still newer copy has raised `last_epoch` already.
+    // Recording an even newer copy has already raised `last_epoch`.
     let is_covered = data.spares.iter().any(|it| it.role == Role::SetAside && it.epoch >= epoch);
     let is_newer = epoch > data.epoch && (epoch > data.last_epoch || is_covered);
     let is_known = data.spares.iter().any(|it| it.node == node && it.epoch == epoch);
     let fits = epoch <= MAX_EPOCH && data.spares.len() < MAX_SPARES;
 
-    // The deletion of a claim would take the copy with it.
+    // Deleting the PVC would delete the copy too.
     if uid != claim.uid() || !is_newer || is_known || !fits || claim.meta().deletion_timestamp.is_some() {
         return None;
     }

@@ -37,7 +37,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use self::check::NodeAvailability;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Changes within this time cause only one check of their node.
+/// Changes within this window are batched into one check of their node.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 /// How often to check a node that lacks a directory. Only polling detects that it is back.
 const UNSETTLED_INTERVAL: Duration = Duration::from_secs(3);
@@ -46,24 +46,24 @@ const SETTLED_INTERVAL: Duration = Duration::from_secs(300);
 /// How many nodes are queried concurrently. Each query costs a TLS connection.
 const CONCURRENT_CHECKS: usize = 32;
 
-/// Has tasks for each node.
+/// Reconciles one node at a time. `sessions` tracks the connected node agents, and `tunnels` sends requests to them.
 pub(crate) struct DirectoryController {
     pub chain: Arc<WriteChain>,
     pub tunnels: Arc<Tunnels>,
     pub sessions: Arc<Sessions>,
-    /// The nodes whose sessions begin on this server. [`Controller::signals`] takes the receiver.
+    /// The nodes whose agents have just connected to this server. [`Controller::signals`] takes the receiver.
     pub begun_sessions: Mutex<Option<mpsc::Receiver<String>>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum DirectoryTask {
-    /// Checks the claims of this node.
+    /// Checks the PVCs on this node.
     Check(String),
-    /// Searches this node for newer copies of any claim.
+    /// Searches this node for newer copies of any PVC.
     Search(String),
 }
 
-/// The facts about a Node object that matter here.
+/// The parts of a Node object that matter here.
 #[derive(PartialEq, Eq)]
 struct NodeState {
     /// Changes with every start of an agent, and so with every new disk.

@@ -21,7 +21,7 @@ impl DirectoryController {
         let mut paths = self.query_directories(node).await?;
         paths.retain(|id, _| split_copy_id(id).1 > 0);
 
-        // These claims may be stale. They only select the directories, and the write decides again.
+        // These PVCs may be stale. They only preselect the directories; the write checks again.
         let claims = if paths.is_empty() { Vec::new() } else { registry.cache.all(CLAIM) };
         let by_uid: HashMap<&str, _> = claims.iter().map(|entry| (&*entry.summary.uid, entry)).collect();
         for (id, path) in paths {

@@ -1,4 +1,5 @@
-//! Signs approved CertificateSigningRequests, or sets their `Failed` condition.
+//! Signs approved CertificateSigningRequests, or sets their `Failed` condition. `chain` is the API server's write
+//! pipeline (admission, validation and storage), not a certificate chain.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Fills a Secret of the type `kubernetes.io/service-account-token`, and deletes it when its account is gone.
+//! Populates Secrets of type `kubernetes.io/service-account-token`, and deletes them when their ServiceAccount is
+//! deleted.
 
 use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_apiserver_pki::Pki;
@@ -14,7 +15,8 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, Secret, object},
 };
 
-/// The annotations that name the account. The author writes the name, and the API server adds the uid.
+/// The annotations that identify the ServiceAccount. The Secret's author sets the name, and the API server adds the
+/// uid.
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
@@ -25,7 +27,7 @@ fn token_secret(stored: &Object) -> Option<&Secret> {
     }
 }
 
-/// The key of the service account that a token Secret names. `None` for any other Secret.
+/// The key of the service account that a token Secret refers to. `None` for any other Secret.
 pub(super) fn account_key(stored: &Object) -> Option<String> {
     let meta = token_secret(stored)?.meta();
     Some(format!("{}/{}", meta.namespace, meta.annotations.get(ACCOUNT_NAME).map_or("", String::as_str)))

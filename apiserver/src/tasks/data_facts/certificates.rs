@@ -1,4 +1,6 @@
-//! Reads the validity periods of the cluster's certificates, so that expiring or missing ones are reported as problems.
+//! Reads the validity periods of the cluster's certificates, so that `minictl problems` and alerts report expiring or
+//! missing ones. This includes the certificates of *sites*: the host names served by the gateway, the built-in ingress
+//! proxy.
 
 use std::{collections::HashMap, path::Path};
 
@@ -12,10 +14,10 @@ use minipod_proto::{
 };
 use minipod_routing::certificate_names::{CHAIN_KEY, HOST_ANNOTATION, PROBLEM_ANNOTATION};
 
-/// In the gateway's table, a certificate row's key is this prefix followed by the Secret's key.
+/// In the gateway's routing table, a certificate row's key is this prefix followed by the Secret's key.
 const ROW_PREFIX: &str = "certificate/";
 
-/// The cluster CA, and this server's peer certificate if the member list is static.
+/// The cluster CA, and this server's peer certificate if the datastore's member list is static.
 pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<CertificateFacts> {
     let ca = pki.map(|pki| (CertificateRole::ClusterCa, parse_validity(pki.authority.certificate().as_bytes())));
     let member = member_file.map(|file| {
@@ -36,7 +38,7 @@ fn parse_validity(chain: &[u8]) -> Option<CertificateValidity> {
     })
 }
 
-/// Reads each Secret once for each of its revisions.
+/// Parses each Secret once per revision.
 #[derive(Default)]
 pub(super) struct SecretReader {
     /// By the Secret's key.
@@ -53,7 +55,8 @@ struct ReadSecret {
 }
 
 impl SecretReader {
-    /// The certificates that the gateway's hosts need from the cluster, and those of users that it serves.
+    /// The certificates that the cluster must issue for the gateway's hosts, and the user-supplied ones that the
+    /// gateway serves.
     pub fn of_gateway(&mut self, table: &GatewayTable, cache: &Cache, now: Time) -> Vec<CertificateFacts> {
         let mut before = std::mem::take(&mut self.known);
         let of_sites = table.uncertified_hosts.iter().map(|(host, ingresses)| {

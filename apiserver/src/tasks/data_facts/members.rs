@@ -4,12 +4,12 @@ use minipod_apiserver_members::peers::OLD_VERSION_PROBLEM;
 use minipod_apiserver_problems::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
 
-/// All members, or none if all of them work. `before` is the last result.
+/// The state of all members; empty if all are healthy. `before` is the previous result.
 pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
     // An unresponsive etcd endpoint that no member advertises has no id. It represents a member that was not queried.
     let mut nameless = report.iter().filter(|member| member.id == 0);
 
-    // Without a leader, as in an election, the members that answer are not the cause.
+    // Without a leader, as during an election, the members that respond are not to blame.
     let has_leader = report.iter().filter_map(|member| member.status.as_ref()).any(|status| status.leader_id != 0);
     let mut all = Vec::new();
     for member in report.iter().filter(|member| member.id != 0) {

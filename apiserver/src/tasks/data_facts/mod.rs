@@ -29,7 +29,8 @@ const STORE_TICKS: u32 = 2;
 /// How often to check the certificates, in ticks.
 const CERTIFICATE_TICKS: u32 = 6;
 
-/// Polls its sources, and publishes the results through `facts`.
+/// Polls its sources, and publishes the results through `facts`. `gateway` provides the ingress proxy's routing table,
+/// which lists the certificates in use.
 pub(crate) struct DataFactsTask {
     pub registry: Arc<Registry>,
     pub sessions: Arc<Sessions>,

@@ -1,4 +1,5 @@
-//! Tracks each API server's clock skew and failing background work, for the problem list.
+//! Tracks each API server's clock skew and failing background work, for `minictl problems` and alerts. Each server
+//! (replica) regularly publishes both in its *summary*, a record in the datastore.
 
 use std::sync::Mutex;
 
@@ -42,7 +43,7 @@ fn note(failure: &Mutex<Option<OngoingFailure>>, reason: Option<String>) {
     *failure = OngoingFailure::after(failure.as_ref(), reason, minipod_clock::now().into());
 }
 
-/// The facts of this server and of the `others`. `before` is the last result.
+/// The health of this server and of the `others`. `before` is the previous result.
 pub(super) fn all(
     own: &Identity,
     failures: &LocalFailures,
@@ -65,14 +66,14 @@ fn of_other(seen: &ObservedReplica, before: &[ApiServerFacts], now: Time) -> Api
     });
 
     let arrived_ms = now.unix_ms() - i64::try_from(seen.at.elapsed().as_millis()).unwrap_or(0);
-    // A server of an earlier release writes no time.
+    // Older servers write no timestamp.
     let ahead_seconds = if seen.written_ms == 0 { 0 } else { seen.written_ms.saturating_sub(arrived_ms) / 1_000 };
     let address = address(&seen.secure, &seen.relay);
     let known = before.iter().find(|server| server.address == address).and_then(|server| server.clock);
     ApiServerFacts { address, clock: clock(known, ahead_seconds, now), snapshot_failure, renewal_failure }
 }
 
-/// The name of a server in problems. The address of its plaintext port may be the same on all machines.
+/// The address that identifies a server in problem reports. Its plaintext address may be the same on all machines.
 fn address(secure: &str, relay: &str) -> String {
     if secure.is_empty() { relay.rsplit('/').next().unwrap_or_default() } else { secure }.to_owned()
 }

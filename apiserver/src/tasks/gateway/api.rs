@@ -1,5 +1,6 @@
-//! Tracks the Gateway API objects, and computes the writes that they require. An *inner port* is the port on which the
-//! gateway proxy actually serves a Gateway's listener, behind that Gateway's Service.
+//! Tracks the Gateway API objects for the gateway (minipod's built-in ingress proxy), and computes the writes that they
+//! require. An *inner port* is the port on which the gateway proxy actually serves a Gateway's listener, behind that
+//! Gateway's Service.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -74,7 +75,8 @@ impl GatewayApi {
 
     /// Reloads all objects after missed changes.
     pub fn reload(&mut self, cache: &Cache) {
-        // Read the records first. If the Gateways were older than them, a plan would drop a new Gateway's record.
+        // Read the stored ports first. If the Gateways were older than that record, the next pass would drop a new
+        // Gateway's entry.
         self.set_inner_ports(cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{PORTS}")).as_deref());
         self.all.retain(|source, _| cache.has(Kind::Custom, &source.stored_key()));
         for entry in cache.all(Kind::Custom) {
@@ -113,7 +115,7 @@ impl GatewayApi {
         self.outcome = builder.decide_gateways(&objects, &labels_of, &self.inner_ports, source, now_s);
     }
 
-    /// The writes that the last decision and the gateway's own Service need. [`Cluster`] explains `shared_addresses`.
+    /// The writes required by `outcome` and by the gateway's own Service. [`Cluster`] explains `shared_addresses`.
     pub fn writes(
         &self,
         cache: &Cache,
@@ -193,7 +195,8 @@ impl GatewayApi {
             return Some(status.next_of_gateway(object, gateway, plan.addresses, now));
         }
 
-        // The Service stays until another controller has the Gateway, so that a typo does not release its address.
+        // The Service stays until another controller takes over the Gateway, so that a typo does not release its
+        // address.
         let is_orphan = self.controller_of(object).is_none_or(|controller| controller == CONTROLLER);
         let [service, slice] = parts;
         let needless = service.filter(|_| !is_orphan).into_iter().chain(slice);

@@ -1,4 +1,4 @@
-//! Resolves the backend Services of the gateway's routes to endpoints.
+//! Resolves backend Services to endpoints, for the routing table of the gateway (the built-in ingress proxy).
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
@@ -68,7 +68,7 @@ struct AddressOwners<'a> {
 }
 
 impl AddressOwners<'_> {
-    /// Only an endpoint that names no pod makes this read all pods of the namespace.
+    /// Lists all pods in the namespace only if an endpoint has no pod reference.
     fn find(&mut self, address: Ipv4Addr, pod: Option<&str>) -> AddressOwner {
         match pod {
             _ if self.has_all || self.checked.contains_key(&address) => {}

@@ -1,5 +1,5 @@
-//! Records the gateway's *notes* (diagnostics about an Ingress or route) as Kubernetes events. Identical events from
-//! several API servers are aggregated.
+//! Records the built-in ingress proxy's *notes* (diagnostics about an Ingress or route) as Kubernetes events. Identical
+//! events from several API servers are aggregated.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use minipod_apiserver_ingress::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{Kind, v1::ObjectMeta};
 
-/// The limit per object and round, because the whole cluster shares the event queue.
+/// The limit per object and reconcile pass, because the whole cluster shares the event queue.
 const MAX_EVENTS: usize = 10;
 /// Every new Ingress has these notes for a moment.
 const TRANSIENT_REASONS: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];

@@ -1,5 +1,7 @@
-//! Tracks Ingresses and IngressClasses for the gateway. An Ingress is parsed again only when its spec, its annotations
-//! or the classes change.
+//! Tracks Ingresses and IngressClasses for the gateway, the built-in ingress proxy. An Ingress is parsed again only
+//! when its spec, its annotations or the classes change.
+//!
+//! An *internal* class is served on its own addresses instead of the gateway's public ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,12 +35,13 @@ struct KnownIngress {
 pub(super) struct Ingresses {
     all: BTreeMap<String, KnownIngress>,
     classes: Classes,
-    /// The names of all classes, also of those of other controllers.
+    /// The names of all classes, including those of other controllers.
     class_names: BTreeSet<String>,
     pub has_hsts_default: bool,
-    /// The list for the status of each internal class. The key `None` has that of the public classes.
+    /// The addresses to publish in the Ingress status, for each internal class. The key `None` is for the public
+    /// classes.
     lists: BTreeMap<Option<String>, AddressList>,
-    /// The keys of the Ingresses whose status may be wrong.
+    /// The keys of the Ingresses whose status may be outdated.
     unchecked: BTreeSet<String>,
 }
 
@@ -66,7 +69,7 @@ impl Ingresses {
 
         if has_new_classes || old.as_ref().is_none_or(|old| !has_same_meaning(&old.entry.object, &entry.object)) {
             status.was_ours |= is_ours;
-            // An inactive legacy Ingress, stored by an earlier version, blocks no path.
+            // An Ingress that an earlier version stored without effect must not block any path.
             let missing =
                 class.as_ref().filter(|class| !self.class_names.contains(*class) && inactive::is_enforced(meta));
             let read = || Ingress::new(meta, &content, &self.classes);

@@ -47,7 +47,8 @@ use super::retry::retry;
 /// The minimum interval between two rounds, because each new table sends a message to every node.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Keeps the table, the host records and the status of Ingresses and Gateways up to date.
+/// Keeps the routing table, the host records and the status of Ingresses and Gateways up to date. `chain` runs its
+/// writes through admission and validation.
 pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<GatewayTable>>>) {
     super::retry::caught_up(&chain.registry).await;
     let outputs = GatewayOutputs { tables, statuses: PendingWrites::default(), api_writes: PendingWrites::default() };
@@ -60,8 +61,9 @@ pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<Gatewa
     );
 }
 
-/// In a new cluster, the class is created as the default class, before the namespace `default`. If it is missing later,
-/// the cluster was upgraded or an administrator deleted it, and it must not take over another controller's Ingresses.
+/// In a new cluster, the built-in IngressClass is created as the default class, before the namespace `default`. If it
+/// is missing later, the cluster was upgraded or an administrator deleted it, and it must not take over another
+/// controller's Ingresses.
 async fn create_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;
     loop {

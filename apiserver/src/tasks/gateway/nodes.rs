@@ -1,5 +1,5 @@
-//! Tracks what the gateway's table needs from Nodes: addresses, labels and gateway state. Heartbeats change none of
-//! these.
+//! Tracks what the routing table of the gateway (the ingress proxy built into each node) needs from Nodes: addresses,
+//! labels and gateway state. Heartbeats change none of these.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,12 +19,12 @@ pub(super) struct GatewayNodes {
 
 #[derive(Default, PartialEq)]
 struct NodeInfo {
-    /// With the address of its bridge.
+    /// Includes the address of the node's bridge.
     addresses: BTreeSet<Ipv4Addr>,
     is_chosen: bool,
-    /// The address for the status of Ingresses, while the node is ready and its gateway listens.
+    /// The address to publish in Ingress statuses, while the node is ready and its gateway is listening.
     listed: Option<String>,
-    /// The own address of its gateway, and whether the node is ready.
+    /// The gateway's address in the node's pod CIDR, and whether the node is ready.
     gateway: Option<(Ipv4Addr, bool)>,
     has_service_ports: bool,
 }
@@ -39,7 +39,7 @@ pub(super) struct NodeChange {
 impl NodeInfo {
     fn of(node: &Node, is_chosen: bool) -> NodeInfo {
         let status = node.status();
-        // A node's secondary addresses are known only if it has refused a port on them.
+        // A node's secondary addresses are known only if it has refused a Service port on them.
         let additional = status.refused_ports.iter().filter(|port| port.is_own_address).map(|port| &port.address);
         let stated = status
             .addresses
@@ -113,12 +113,12 @@ impl GatewayNodes {
         reported.map(|(node, (address, is_ready))| NodeGateway { node, address, is_ready }).collect()
     }
 
-    /// Those of them that are new enough to answer for the gateway's Service.
+    /// The gateways that are new enough to be endpoints of the gateway's Service.
     pub fn gateways_for_service(&self) -> Vec<NodeGateway<'_>> {
         self.gateways().into_iter().filter(|gateway| self.all[gateway.node].has_service_ports).collect()
     }
 
-    /// The addresses for the status of Ingresses.
+    /// The addresses to publish in Ingress statuses.
     pub fn listed(&self) -> Vec<String> {
         self.all.values().filter_map(|facts| facts.listed.clone()).collect()
     }

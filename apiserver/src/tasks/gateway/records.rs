@@ -1,5 +1,5 @@
-//! Persists the gateway's *host records* (which namespace owns which host name) and the host ports that it holds, in
-//! one ConfigMap.
+//! Persists two things for the gateway (the built-in ingress proxy) in one ConfigMap: its *host records*, which say
+//! which namespace owns which host name, and the host ports that it holds.
 
 use std::{
     collections::BTreeSet,
@@ -22,10 +22,10 @@ use minipod_proto::{
 };
 use minipod_routing::{HOSTS, NAMESPACE};
 
-/// Time limit for a write. The changes of endpoints wait meanwhile.
+/// Timeout for a write. Endpoint updates are blocked meanwhile.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why the host records are not stored.
+/// Why the host records could not be stored.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoreHostsError {
     #[error("the store has not answered within {} s", WRITE_TIMEOUT.as_secs())]
@@ -34,7 +34,7 @@ pub(super) enum StoreHostsError {
     Refused(ApiError),
 }
 
-/// One state of the ConfigMap.
+/// One version of the ConfigMap.
 #[derive(Default)]
 pub(super) struct StoredHosts {
     pub records: HostRecords,
@@ -53,7 +53,8 @@ impl StoredHosts {
         }
     }
 
-    /// Replaces this state in the store. Returns the new state; `None` if the store has another state than this one.
+    /// Replaces this version in the datastore. Returns the new version, or `None` if the stored one has changed
+    /// meanwhile.
     pub async fn replace(
         &self,
         chain: &WriteChain,
@@ -82,8 +83,8 @@ impl StoredHosts {
             return Ok(created.resource_version().parse().ok());
         }
 
-        // The write chain would record an owner for each host. That would double the size, and make an administrator's
-        // server-side apply conflict.
+        // The normal write path (`chain`) would record a field manager for each host. That would double the size, and
+        // make an administrator's server-side apply conflict.
         let key = format!("{NAMESPACE}/{HOSTS}");
         let version = self.revision.to_string();
         let mut is_current = false;
@@ -101,7 +102,7 @@ impl StoredHosts {
     }
 }
 
-/// The key of a Service that asks for a TCP port of the nodes.
+/// The key of a Service that requests this TCP port on the nodes.
 pub(super) fn conflicting_service(cache: &Cache, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> Option<String> {
     let port = Port { protocol: "TCP".to_owned(), number: port.into() };
     let is_on_nodes = |exposed_at: &ExposedAt| match exposed_at {

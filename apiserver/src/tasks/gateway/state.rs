@@ -1,8 +1,9 @@
-//! The state of the gateway task. It passes each cache change to the [`TableBuilder`], which recomputes the affected
-//! part of the routing table.
+//! The state of the task that configures the gateway, minipod's built-in ingress proxy. It passes each cache change to
+//! the [`TableBuilder`], which recomputes the affected part of the routing table.
 //!
-//! Ingresses, Gateways, nodes and host ownership records come from the change stream rather than the cache, which may
-//! be ahead. They therefore share one revision, and a write never undoes a change that this server has not seen.
+//! Ingresses, Gateways, nodes and *host records* (which namespace owns which host name) come from the change stream
+//! rather than the cache, which may be ahead. They therefore share one revision, and a write never undoes a change that
+//! this server has not seen.
 
 use std::{
     net::IpAddr,
@@ -43,18 +44,19 @@ use super::{
 
 /// The delay after a failed write of the host records.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The rounds that may wait for another server's write of the host records, before the table goes out without it.
+/// How many reconcile passes may wait for another server's write of the host records before the table is published
+/// without it.
 const MAX_CONFLICTS: u32 = 3;
 /// The wall clock may jump, so it is reread this often while a record or certificate is waiting to expire.
 const LONGEST_WAIT_S: i64 = 600;
 
-/// The results outside of the builder that changes have made stale. Each one also makes the next ones stale.
+/// Which derived results outside the builder are stale. Each also invalidates the ones after it.
 #[derive(Default, PartialEq)]
 struct Stale {
     classes: bool,
     /// The settings that the builder has.
     settings: bool,
-    /// The host records, and the ports of the nodes.
+    /// The host records, and the gateway's host ports.
     hosts: bool,
     /// The nodes and the addresses at which the gateway is reached.
     entry_points: bool,
@@ -79,19 +81,19 @@ pub(super) struct GatewayState {
     stored: StoredHosts,
     setting_errors: ReportedConfigErrors,
     record_errors: ReportedConfigErrors,
-    /// Whether `nodes` and `network` follow the cache. They are empty without Ingresses and Gateways.
+    /// Whether `nodes` and `network` are kept in sync with the cache. They are empty without Ingresses and Gateways.
     pub is_active: bool,
-    /// The Secrets that this server could not decrypt when the builder last forgot all objects.
+    /// The Secrets that this server could not decrypt when the builder was last reset.
     locked: LockedSecrets,
     /// Whether the routes need one of them.
     is_locked: bool,
     nodes: GatewayNodes,
     network: Network,
     ports: GatewayPorts,
-    /// The addresses at which the public classes are served.
+    /// The addresses at which the public (non-internal) IngressClasses are served.
     addresses: Vec<String>,
     stale: Stale,
-    /// The times at which the host records and the certificates need a new decision without any change.
+    /// When the host records and the certificates must be reevaluated even if nothing changes.
     hosts_due: Option<Instant>,
     certificates_due: Option<Instant>,
     /// No write of the host records begins before this time.
@@ -123,7 +125,8 @@ impl GatewayState {
 
         if changes.is_none() {
             self.locked = cache.locked();
-            // Read the records first. If the Ingresses were older than them, a plan would drop a new Ingress's record.
+            // Read the records first. If the Ingresses were older than them, the next round would drop a new Ingress's
+            // record.
             self.set_records(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{HOSTS}")).as_deref());
             self.set_settings(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{SETTINGS}")).as_deref());
             self.ingresses.reload(cache, &mut self.builder).await;
@@ -181,7 +184,7 @@ impl GatewayState {
                 self.set_records(chain, after.as_deref());
             }
             _ if !self.is_active => {}
-            // A LoadBalancer with an address of the pool leaves the nodes' ports to the gateway.
+            // A LoadBalancer with a virtual IP from the address pool leaves the host ports to the gateway.
             Kind::ConfigMap => self.stale.settings |= is_named(pool::CONFIG_MAP),
             Kind::Service => {
                 self.stale.hosts |=
@@ -252,7 +255,7 @@ impl GatewayState {
         self.stale.settings = true;
     }
 
-    /// Brings the stale results up to date. Returns the time that this took, without the waits for the store.
+    /// Recomputes the stale results. Returns the time spent, excluding waits for the datastore.
     pub async fn round(&mut self, chain: &WriteChain, outputs: &GatewayOutputs) -> Duration {
         let cache = &*chain.registry.cache;
         let mut start = Instant::now();
@@ -284,8 +287,9 @@ impl GatewayState {
         self.certificates_due =
             self.certificates_due.into_iter().chain(next_s.map(|next_s| due_at(next_s, now_s))).min();
 
-        // A server that has just joined lacks the key for Secrets. Its agents keep their last table meanwhile.
-        // If the key has come or gone during this round, the builder may lack Secrets, and a new list follows.
+        // A server that has just joined lacks the Secret encryption key. Its node agents keep their last table
+        // meanwhile. If the key was added or removed during this round, the builder may lack Secrets, and a relist
+        // follows.
         if cache.check_locked(&self.locked).is_ok() && !self.needs_locked_secret() {
             backends::refresh(&mut self.builder, cache, &self.network).await;
             self.publish(chain, outputs);
@@ -294,8 +298,8 @@ impl GatewayState {
         start.elapsed()
     }
 
-    /// Stores the records that the routes need. Returns the time of the write. `None`: another server was faster, and
-    /// the next round has its records.
+    /// Stores the host records that the routes need. Returns the duration of the write, or `None` if another server
+    /// wrote first; the next round then sees its records.
     async fn store_hosts(&mut self, chain: &WriteChain, timers: Timers) -> Option<Duration> {
         let plan = self.builder.plan_hosts(&self.stored.records, timers);
         let rival = |port| records::conflicting_service(&chain.registry.cache, &self.network.nodes, port);
@@ -340,7 +344,7 @@ impl GatewayState {
         self.is_locked
     }
 
-    /// Brings the table up to date, and then the events and the wanted writes.
+    /// Updates the table, and then the events and the pending writes.
     fn publish(&mut self, chain: &WriteChain, outputs: &GatewayOutputs) {
         let registry = &chain.registry;
         let stale = std::mem::take(&mut self.stale);
@@ -356,7 +360,7 @@ impl GatewayState {
         let mut update = TableUpdate::default();
         outputs.tables.send_if_modified(|table| {
             let is_first = table.is_none();
-            // The table is copied only while an explanation holds it.
+            // The table is copied only while an `Explain` request holds a reference to it.
             update = self.builder.publish(Arc::make_mut(table.get_or_insert_default()));
             is_first || update.has_changes
         });
@@ -384,7 +388,7 @@ impl GatewayState {
     }
 }
 
-/// The time for a new decision, for a time of the wall clock.
+/// Converts a wall clock deadline to the instant at which to reevaluate.
 fn due_at(time_s: i64, now_s: i64) -> Instant {
     Instant::now() + Duration::from_secs((time_s - now_s).clamp(1, LONGEST_WAIT_S).unsigned_abs())
 }

@@ -1,4 +1,4 @@
-//! The stored and the desired status of an Ingress that the gateway serves.
+//! The stored and the desired status of an Ingress that the gateway (the built-in ingress proxy) serves.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -15,7 +15,7 @@ use super::writes::MANAGER;
 pub(super) struct IngressStatusRecord {
     /// See [`digest`].
     pub digest: u64,
-    /// Whether `managedFields` names the gateway as the writer of the list; `None` for an Ingress without that record.
+    /// Whether `managedFields` shows the gateway as the list's manager; `None` for an Ingress without that record.
     is_written_by_us: Option<bool>,
     /// Whether the gateway has served the Ingress since its list was last empty.
     pub was_ours: bool,
@@ -60,7 +60,7 @@ impl IngressStatusRecord {
     }
 }
 
-/// A list that Ingresses should have.
+/// A desired value of `status.loadBalancer.ingress`.
 #[derive(PartialEq)]
 pub(super) struct AddressList {
     pub digest: u64,

@@ -1,4 +1,5 @@
-//! Executes and retries the gateway task's writes in the background, so that they do not delay the routing table.
+//! Executes and retries the API writes of the task that configures the gateway (the built-in ingress proxy). They run
+//! in the background, so that they do not delay routing table updates.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -9,15 +10,15 @@ use tokio::{sync::watch, time::Instant};
 
 use super::writes::GatewayWrite;
 
-/// A small part of what fits into one transaction of the store.
+/// A small fraction of what fits into one datastore transaction.
 const CONCURRENT_WRITES: usize = 16;
 
-/// The writes that the last round has found necessary.
+/// The writes that the last round (reconcile pass) requires.
 #[derive(Default)]
 pub(super) struct PendingWrites(watch::Sender<Arc<Vec<GatewayWrite>>>);
 
 impl PendingWrites {
-    /// Replaces the wanted writes.
+    /// Replaces the pending writes.
     pub fn set(&self, writes: Vec<GatewayWrite>) {
         if !writes.is_empty() || !self.0.borrow().is_empty() {
             self.0.send_replace(Arc::new(writes));

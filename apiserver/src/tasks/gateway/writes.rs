@@ -1,4 +1,5 @@
-//! Executes a single write of the gateway task, and creates the built-in GatewayClass.
+//! Executes a single write for the task that configures the gateway (the built-in ingress proxy), and creates the
+//! built-in GatewayClass. The write chain applies admission and validation.
 
 use std::sync::Arc;
 
@@ -25,20 +26,20 @@ use crate::tasks::retry::retry;
 /// The name under which the API servers own fields in `managedFields`.
 pub(super) const MANAGER: &str = "minipod-gateway";
 
-/// One write to the store.
+/// One write to the datastore.
 pub(super) enum GatewayWrite {
-    /// The status for this state of an object.
+    /// The status for this version of an object.
     Status(Arc<CachedObject>, Arc<Json>),
-    /// The ConfigMap with the inner ports, or a part of the gateway's own Service.
+    /// The ConfigMap that records the proxy port behind each Gateway listener, or a part of the gateway's own Service.
     Own(Kind, Box<Object>),
     /// The Service or the EndpointSlice of a Gateway.
     Part { kind: Kind, object: Box<Object>, gateway: Arc<CachedObject> },
-    /// Such an object that its Gateway needs no longer.
+    /// A Service or EndpointSlice that its Gateway no longer needs.
     Delete { part: Arc<CachedObject>, gateway: Arc<CachedObject> },
 }
 
 impl GatewayWrite {
-    /// Equal for the writes of two rounds if the second would fail as the first one has.
+    /// Identifies a write across rounds (reconcile passes): a write with the same subject would fail in the same way.
     pub fn subject(&self) -> String {
         match self {
             GatewayWrite::Status(entry, _) | GatewayWrite::Delete { part: entry, .. } => {
@@ -53,7 +54,7 @@ impl GatewayWrite {
 
     pub async fn perform(&self, chain: &WriteChain) -> Result<(), ApiError> {
         match self {
-            // The plan was based on an outdated Gateway. Its change triggers another round.
+            // The write was based on an outdated Gateway. Its change triggers another round.
             GatewayWrite::Part { gateway, .. } | GatewayWrite::Delete { gateway, .. }
                 if !is_current(chain, gateway) =>
             {
@@ -63,7 +64,7 @@ impl GatewayWrite {
             GatewayWrite::Own(kind, object) => {
                 put(chain, WriteRequest::by_server(Operation::Update, *kind), object).await
             }
-            // As a controller's write, it counts for the quota of the namespace.
+            // As a controller's write, it counts against the namespace's quota.
             GatewayWrite::Part { kind, object, gateway } => {
                 put(chain, WriteRequest::by_controller(Operation::Update, *kind), object).await.inspect_err(|error| {
                     let message = format!("the {} of the Gateway is not written: {error}", kind.name());
@@ -78,7 +79,7 @@ impl GatewayWrite {
     }
 }
 
-/// Creates an object without a resourceVersion, and replaces that version of any other.
+/// Creates the object if it has no resourceVersion, and otherwise replaces that version.
 async fn put(chain: &WriteChain, update: WriteRequest<'_>, object: &Object) -> Result<(), ApiError> {
     let update = WriteRequest { field_manager: MANAGER, ..update };
     if object.meta().resource_version.is_empty() {
@@ -88,7 +89,7 @@ async fn put(chain: &WriteChain, update: WriteRequest<'_>, object: &Object) -> R
     unless_outdated(chain.update(&update, &object.key(), &|_| Ok(object.clone())).await)
 }
 
-/// Whether the cache has no newer state of the object.
+/// Whether the cache has no newer version of the object.
 fn is_current(chain: &WriteChain, entry: &CachedObject) -> bool {
     let now = chain.registry.cache.get(entry.object.stored_kind(), &entry.key);
     now.is_some_and(|now| now.revision == entry.revision)
@@ -109,7 +110,7 @@ fn unless_outdated<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
     }
 }
 
-/// Replaces the status of this state of an object.
+/// Replaces the status of this version of an object.
 async fn set_status(chain: &WriteChain, entry: &CachedObject, status: &Json) -> Result<(), ApiError> {
     let kind = entry.object.stored_kind();
     if !is_current(chain, entry) {
@@ -129,7 +130,7 @@ async fn set_status(chain: &WriteChain, entry: &CachedObject, status: &Json) -> 
 }
 
 /// Creates the class `minipod` whenever it is missing while its CRD exists. It cannot take over a Gateway of another
-/// controller, because each Gateway names its class.
+/// controller, because each Gateway specifies its class.
 pub(super) async fn create_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;
     let definition = format!("{}.{GROUP}", ApiKind::GatewayClass.plural());

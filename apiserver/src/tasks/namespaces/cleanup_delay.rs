@@ -1,5 +1,5 @@
-//! Delays the emptying of a deleted namespace while a client still deletes objects. `kubectl delete -f` often begins
-//! with the namespace, and fails if a later object of its file is gone already.
+//! Delays the emptying of a deleted namespace while a client is still deleting objects. `kubectl delete -f` often
+//! begins with the namespace, and fails if a later object in its file has already been deleted.
 
 use std::{
     collections::HashMap,
@@ -11,7 +11,7 @@ use minipod_proto::Kind;
 /// The emptying begins after this time without a deletion. Between two deletions, kubectl may have to parse a
 /// CustomResourceDefinition of a megabyte.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
-/// The emptying begins at the latest after this time. Kubernetes always waits so long.
+/// The maximum delay before emptying begins. Kubernetes always waits this long.
 const MAX_DELAY: Duration = Duration::from_secs(5);
 
 /// The times of the recent deletions that this server has seen.
@@ -23,8 +23,8 @@ pub(super) struct CleanupDelay {
 }
 
 impl CleanupDelay {
-    /// Notes that an object was removed, or marked for deletion. The object's namespace does not matter, because a file
-    /// also has cluster-wide objects and those of other namespaces.
+    /// Records that an object was removed, or marked for deletion. The object's namespace does not matter, because a
+    /// manifest file also has cluster-wide objects and those of other namespaces.
     pub fn note_deletion(&mut self, kind: Kind, key: &str, now: Instant) {
         // Pods and events are deleted constantly without any client being involved.
         if !matches!(kind, Kind::Pod | Kind::Event) {

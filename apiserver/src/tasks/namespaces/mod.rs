@@ -1,9 +1,9 @@
 //! Creates the namespace `default`. When a namespace or a CustomResourceDefinition is marked for deletion, this task
 //! deletes its objects, and then removes the namespace or the definition itself.
 //!
-//! The pods of a namespace are deleted first, because a running pod relies on the NetworkPolicies, Secrets and roles
-//! beside it. A definition is removed only after the dependents of its objects, because the garbage collector needs it
-//! to find them.
+//! The pods of a namespace are deleted first, because a running pod relies on the NetworkPolicies, Secrets and roles in
+//! its namespace. A definition is removed only after the dependents of its objects, because the garbage collector needs
+//! it to find them.
 
 mod cleanup_delay;
 mod remaining_content;
@@ -36,15 +36,16 @@ use remaining_content::RemainingContent;
 use super::retry::retry;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Changes of the remaining objects within this time cause only one run, which reads all of them.
+/// Changes to the remaining objects within this window are batched into one run, which reads all of them.
 const DEBOUNCE: Duration = Duration::from_millis(250);
 /// The polling interval while the garbage collector deletes the dependents of a definition's objects. They may be of
 /// any kind.
 const COLLECTOR_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of objects that are deleted at the same time: about as many as fit into one transaction of the store.
+/// Maximum number of concurrent deletions: about as many as fit into one datastore transaction.
 const CONCURRENT_DELETIONS: usize = 128;
 
-/// Returns when the namespace `default` exists, and the namespaces of an upgraded cluster have their annotation.
+/// Returns when the namespace `default` exists, and the namespaces of an upgraded cluster have the annotation that
+/// turns off Service environment variables.
 pub async fn prepare(chain: Arc<WriteChain>) {
     let annotate = async {
         chain.registry.cache.wait_past_revision(0).await;
@@ -54,7 +55,8 @@ pub async fn prepare(chain: Arc<WriteChain>) {
     tokio::join!(retry("the namespace default is not there yet", create), annotate);
 }
 
-/// Empties and removes the namespaces and CustomResourceDefinitions that are marked for deletion.
+/// Empties and removes the namespaces and CustomResourceDefinitions that are marked for deletion. `chain` runs the
+/// deletions through admission.
 pub(crate) struct NamespaceController {
     chain: Arc<WriteChain>,
     pause: Mutex<CleanupDelay>,
@@ -94,7 +96,7 @@ impl Controller for NamespaceController {
         }
 
         if Self::watches(change.kind) {
-            // The task's own writes of the status must not trigger it.
+            // The task's own status writes must not trigger it.
             if pending_finalizers(change.before) != pending_finalizers(change.after) {
                 queue.push((change.kind, changed.key.clone()));
             }
@@ -153,7 +155,7 @@ fn goes_first(pod: &Object) -> bool {
     meta.deletion_timestamp.is_none() || needs_cleanup(pod) || meta.finalizers != [JOB_TRACKING]
 }
 
-/// The objects that are deleted now: the pods, or all objects when no pod has to go first.
+/// The objects to delete next: the pods, or all objects once no pod has to be deleted first.
 fn next_to_go(mut left: Vec<Arc<CachedObject>>) -> Vec<Arc<CachedObject>> {
     let is_pod = |entry: &Arc<CachedObject>| entry.object.stored_kind() == Kind::Pod;
     if left.iter().any(|entry| is_pod(entry) && goes_first(&entry.object.peek())) {
@@ -163,14 +165,13 @@ fn next_to_go(mut left: Vec<Arc<CachedObject>>) -> Vec<Arc<CachedObject>> {
     left
 }
 
-/// Deletes the objects whose turn has come, and returns an error if there is one. If one object cannot be deleted, the
-/// deletion of the others continues.
+/// Deletes the objects that are due. A failed deletion does not stop the others, but makes this return an error.
 async fn delete_contents(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<(), ApiError> {
     let cache = &chain.registry.cache;
     loop {
         let next = next_to_go(contents(cache, kind, &marked.key)?);
 
-        // Another API server may have finished the deletion, and a user may have used the name again. This check comes
+        // Another API server may have finished the deletion, and a user may have reused the name. This check comes
         // after the listing, so that it covers every listed object.
         let is_same = cache.get(kind, &marked.key).is_some_and(|present| present.summary.uid == marked.summary.uid);
         if next.is_empty() || !is_same {
@@ -200,7 +201,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     let mut left = contents(&chain.registry.cache, kind, &marked.key)?;
     let mut outcome = TaskOutcome::Waiting;
 
-    // Without the controllers, no garbage collector of minipod would remove the dependents.
+    // With the controllers disabled, minipod's garbage collector would not remove the dependents.
     if left.is_empty()
         && kind == Kind::CustomResourceDefinition
         && chain.registry.settings.known().await?.has_controllers

@@ -11,7 +11,7 @@ use minipod_proto::{
     v1::{Namespace, NamespaceCondition, Object, ObjectMeta, Time, object},
 };
 
-/// Maximum number of kinds, and of finalizers, that a message names.
+/// Maximum number of kinds, and of finalizers, that a message lists.
 const MAX_LISTED: usize = 20;
 
 /// The objects for which a deletion waits.

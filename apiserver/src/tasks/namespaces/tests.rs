@@ -15,7 +15,7 @@ use serde_json::json;
 use super::delete_contents;
 use crate::test_chain::TestChain;
 
-/// Writes straight to the store, as another API server does.
+/// Writes directly to the datastore, as another API server would.
 async fn store(chain: &WriteChain, kind: Kind, key: &str, object: Object) -> Arc<CachedObject> {
     let write = KeyWrite::Put(keys::object(kind, key), object.encode_inner());
     chain.registry.storage.txn(Vec::new(), vec![write]).await.expect("the store answers");

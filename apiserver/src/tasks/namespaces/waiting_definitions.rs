@@ -7,8 +7,8 @@ use minipod_apiserver_write::{
 };
 use minipod_proto::{Kind, v1::Object};
 
-/// Writes the status of the waiting definitions in the group of the definition `removed`. The write chain then decides
-/// about their names again.
+/// Rewrites the status of the waiting CRDs in the API group of the CRD `removed`, so that the write chain (admission
+/// and validation) checks their names again.
 pub async fn retry(chain: &WriteChain, removed: &str) {
     let request = WriteRequest::by_server(Operation::Update, Kind::CustomResourceDefinition);
     let request = request.with_subresource(Subresource::Status);

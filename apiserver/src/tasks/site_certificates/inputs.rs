@@ -1,5 +1,5 @@
-//! Reads the inputs for managing the gateway's TLS certificates: the hosts that need one, the settings, and the
-//! built-in CA that signs site certificates.
+//! Reads the inputs for managing the TLS certificates of the gateway (the built-in ingress proxy): the host names
+//! (*sites*) that need one, the settings, and the built-in CA that signs site certificates.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use minipod_routing::{
     certificate_names::{CA_CONFIG_MAP, CREDENTIALS},
 };
 
-/// The part of the gateway's table that matters for certificates.
+/// The part of the gateway's routing table that matters for certificates.
 #[derive(PartialEq)]
 pub(super) struct RequiredCertificates {
     /// See [`GatewayTable::uncertified_hosts`]. Two `Arc`s of one map compare equal without comparing the hosts.
@@ -52,7 +52,7 @@ impl RequiredCertificates {
     }
 }
 
-/// The inputs of one plan.
+/// The inputs of one reconcile pass.
 pub(super) struct PlanInputs {
     pub settings: Settings,
     pub authority: SiteCa,
@@ -91,7 +91,7 @@ impl PlanInputs {
     }
 }
 
-/// The data of the administrator's Secret; empty if it does not exist.
+/// The administrator's credentials for the ACME CA and the DNS provider; empty if their Secret does not exist.
 fn credentials(cache: &Cache) -> BTreeMap<String, String> {
     let entry = cache.get(Kind::Secret, &format!("{NAMESPACE}/{CREDENTIALS}"));
     let Some(object::Kind::Secret(secret)) = entry.and_then(|entry| entry.object.peek().kind.clone()) else {

@@ -38,11 +38,11 @@ use inputs::{PlanInputs, RequiredCertificates};
 use orders::Orders;
 use secrets::{ManagedSecret, Secrets, Site};
 
-/// Changes within this time cause only one plan.
+/// Changes within this window are batched into one plan (reconcile pass).
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// How often leadership is renewed while work is running or pending.
 const TICK: Duration = Duration::from_millis(500);
-/// The longest sleep. The times of certificates are those of the wall clock, which may be set meanwhile.
+/// The longest sleep. Certificate deadlines are in wall clock time, and that clock may be adjusted meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// The delay for a host after a failed write or an order attempt, which lets the cache catch up.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -52,6 +52,9 @@ const LONG_RETRY_DELAY: Duration = Duration::from_secs(30);
 const WRITES_AT_ONCE: usize = 32;
 
 /// Manages the certificates. It watches nothing and writes nothing in a cluster that has never had a route.
+///
+/// `chain` is the API server's write pipeline (admission, validation and storage), not a certificate chain. `tables`
+/// delivers each new version of the gateway's routing table.
 pub async fn run(chain: Arc<WriteChain>, pki: SharedPki, mut tables: GatewayTables, lead: Arc<impl LeaderElection>) {
     let cluster_key = pki.wait().await.authority.key();
     let cache = Arc::clone(&chain.registry.cache);
@@ -103,7 +106,7 @@ struct CertificateManager {
     orders: Orders,
     /// The hosts in back-off, each with its expiry.
     paused: HashMap<String, Instant>,
-    /// The warnings that are recorded and still true.
+    /// The warnings that were recorded and still apply.
     warned: BTreeSet<Warning>,
 }
 

@@ -1,5 +1,6 @@
-//! Runs ACME orders for the gateway's certificates. An attempt can be cancelled at any time: the order is stored in the
-//! Secret, and the next attempt resumes it.
+//! Runs ACME orders for the *sites* (host names) that the gateway, the built-in ingress proxy, serves. An attempt can
+//! be cancelled at any time: the order is stored in the Secret, and the next attempt resumes it. `chain` is the API
+//! server's write pipeline, not a certificate chain.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -19,17 +20,18 @@ use super::{
 
 /// The maximum number of concurrent attempts.
 const MAX_CONCURRENT_ORDERS: usize = 4;
-/// The time for a challenge to reach all gateways, which usually takes milliseconds. The first route must also start
-/// them. A CA checks only once, and counts the failures.
+/// The time for a challenge to reach all gateways, which usually takes milliseconds. For the cluster's first route,
+/// they must also start up. A CA checks only once, and counts the failures.
 const CHALLENGE_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 
-/// The attempts that run.
+/// The attempts in progress.
 #[derive(Default)]
 pub(super) struct Orders {
     tasks: JoinSet<()>,
     /// By host.
     running: HashMap<String, AbortHandle>,
-    /// The client of the running attempts, with its settings and the id of the cluster's CA, which has its key.
+    /// The ACME client that the attempts share, with its settings and the id of the built-in CA that holds its account
+    /// key.
     client: Option<(AcmeSettings, String, Arc<Client>)>,
 }
 
@@ -60,7 +62,7 @@ impl Orders {
         }
     }
 
-    /// Starts as many of these attempts as may run.
+    /// Starts as many of these attempts as the concurrency limit allows.
     pub fn start(
         &mut self,
         chain: &Arc<WriteChain>,
@@ -68,7 +70,7 @@ impl Orders {
         mut due: Vec<(Site, Arc<ManagedSecret>, CertificateStep)>,
     ) {
         let Some(acme) = &inputs.settings.acme else { return };
-        // Hosts that fail again and again must not delay the others.
+        // Hosts that keep failing must not delay the others.
         due.sort_by_key(|(_, own, step)| {
             (*step == CertificateStep::FetchRenewalInfo, !own.record.is_ordering(), own.record.attempts())
         });

@@ -1,5 +1,5 @@
-//! Reads and writes the Secrets that hold automatically issued gateway certificates, and records events on the affected
-//! Ingresses.
+//! Reads and writes the Secrets that hold automatically issued certificates for the built-in ingress proxy, and records
+//! events on the affected Ingresses. `chain` is the API server's write pipeline, not a certificate chain.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -27,7 +27,7 @@ use minipod_routing::{
 /// The reason of a warning about a certificate.
 pub(super) const FAILED: &str = "FailedCertificate";
 
-/// A Secret that this task has made.
+/// A Secret that this task created.
 pub(super) struct ManagedSecret {
     secret: Secret,
     pub record: CertificateRecord,
@@ -48,9 +48,9 @@ impl ManagedSecret {
 /// The Secrets whose names match the pattern of managed ones.
 #[derive(Default)]
 pub(super) struct Secrets {
-    /// By name, with the revision that was read. Reading a certificate is too slow to repeat it for each plan.
+    /// By name, with the revision that was read. Parsing a certificate is too slow to repeat in each reconcile pass.
     read: HashMap<String, (i64, Option<Arc<ManagedSecret>>)>,
-    /// The names of the Secrets that the Ingresses of our namespace ask for.
+    /// The names of the Secrets that Ingresses in `kube-system` refer to.
     named: HashSet<String>,
 }
 
@@ -85,7 +85,7 @@ impl Secrets {
         self.named = entries.map(|tls| tls.secret_name.clone()).collect();
     }
 
-    /// The hosts that have a Secret of ours.
+    /// The hosts that have a managed Secret.
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
         self.read.values().filter_map(|(_, own)| Some(own.as_ref()?.record.host.as_str()))
     }
@@ -111,7 +111,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Writes a record, unless the Secret has changed since `old` was read.
+    /// Writes a certificate's state to its Secret, unless the Secret has changed since `old` was read.
     pub async fn store(
         &self,
         chain: &WriteChain,

@@ -1,5 +1,5 @@
-//! Tells whether the datastore has changed in a way that is worth a snapshot. The revision cannot tell, because
-//! heartbeats and restarts raise it in an idle cluster too.
+//! Determines whether the datastore has changed in a way that is worth a snapshot. The revision does not show that,
+//! because heartbeats and restarts raise it even in an idle cluster.
 
 use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
 use minipod_apiserver_nodes::duplicates::AGENT;
@@ -16,7 +16,8 @@ use crate::tasks::compaction;
 /// The endpoints of this Service list the running API servers.
 const API_SERVICE: &str = "default/kubernetes";
 
-/// A digest of everything that a running cluster does not write again by itself.
+/// A digest of everything that a running cluster does not regenerate by itself. It skips, for example, the records of
+/// API servers (replicas), agent connections (sessions) and allocated node resources (ledgers).
 pub(super) async fn digest(storage: &Storage) -> Result<String, StoreError> {
     let mut hasher = Context::new(&SHA256);
     storage.each_page(PREFIX, 0, |items| add(&mut hasher, &items)).await?;
@@ -53,7 +54,7 @@ pub(super) fn version(item: &Item) -> Option<Vec<u8>> {
         ParsedKey::Unknown if item.key == compaction::mark_key() => None,
         ParsedKey::Object(Kind::Node, name) => Some(node_without_status(name, item).unwrap_or(revision)),
         ParsedKey::NodeIdentity(_) => match NodeIdentity::decode(item.value.as_slice()) {
-            // A node of `minictl up` has not joined with a token, and gets a new key at each start.
+            // A node in a local `minictl up` cluster joins without a token, and gets a new key at each start.
             Ok(identity) if identity.machine.is_empty() => Some(identity.revoked_before_us.to_be_bytes().to_vec()),
             _ => Some(revision),
         },

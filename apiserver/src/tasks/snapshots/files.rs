@@ -1,6 +1,6 @@
-//! The snapshot directory. `NAME.db` and `NAME.db.keys` are the same files as those of `minictl store snapshot`.
-//! A server with keys from flags writes `NAME.db.rotated-keys` instead of the second.
-//! `NAME.db.json` has the metadata. It is written first and deleted last, so a crash leaves no file without an owner.
+//! The directory of datastore snapshots. `NAME.db` and `NAME.db.keys` are the same files as those of `minictl store
+//! snapshot`. A server with keys from flags writes `NAME.db.rotated-keys` instead of `NAME.db.keys`. `NAME.db.json` has
+//! the metadata. It is written first and deleted last, so a crash leaves no orphaned files.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ use super::{
     policy::{self, Continuity, DiskSpace, Metadata, Position, Snapshot, Timing},
 };
 
-/// All attempts use the same temporary files, so that crashes do not fill the disk.
+/// The temporary files (drafts). All attempts reuse them, so that crashes do not fill the disk.
 const DRAFT: &str = "draft";
 const SMALL_DRAFT: &str = "draft.keys";
 const METADATA: &str = ".json";
@@ -99,7 +99,7 @@ impl SnapshotDir {
         Ok(draft)
     }
 
-    /// Makes a snapshot of the complete download.
+    /// Turns the completed download into a snapshot.
     pub(super) fn commit_draft(&self, metadata: Metadata, keys: &KeyFile) -> io::Result<Snapshot> {
         let file = self.0.join(&metadata.name);
         if file.exists() {
@@ -114,7 +114,7 @@ impl SnapshotDir {
         self.describe(metadata.name.clone(), Some(metadata))
     }
 
-    /// Deletes the snapshots beyond the limits, and what a crash has left of others.
+    /// Deletes the snapshots beyond the limits, and any files left over from a crash.
     pub(super) fn rotate(&self, timing: Timing, keep: usize) -> io::Result<()> {
         let snapshots = self.list()?;
         for old in policy::expired(&snapshots, timing, keep, self.space()?) {

@@ -1,7 +1,7 @@
-//! Chooses the keys that are saved beside a snapshot.
+//! Chooses the cryptographic keys that are saved alongside a datastore snapshot.
 //!
-//! An administrator who names key files by flags may keep them away from the data on purpose. So a snapshot that nobody
-//! has asked for does not copy them.
+//! An administrator who passes key files as flags may be keeping them separate from the data on purpose, so the default
+//! automatic snapshots do not copy them.
 
 use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_pki::{PkiError, keyring::Keyring};
@@ -12,8 +12,8 @@ use super::policy::Timing;
 
 /// The suffix of the file with all keys of the cluster.
 pub(super) const ALL_KEYS: &str = ".keys";
-/// The suffix of the file with the keys for Secrets that `--secrets-key` lacks. It has the format of `secrets.key`, and
-/// is empty before the first key rotation.
+/// The suffix of the file with the Secret encryption keys that `--secrets-key` lacks. It has the format of
+/// `secrets.key`, and is empty before the first key rotation.
 pub(super) const ROTATED_KEYS: &str = ".rotated-keys";
 
 /// The key file of one snapshot.

@@ -5,7 +5,7 @@
 //! | `policy.rs` | decides when to save, what to delete, and when to stop; no I/O |
 //! | `files.rs` | the snapshot directory |
 //! | `keys.rs` | chooses the keys that are saved with a snapshot |
-//! | `content.rs` | tells real changes from the writes of an idle cluster |
+//! | `content.rs` | distinguishes real changes from the writes of an idle cluster |
 
 mod content;
 mod files;
@@ -78,7 +78,7 @@ pub struct Snapshotter {
     key_manager: Arc<KeyManager>,
     /// The embedded datastore; `None` with an etcd.
     replica: Option<Replica>,
-    /// The lock also lets only one task work in the directory.
+    /// The lock also serializes access to the directory.
     progress: Mutex<Progress>,
 }
 
@@ -229,12 +229,12 @@ impl Snapshotter {
     }
 
     async fn save(&self, inventory: Inventory, content: String) -> Result<Snapshot, SnapshotError> {
-        // Without the keys, the download would be in vain.
+        // Without the keys, the download would be useless.
         KeyFile::export(&self.key_manager, self.schedule.timing)?;
         let (encryption, _) = self.key_manager.storage.encryption().await?;
         let download = self.download().await?;
 
-        // The keys are read after the content, so that they include a key that was made meanwhile.
+        // The keys are read after the content, so that they include a key that was created meanwhile.
         let keys = KeyFile::export(&self.key_manager, self.schedule.timing)?;
         spawn_blocking(move || download.finish("the store")).await??;
 

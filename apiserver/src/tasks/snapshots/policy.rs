@@ -1,4 +1,5 @@
-//! Decides when a snapshot is due, which ones to delete, and whether the datastore still continues them. No I/O.
+//! Decides when a datastore snapshot is due, which ones to delete, and whether the datastore's history still extends
+//! the newest one. No I/O.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +11,7 @@ const SCHEDULED_PREFIX: &str = "scheduled-";
 /// The rest of a scheduled snapshot's name. Each 0 stands for a digit.
 const SCHEDULED_PATTERN: &str = "0000-00-00T000000Z.db";
 
-/// Gives a new cluster the time to create its built-in objects.
+/// Gives a new cluster time to create its built-in objects.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
 /// The longest delay after a failure.
 const RETRY: Duration = Duration::from_secs(60);
@@ -18,9 +19,9 @@ const RETRY: Duration = Duration::from_secs(60);
 const LONGEST_INTERVAL: u32 = 12 * 60;
 /// A restore raises the revision by this much, so a new datastore is far below it.
 const RESTORED_REVISION: i64 = 1_000_000_000;
-/// The limit for all automatic snapshots together. A small disk gives a twentieth of its size.
+/// The total size limit for automatic snapshots. On a small disk, it is a twentieth of the disk size.
 const BUDGET_BYTES: u64 = 2 << 30;
-/// Free space that stays for the datastore's log. A small disk keeps a tenth of its size.
+/// Free space reserved for the datastore's WAL. On a small disk, it is a tenth of the disk size.
 const RESERVE_BYTES: u64 = 256 << 20;
 
 /// When snapshots are due.
@@ -63,7 +64,7 @@ pub(super) struct Metadata {
     pub secrets_key: Option<u64>,
     /// The revision of the last key rotation.
     pub purge_revision: i64,
-    /// Whether the datastore was once seen behind this snapshot.
+    /// Whether the datastore was ever observed at an older revision than this snapshot.
     pub is_ahead: bool,
 }
 
@@ -123,7 +124,7 @@ impl Timing {
         }
     }
 
-    /// The least time between this snapshot and the next.
+    /// The minimum time between this snapshot and the next.
     pub(super) fn interval_after(self, newest: &Snapshot) -> Duration {
         if let Timing::Every(interval) = self {
             return interval;
@@ -249,7 +250,7 @@ pub(super) fn expired(all: &[Snapshot], timing: Timing, keep: usize, space: Disk
 }
 
 /// Whether the key rotation at `purge_revision` deletes a snapshot. One whose key the server has lost stays, because it
-/// may be the only way back to the Secrets.
+/// may be the only way to recover the Secrets.
 pub(super) fn is_purged(old: &Snapshot, cluster: &str, purge_revision: i64, has_key: impl Fn(u64) -> bool) -> bool {
     let Some(metadata) = &old.metadata else { return false };
 

@@ -1,4 +1,4 @@
-//! Tests of the snapshot policy and of the directory. `tests/tests/store_snapshots.rs` has those with a real server.
+//! Tests of the datastore snapshot policy and directory. `tests/tests/store_snapshots.rs` has those with a real server.
 
 use std::{
     fs,

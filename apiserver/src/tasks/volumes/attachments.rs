@@ -1,7 +1,8 @@
 //! Creates and deletes VolumeAttachments.
 //!
-//! Each creation compares and writes the key [`keys::ATTACHMENTS`]. A server reads that key before it plans. So its
-//! plan has seen every attachment, or its transaction fails, and two servers cannot give one volume to two nodes.
+//! Each creation does a compare-and-swap on the datastore key [`keys::ATTACHMENTS`]. A server reads that key before it
+//! plans its writes. So its plan has seen every attachment, or its transaction fails, and two servers cannot attach one
+//! volume to two nodes.
 
 use std::{
     sync::{Arc, Mutex},
@@ -24,10 +25,10 @@ use minipod_proto::{
 use super::{deleted_nodes::DeletedNodes, reporter::NoticeReporter};
 use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
-/// Attachments within this time cause only one write of their node's status.
+/// Attachments within this window are batched into one write of their node's status.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// Has a task for each volume of a CSI driver, and for the status of each node.
+/// Reconciles each CSI volume, and the attached volumes in each node's status.
 pub(crate) struct AttachmentController {
     chain: Arc<WriteChain>,
     reporter: NoticeReporter<AttachmentTask>,

@@ -1,4 +1,5 @@
-//! Binds PersistentVolumes to PVCs and releases them. A step does nothing if its object has changed since the plan.
+//! Binds PersistentVolumes to PVCs and releases them. Each reconcile pass plans its writes from the cache, and skips a
+//! write if its object has changed since.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::{
     tasks::writes::write_unless_changed,
 };
 
-/// Has a task for each volume and each claim.
+/// Reconciles each PersistentVolume and each PVC.
 pub(crate) struct VolumeBindingController {
     chain: Arc<WriteChain>,
     reporter: NoticeReporter<(Kind, String)>,

@@ -35,8 +35,8 @@ impl DeletedNodes {
         self.ready.iter().cloned().collect()
     }
 
-    /// Until when the pods of a deleted node may still write. `is_gone` says that a plan has missed the Node, which can
-    /// happen before [`DeletedNodes::note_deletion`].
+    /// Until when the pods of a deleted node may still write. `is_gone` says that a reconcile pass did not find the
+    /// Node, which can happen before [`DeletedNodes::note_deletion`].
     pub(super) fn writes_until(&self, node: &str, is_gone: bool, now: Instant) -> Option<Instant> {
         let since = if is_gone && self.ready.contains(node) { now } else { *self.deleted_at.get(node)? };
         Some(since + DETACH_DELAY).filter(|end| now < *end)

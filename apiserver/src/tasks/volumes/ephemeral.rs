@@ -24,7 +24,7 @@ use crate::{
     tasks::writes::write_unless_changed,
 };
 
-/// Has a task for each pod with ephemeral volumes.
+/// Reconciles each pod with ephemeral volumes. `chain` runs the new PVCs through admission and validation.
 pub(crate) struct EphemeralClaimController {
     chain: Arc<WriteChain>,
     reporter: NoticeReporter<String>,
@@ -42,7 +42,7 @@ impl EphemeralClaimController {
     async fn create(&self, claim: Object) -> Result<(), ApiError> {
         let request = WriteRequest::by_controller(Operation::Create, Kind::PersistentVolumeClaim);
         match self.chain.create(&request, claim).await {
-            // The next plan must see the claim, or webhooks and quotas would get it a second time.
+            // The next reconcile pass must see the PVC, or it would go through webhooks and quotas a second time.
             Ok(_) | Err(ApiError::Exists { .. }) => self.chain.registry.catch_up().await,
             Err(ApiError::NamespaceTerminating { .. }) => Ok(()),
             Err(error) => Err(error),
@@ -72,7 +72,7 @@ impl Controller for EphemeralClaimController {
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<String>) {
         let key = &change.last.key;
         if change.kind == Kind::PersistentVolumeClaim {
-            // The claim's name is `POD-VOLUME`, and both parts may have hyphens.
+            // The PVC's name is `POD-VOLUME`, and both parts may have hyphens.
             let pods = key.match_indices('-').filter_map(|(position, _)| self.pod_with_volumes(&key[..position]));
             queue.extend(pods.map(|pod| pod.key.clone()));
         } else if change.last.summary.has_ephemeral_volumes {
@@ -92,7 +92,7 @@ impl Controller for EphemeralClaimController {
                     EphemeralStep::Put(claim) => {
                         write_unless_changed(registry, claim.into(), UpdateDecision::put).await.map(drop)
                     }
-                    // Only a change of the claim can resolve the conflict, so the task needs no retry.
+                    // Only a change to the PVC can resolve the conflict, so the task needs no retry.
                     EphemeralStep::Conflict(why) => {
                         notices.push(failure(pod, &why));
                         Ok(())

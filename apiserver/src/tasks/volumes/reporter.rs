@@ -1,4 +1,4 @@
-//! Records the volume controllers' notices as Kubernetes events, without repeating them.
+//! Records the volume controllers' diagnostics (notices) as Kubernetes events, without repeating them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use minipod_component_base::lock;
 use minipod_controllers::volumes::StorageNotice;
 use minipod_proto::v1::ObjectMeta;
 
-/// Remembers the notices of each task's last plan, because each plan repeats those that still hold.
+/// Remembers the notices from each task's last reconcile pass, because every pass repeats those that still apply.
 pub(super) struct NoticeReporter<Key>(Mutex<BTreeMap<Key, BTreeSet<StorageNotice>>>);
 
 impl<Key: Clone + Ord> NoticeReporter<Key> {
