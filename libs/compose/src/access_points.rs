@@ -1,4 +1,5 @@
-//! Exposes Compose services outside the cluster: `ports` become Services, and `x-minipod.host` becomes an Ingress.
+//! Exposes Compose services outside the cluster: `ports` become Services, and `x-minipod.host` becomes an Ingress. Each
+//! published port or HTTP hostname is an *access point*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +44,8 @@ pub(crate) fn known_ports(member: &PodMember) -> BTreeSet<(u16, PortProtocol)> {
 /// The published ports and HTTP hosts of a project.
 #[derive(Default)]
 pub(crate) struct ProjectAccessPoints<'a> {
-    /// Whether a service has a host. The gateway (minipod's ingress proxy) then occupies ports 80 and 443 on each node.
+    /// Whether a service sets `x-minipod.host`. The gateway (minipod's ingress proxy) then occupies ports 80 and 443 on
+    /// each node.
     pub has_gateway: bool,
     /// Maps each published port to its service and container port.
     pub ports: BTreeMap<(u16, PortProtocol), (&'a str, u16)>,
@@ -53,7 +55,7 @@ pub(crate) struct ProjectAccessPoints<'a> {
 }
 
 impl<'a> ProjectAccessPoints<'a> {
-    /// Adds the Services for `ports`, and returns the ingress rule that lets their clients in.
+    /// Adds the Services for `ports`, and returns the NetworkPolicy ingress rule that lets their clients in.
     pub fn publish(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>) -> Option<Value> {
         let first = &member.service.ports.first()?.location;
         if member.has_network_mode("host") || networks::is_isolated(draft, member) {
@@ -184,7 +186,8 @@ impl<'a> ProjectAccessPoints<'a> {
         None
     }
 
-    /// Adds the Ingress for the hosts of `member` in the pod of `leader`, and returns the gateway's ingress rule.
+    /// Adds the Ingress for `member`'s hostnames, and returns the NetworkPolicy rule that lets the gateway in. `leader`
+    /// is the service that owns the pod's network.
     pub fn route(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>, leader: &PodMember) -> Option<Value> {
         const KEY: &str = "x-minipod.host";
         let extension = &member.extension;
@@ -213,7 +216,7 @@ impl<'a> ProjectAccessPoints<'a> {
             draft.diagnostics.note(location, member.key(KEY), message);
         }
 
-        // The Service with the service's own name may list pods that are not ready.
+        // The Ingress needs its own backend Service, because the main one may publish pods that are not ready.
         let backend = label_of(&[&member.id, "http"]);
         let spec =
             json!({"selector": {SERVICE_LABEL: leader.id}, "ports": [service_port(port, port, PortProtocol::Tcp)]});
@@ -235,7 +238,8 @@ impl<'a> ProjectAccessPoints<'a> {
             }
 
             rules.push(json!({"host": host, "http": {"paths": paths}}));
-            // A host in `tls` gets a redirect to port 443, which a `minictl up` cluster does not serve.
+            // A host in `tls` is redirected to port 443, which a local development cluster (`minictl up`) does not
+            // serve.
             if host != "localhost" && !host.ends_with(".localhost") {
                 with_tls.push(host);
             }

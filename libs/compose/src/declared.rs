@@ -1,5 +1,5 @@
-//! Lists the PersistentVolumeClaims (PVCs) that a Compose project declares, and where each comes from. This needs no
-//! translation, so it also works for files that `up` would reject.
+//! Lists the PersistentVolumeClaims (PVCs) that a Compose project declares, and where each comes from. This does not
+//! translate the project into objects, so it also works for files that `minictl compose up` would reject.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ pub enum DeclaredClaim {
     Named {
         /// Its key.
         key: String,
-        /// Equal for two entries of a project exactly if Docker would give them the same volume.
+        /// Identifies the volume: two entries of a project have the same identity if and only if Docker would give them
+        /// the same volume.
         identity: String,
     },
     /// A volume without a name.
@@ -28,8 +29,8 @@ pub enum DeclaredClaim {
     External,
 }
 
-/// The PVCs of the active services, by name. If several declarations map to one name, the result has the one that
-/// protects the data.
+/// The PVCs of the active services, by name. If several declarations map to one name, the one that protects the data
+/// wins.
 #[must_use]
 pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredClaim> {
     let mut owned = BTreeMap::new();
@@ -63,7 +64,8 @@ pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredCla
     owned
 }
 
-/// Leaves out the project's name, which a restore can change. Hashes a `name`, which may come from a variable.
+/// Omits the project name, which restoring a backup can change. An explicit `name` is hashed because it may come from a
+/// variable.
 fn identity(project: &ComposeProject, key: &str, volume: &ComposeVolume) -> String {
     match &volume.name {
         Some(name) if name.value != format!("{}_{key}", project.name) => format!("#{}", short_hash(&name.value, 16)),

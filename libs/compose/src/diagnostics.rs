@@ -17,7 +17,7 @@ impl Diagnostics {
         self.errors.push(ComposeProblem::new(location, key, message));
     }
 
-    /// Refuses a value, and shows it unless it may be secret.
+    /// Reports an invalid value and what is expected instead. The value is shown unless it may be secret.
     pub fn want(&mut self, found: &Located<String>, key: impl Into<String>, wanted: &str) {
         let shown =
             if found.from_variable { "the value of a variable".to_owned() } else { format!("{:?}", found.value) };

@@ -1,4 +1,5 @@
-//! The project and pods under construction while a Compose project is translated. The other modules fill them in.
+//! Drafts: the project and pod templates under construction while a Compose project is translated into Kubernetes
+//! objects. The other modules fill them in.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ pub(crate) struct ProjectDraft<'a> {
 }
 
 impl ProjectDraft<'_> {
-    /// Adds an object that only this service has.
+    /// Adds an object that belongs to this service alone.
     pub fn add_own(&mut self, member: &PodMember, kind: Kind, name: &str, at: (&FileLocation, &str), fields: Value) {
         let location = at.0.clone();
         let key = member.key(at.1);
@@ -43,9 +44,9 @@ impl ProjectDraft<'_> {
     }
 }
 
-/// A service as a container of a pod.
+/// A Compose service, which becomes one container of a pod.
 pub(crate) struct PodMember<'a> {
-    /// The name in the file.
+    /// The service name in the Compose file.
     pub name: &'a str,
     /// The name of its container and objects.
     pub id: String,
@@ -54,7 +55,7 @@ pub(crate) struct PodMember<'a> {
 }
 
 impl PodMember<'_> {
-    /// The whole path of one of the service's keys, or of the service if `key` is empty.
+    /// The full path of a key below the service, or of the service itself if `key` is empty.
     pub fn key(&self, key: &str) -> String {
         format!("services.{}{}{key}", self.name, if key.is_empty() { "" } else { "." })
     }
@@ -64,7 +65,8 @@ impl PodMember<'_> {
     }
 }
 
-/// A workload's pod template under construction.
+/// A workload's pod template under construction. `fill` specifies the initial content of its volumes: the image's
+/// files, or an upload from the user's machine.
 #[derive(Default)]
 pub(crate) struct PodDraft {
     pub spec: PodSpec,

@@ -19,7 +19,7 @@ pub(crate) struct ServiceExtension {
     pub hosts: Vec<Located<String>>,
     pub port: Option<u16>,
     pub path: Option<String>,
-    /// The idle timeout, and whether the idle service is frozen or scaled to zero.
+    /// The idle timeout, and whether the idle service is paused (`Freeze`) or scaled to zero (`Stop`).
     pub sleep: Option<(Located<String>, Depth)>,
     pub one_off: Option<bool>,
     pub rollback: Option<bool>,
@@ -138,7 +138,7 @@ fn is_plain_path(text: &str) -> bool {
         && minipod_routing::path::normalise(text).is_ok_and(|normal| normal == text)
 }
 
-/// The server checks the fields of a schedule.
+/// Checks only the general form. The API server validates the schedule's fields.
 fn is_schedule(text: &str) -> bool {
     text.starts_with('@') || text.split_whitespace().count() == 5
 }

@@ -1,4 +1,4 @@
-//! Turns local files, `configs` and `secrets` into ConfigMaps and Secrets.
+//! Turns a Compose project's local files, `configs` and `secrets` into ConfigMaps and Secrets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,12 +26,12 @@ use crate::{
 const MAX_CONTENT_BYTES: u64 = 1_000_000;
 /// The maximum number of entries in a directory that becomes a ConfigMap. Each file adds an item to the pod template.
 const MAX_ENTRIES: usize = 200;
-/// The key in the object of a config or a secret.
+/// The data key under which a Compose config or secret is stored.
 const CONTENT_KEY: &str = "content";
 
 /// A file for a ConfigMap or a Secret.
 pub(crate) struct SmallFile {
-    /// Its path below the volume.
+    /// Its path relative to the volume root.
     path: String,
     bytes: Vec<u8>,
     mode: u32,
@@ -157,7 +157,7 @@ pub(crate) fn mount_local(
     let kind = kind_for(files.iter().any(SmallFile::looks_secret));
     let name = mount_name(&member.id, &mount.value.target);
 
-    // The files belong to root, and not to their local owner. So every user of the container must be able to read them.
+    // The mounted files belong to root instead of their local owner, so they must be world-readable.
     let items = files.iter().map(|file| KeyToPath {
         key: file.key(),
         path: file.path.clone(),
@@ -183,7 +183,7 @@ pub(crate) enum ContentObject {
     Copied(Kind, Value),
 }
 
-/// Reads the project's `configs` and `secrets`, by their keys such as `secrets.token`.
+/// Reads the project's `configs` and `secrets`, keyed by paths such as `secrets.token`.
 pub(crate) fn content_objects(draft: &mut ProjectDraft) -> BTreeMap<String, ContentObject> {
     let project = draft.project;
     // A secret that only a build uses must not go to the cluster.

@@ -7,7 +7,7 @@ use minipod_proto::names::dns_label;
 
 use crate::{diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, names::object_name};
 
-/// The maximum number of services in a project. Published files have up to 30.
+/// The maximum number of services in a project. Publicly available Compose files have up to 30.
 const MAX_SERVICES: usize = 1_000;
 
 /// The services of one workload.
@@ -27,7 +27,7 @@ impl<'a> ServiceGroup<'a> {
         self.members.iter().map(|member| member.name).collect()
     }
 
-    /// The entries of `depends_on` that name services of other groups.
+    /// The entries of `depends_on` that refer to services in other groups.
     pub fn dependencies(&self) -> Vec<(&PodMember<'a>, &'a str, &'a Located<ServiceDependency>)> {
         let names = self.names();
         let mut all = Vec::new();
@@ -97,8 +97,8 @@ fn network_owner<'a>(project: &'a ComposeProject, name: &'a str) -> &'a str {
     std::iter::successors(Some(name), next).take(MAX_SERVICES).last().unwrap_or(name)
 }
 
-/// Whether the service runs once, as a Job. Most files omit `restart` for servers too, so Docker's default `no` is no
-/// evidence.
+/// Whether the service runs once, as a Job. Most files omit `restart` for servers too, so Docker's default `no` says
+/// nothing about that.
 fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
     let service = member.service;
     let serves = !service.ports.is_empty()

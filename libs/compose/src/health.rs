@@ -7,7 +7,7 @@ use minipod_proto::v1::{Container, ExecAction, Probe};
 
 use crate::{diagnostics::Diagnostics, draft::PodMember};
 
-/// Docker's default of `interval` and of `timeout`.
+/// Docker's default for `interval` and `timeout`.
 const DEFAULT_TIME: Duration = Duration::from_secs(30);
 const DEFAULT_RETRIES: u32 = 3;
 /// The environment variable that holds a healthcheck script that may contain secrets.
@@ -62,7 +62,7 @@ pub(crate) fn probes(
     match (&check.test, command.as_mut_slice()) {
         _ if !written.from_variable => {}
         (HealthTest::Shell(_), [_, _, script]) => {
-            // A probe's output goes into events, and a shell quotes the words that it cannot run.
+            // Discard the output: it would appear in events, and shell errors can echo secret parts of the script.
             let silent = format!("eval \"${HIDDEN_CHECK}\" >/dev/null 2>&1");
             hidden.insert(HIDDEN_CHECK.to_owned(), std::mem::replace(script, silent));
         }
@@ -78,7 +78,7 @@ pub(crate) fn probes(
         ..Probe::default()
     };
 
-    // The startup probe finds the first success quickly, even with a long interval. Readiness follows at once.
+    // The startup probe detects the first success quickly, even with a long interval. Readiness follows immediately.
     let period_seconds = check.start_interval.map_or(1, whole_seconds);
     if period_seconds < readiness.period_seconds {
         container.startup_probe =

@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Maps image names to the references that pods use, such as `minipod.local/shop-web@sha256:ID`. Unlisted images keep
-/// their names.
+/// Maps image names to the digest references that pods use, such as `minipod.local/shop-web@sha256:ID`. Unlisted images
+/// keep their names.
 pub type PinnedImages = BTreeMap<String, String>;
 
 /// The files of the user's machine. All paths are absolute.
@@ -18,16 +18,16 @@ pub trait LocalFiles {
     /// `NotFound` if the path does not exist.
     fn describe(&self, path: &Path) -> io::Result<LocalEntry>;
 
-    /// The paths of a directory's entries, in any order.
+    /// Lists a directory's entries, in any order.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Any file system error.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
 
     /// Reads a file. The translation reads only files of at most 1 MiB.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Any file system error.
     fn read(&self, file: &Path) -> io::Result<Vec<u8>>;
 }
 

@@ -1,4 +1,4 @@
-//! Translates the mounts of a service: `volumes`, `volumes_from`, `tmpfs`, `shm_size` and `devices`.
+//! Translates the mounts of a Compose service: `volumes`, `volumes_from`, `tmpfs`, `shm_size` and `devices`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,9 +26,9 @@ use crate::{
 };
 
 /// An empty PersistentVolumeClaim (PVC) that pins services with host paths to one node. `minipod_volume_binding`
-/// recognizes it by this name and keeps it from moving.
+/// recognizes it by this name and never moves it to another node.
 pub const NODE_CLAIM: &str = "node-paths";
-/// Paths that every node has, and that hold no data of a service.
+/// Paths that exist on every node and hold no application data.
 const SYSTEM_PATHS: [&str; 9] = [
     "/dev",
     "/etc/localtime",
@@ -69,7 +69,8 @@ pub(crate) struct MountTranslator<'a, 'b> {
     pub pod: &'a mut PodDraft,
 }
 
-/// The mounts of a service and of its `volumes_from` by their targets, each with the name of the service that has it.
+/// A service's mounts, including those inherited through `volumes_from`, keyed by target. Each comes with the name of
+/// the service that declares it.
 fn with_inherited<'a>(
     project: &'a ComposeProject,
     name: &'a str,
@@ -137,7 +138,7 @@ impl MountTranslator<'_, '_> {
                                `privileged: true`, or use `gpus`";
                 self.draft.diagnostics.refuse(location, member.key("devices"), message);
             } else if !mounts.contains_key(device.target.as_str()) {
-                // A privileged container has all devices of its node under their own names.
+                // A privileged container already sees all host devices at their original paths.
                 if device.source != device.target {
                     self.attach_at(of_node(mount_name(&member.id, &device.target), &device.source), &device.target);
                 }

@@ -4,7 +4,7 @@ use std::path::{Component, Path};
 
 use sha2::{Digest, Sha256};
 
-/// The longest name of a Service, a volume or a label.
+/// The maximum length of a Service name, volume name or label.
 const MAX_NAME_BYTES: usize = 63;
 
 /// Converts a Compose name to an object name, or a project name to a namespace name.
@@ -13,7 +13,7 @@ pub fn object_name(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '.'], "-")
 }
 
-/// The first hexadecimal digits of the SHA-256 of a string.
+/// The leading hex digits of a string's SHA-256.
 pub(crate) fn short_hash(text: &str, digits: usize) -> String {
     let mut hash = hex::encode(Sha256::digest(text));
     hash.truncate(digits);
@@ -32,7 +32,7 @@ pub(crate) fn label_of(words: &[&str]) -> String {
     format!("{}-{}", label.trim_end_matches('-'), short_hash(&whole, 8)).trim_start_matches('-').to_owned()
 }
 
-/// The name of the volume that a service has at a path of its container.
+/// The name of the volume that a service mounts at a container path.
 pub(crate) fn mount_name(service: &str, target: &str) -> String {
     label_of(&[service, target.rsplit('/').next().unwrap_or_default(), &short_hash(target, 6)])
 }

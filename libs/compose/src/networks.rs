@@ -22,7 +22,7 @@ use crate::{
 /// Network options that do not affect connectivity.
 const HARMLESS_OPTIONS: [&str; 2] = ["com.docker.network.driver.mtu", "com.docker.network.bridge.name"];
 
-/// The label of a network's pods, and the peer of a NetworkPolicy that selects them.
+/// The label for a network's pods, and the NetworkPolicy peer that selects them.
 fn membership(name: &str, network: &ComposeNetwork) -> (String, Value) {
     let label = match network.external {
         true => format!(
@@ -86,7 +86,8 @@ pub(crate) fn is_isolated(draft: &ProjectDraft, member: &PodMember) -> bool {
     member.has_network_mode("none") || (!networks.is_empty() && networks.keys().all(is_internal))
 }
 
-/// Puts a pod into its networks. `open_rules` are the ingress rules for its published ports and its hosts.
+/// Attaches a pod to its networks. `open_rules` are the NetworkPolicy ingress rules for its published ports and Ingress
+/// hosts.
 pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: Vec<Value>, pod: &mut PodDraft) {
     let leader = group.leader();
     if let Some(mode) = &leader.service.network_mode {
@@ -142,7 +143,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
     draft.add_own(leader, Kind::NetworkPolicy, &name, (&leader.service.location, ""), json!({"spec": spec}));
 }
 
-/// Translates `extra_hosts` and the keys `dns*`. `has_peers` says whether the service can call others by their names.
+/// Translates `extra_hosts` and the `dns*` keys. `has_peers` says whether the service can reach other services by name.
 pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let service = member.service;
     for entry in &service.extra_hosts {

@@ -13,14 +13,14 @@ use crate::{
     plan::{ExternalObject, PROJECT_LABEL, PlannedObject, SERVICE_LABEL},
 };
 
-/// An object without its type, namespace and labels.
+/// An object under construction, still without its type, namespace and labels.
 pub(crate) struct DraftObject {
     pub kind: Kind,
     pub name: String,
-    /// The key of the file from which it comes. Drafts with the same kind, name and key are one object.
+    /// The Compose key that it was generated from. Drafts with the same kind, name and key are one object.
     pub key: String,
     pub location: FileLocation,
-    /// The value of [`SERVICE_LABEL`], for an object of one service.
+    /// The value of [`SERVICE_LABEL`], if the object belongs to a single service.
     pub owner: Option<String>,
     /// A JSON object with the other fields. It may have `metadata.annotations`.
     pub fields: Value,
@@ -52,7 +52,7 @@ impl ComposeObjectSet {
         }
     }
 
-    /// Records an object that must exist.
+    /// Records an `external` object, which must already exist.
     pub fn add_external(&mut self, kind: Kind, name: &str, if_missing: ComposeProblem, users: &[&str]) {
         self.add_users(kind, name, users);
         self.external.entry((kind.name(), name.to_owned())).or_insert((kind, if_missing));
@@ -65,7 +65,7 @@ impl ComposeObjectSet {
             .extend(users.iter().map(|user| (*user).to_owned()));
     }
 
-    /// The objects in the order of their creation.
+    /// Returns the objects in creation order.
     pub fn finish(
         mut self,
         namespace: &str,
@@ -133,7 +133,7 @@ fn checked_object(draft: &mut DraftObject, namespace: &str) -> Result<Object, Ve
 }
 
 fn refuse_invalid(draft: &DraftObject, problem: &Problem, diagnostics: &mut Diagnostics) {
-    // The message begins with the value in quotes, and the value may be that of a variable.
+    // Strip the quoted value from the start of the message, because it may come from a secret variable.
     let rule = problem.message.rsplit('"').next().unwrap_or_default().trim_start_matches([':', ',', ' ', '…']);
     let message = format!("its {} would not be valid at {}: {rule}", draft.kind, problem.path);
     diagnostics.refuse(&draft.location, &draft.key, message.trim_end_matches([':', ' ']));

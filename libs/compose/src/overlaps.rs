@@ -1,4 +1,4 @@
-//! Warns of bind mounts that share files under Docker, but become separate volumes here.
+//! Warns about Compose bind mounts that share files under Docker, but become separate volumes in the cluster.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -13,7 +13,7 @@ struct BindMount<'a> {
     written: &'a Located<ServiceMount>,
 }
 
-/// At most one warning for each mount, in the order of the lines.
+/// Returns at most one warning per mount, in line order.
 pub(crate) fn warnings(project: &ComposeProject, files: &dyn LocalFiles) -> Vec<ComposeProblem> {
     let mut by_path: BTreeMap<&Path, Vec<BindMount>> = BTreeMap::new();
     for (name, service) in &project.services {
@@ -51,7 +51,7 @@ pub(crate) fn warnings(project: &ComposeProject, files: &dyn LocalFiles) -> Vec<
     warnings
 }
 
-/// Whether a write through one of the mounts is missing in the other. The path of `outer` includes that of `inner`.
+/// Whether a write through one mount is invisible through the other. `inner`'s path is inside `outer`'s.
 fn hides_writes(outer: &BindMount, inner: &BindMount) -> bool {
     let is_separate = if outer.path == inner.path {
         inner.is_relative && !outer.is_relative

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use minipod_compose_file::{ComposeProblem, DependencyCondition, ImageBuild, Located, PortProtocol};
 use minipod_proto::{Kind, v1::Object};
 
-/// The label of each object and pod of a project. Its value is the name of the project's namespace.
+/// The label on every object and pod of a project. Its value is the project's namespace.
 pub const PROJECT_LABEL: &str = "compose.minipod.dev/project";
-/// The label of a service's own objects and of its pods. Its value is the [`object_name`](crate::object_name) of the
-/// service. PersistentVolumeClaims (PVCs), and the objects of `networks`, belong to the project and lack it.
+/// The label on a service's objects and pods. Its value is the [`object_name`](crate::object_name) of the service.
+/// PersistentVolumeClaims (PVCs), and the objects of `networks`, belong to the project and lack it.
 pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
-/// The annotation of a Job with a hash of its pods' template, variables and files. A Job cannot change, so a stored Job
-/// with another value must be deleted before the new one is created.
+/// The Job annotation that holds a hash of the pod template, environment variables and files. Jobs are immutable, so an
+/// existing Job with a different hash must be deleted before the new one is created.
 pub const FINGERPRINT_ANNOTATION: &str = "compose.minipod.dev/fingerprint";
 
-/// The kinds that a translation generates, except namespaces and PVCs, in the order of their removal. The policies that
-/// protect the pods come last.
+/// The kinds that a translation generates, except namespaces and PVCs, in deletion order. The policies that protect the
+/// pods come last.
 pub const REMOVABLE_KINDS: [Kind; 8] = [
     Kind::Ingress,
     Kind::BackupPlan,
@@ -27,12 +27,12 @@ pub const REMOVABLE_KINDS: [Kind; 8] = [
     Kind::NetworkPolicy,
 ];
 
-/// All that `up` does for a project.
+/// Everything that `minictl compose up` does for a project.
 #[derive(Debug, Clone, Default)]
 pub struct ComposePlan {
     /// The namespace of all objects.
     pub namespace: String,
-    /// The objects in the order of their creation: the namespace, all that pods need, the workloads in the order of
+    /// The objects in creation order: the namespace, everything that pods need, the workloads in the order of
     /// `services`, and the BackupPlan.
     pub objects: Vec<PlannedObject>,
     /// The active services. Each comes after those that it waits for.
@@ -42,7 +42,7 @@ pub struct ComposePlan {
     pub inactive_services: Vec<String>,
     /// Objects that the file marks as `external`. They must already exist in the namespace.
     pub external_objects: Vec<ExternalObject>,
-    /// Keys without effect, and differences from Docker, in the order of their lines.
+    /// Ignored keys and differences from Docker, in line order.
     pub notes: Vec<ComposeProblem>,
     /// Differences from Docker that put data at risk.
     pub warnings: Vec<ComposeProblem>,
@@ -75,7 +75,7 @@ pub struct ExternalObject {
 pub struct PlannedService {
     /// Its name in the file.
     pub name: String,
-    /// `Deployment`, or `Job` for a one-off service.
+    /// `Deployment`, or `Job` for a service that runs once.
     pub workload_kind: Kind,
     /// The name of the workload, and the value of [`SERVICE_LABEL`] on its pods. With `network_mode: service:NAME`,
     /// services share a workload. All of them then wait for the same other services.
@@ -118,9 +118,9 @@ pub struct PlannedUpload {
 /// A host or port at which a service is reachable from outside the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessPoint {
-    /// A host of the Ingress that has the name of the service's container.
+    /// A host in the Ingress that is named after the service's container.
     Host {
-        /// The host's name.
+        /// The hostname.
         host: String,
         /// The path, at least `/`.
         path: String,
@@ -129,7 +129,7 @@ pub enum AccessPoint {
     Published {
         /// The name of the Service. The status of a LoadBalancer has the addresses.
         service_object: String,
-        /// The port. `None` if the cluster chooses it: it is the `nodePort` of the Service's port `target`.
+        /// The port. `None` if the cluster chooses it: it is then the `nodePort` of the Service port `target`.
         port: Option<u16>,
         /// The container's port.
         target: u16,

@@ -1,4 +1,5 @@
-//! Builds one pod template from a group of Compose services.
+//! Builds one pod template from a group of Compose services that share a network namespace. The group's leader is the
+//! service that owns the network.
 
 use std::collections::BTreeMap;
 

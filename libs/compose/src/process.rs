@@ -1,4 +1,5 @@
-//! Translates a Compose service's process settings: image, command, environment, lifecycle hooks and shutdown.
+//! Translates a Compose service's process settings: image, command, environment, lifecycle hooks and shutdown. Values
+//! that may be secret are collected in a map (`hidden`) and reach the container through a Secret.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,9 +20,9 @@ use crate::{
     names::{label_of, short_hash},
 };
 
-/// Docker's time between the stop signal and KILL.
+/// Docker's default grace period between the stop signal and SIGKILL.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
-/// Linux's signals from number 1.
+/// Linux signal names in numeric order, starting at 1.
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP \
                        TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
 
@@ -60,7 +61,7 @@ pub(crate) fn container(
     let mut hidden = BTreeMap::new();
     for (name, value) in &service.environment {
         if env_name(name).is_err() {
-            // A broken line of an env_file can put a part of a secret into the name.
+            // A malformed `env_file` line can leave part of a secret in the name.
             diagnostics.refuse(
                 &value.location,
                 member.key("environment"),
@@ -100,7 +101,7 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
 
     let pinned = images.get(&name).cloned();
     let policy = match service.pull_policy.as_ref().filter(|_| service.build.is_none() && pinned.is_none()) {
-        // Docker pulls only a missing image, also with the tag `latest`.
+        // Docker pulls an image only if it is missing, even with the `latest` tag.
         None => "IfNotPresent",
         Some(policy) => match policy.value.as_str() {
             "always" => "Always",
@@ -133,7 +134,7 @@ fn words(list: Option<&Located<Vec<String>>>, prefix: &str, hidden: &mut BTreeMa
     names.iter().map(|name| format!("$({name})")).collect()
 }
 
-/// Whether a shell would take the word for `NAME=VALUE`.
+/// Whether a shell would treat the word as a `NAME=VALUE` assignment.
 fn is_assignment(word: &str) -> bool {
     word.split_once('=').is_some_and(|(name, _)| {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')

@@ -8,7 +8,7 @@ use crate::{
     draft::{PodDraft, PodMember},
 };
 
-/// The label of a node with its name.
+/// The label that holds a node's name.
 pub(crate) const NODE_LABEL: &str = "kubernetes.io/hostname";
 
 fn quantities(amounts: &ResourceAmounts) -> impl Iterator<Item = (String, String)> {
@@ -52,7 +52,7 @@ pub(crate) fn requirements(member: &PodMember, diagnostics: &mut Diagnostics) ->
     (resources != ResourceRequirements::default()).then_some(resources)
 }
 
-/// Translates the keys that choose nodes.
+/// Translates the node placement keys.
 pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let selector = &mut pod.spec.node_selector;
     if let Some(platform) = &member.service.platform {

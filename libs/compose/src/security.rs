@@ -38,7 +38,7 @@ pub(crate) fn context(
     let add = capabilities(&service.cap_add, member.key("cap_add"), diagnostics);
     let mut drop = capabilities(&service.cap_drop, member.key("cap_drop"), diagnostics);
 
-    // Docker keeps a capability that both lists name, and a node would drop it.
+    // Docker keeps a capability that is in both lists, whereas a node would drop it.
     drop.retain(|name| name == "ALL" || !add.contains(name));
     context.capabilities = (!add.is_empty() || !drop.is_empty()).then_some(Capabilities { add, drop });
     user(member, &mut context, pod, diagnostics);
@@ -91,7 +91,7 @@ fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, d
     }
 
     pod.annotations.insert(format!("{USER_ANNOTATION_PREFIX}{}", member.id), written.value.clone());
-    // An agent of an earlier release ignores the annotation, and must not run the process as root instead.
+    // An older node agent ignores the annotation, and must not run the process as root instead.
     context.run_as_non_root = (user != Some(0)).then_some(true);
 }
 

@@ -1,4 +1,5 @@
-//! Creates the Services that let Compose services find each other by DNS name, and sets pod hostnames.
+//! Creates the Services that let Compose services find each other by DNS name, and sets pod hostnames. Services that
+//! share a pod form a group, whose leader owns the network and gives the workload its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +20,9 @@ use crate::{
 struct OtherName<'a> {
     name: &'a str,
     location: &'a FileLocation,
-    /// The key that gives the name.
+    /// The Compose key that defines the alias.
     key: String,
-    /// The key has no other purpose, so a name that cannot work is refused.
+    /// The key only defines an alias, so an unusable name is an error.
     is_only_a_name: bool,
 }
 
@@ -67,13 +68,14 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
         }
 
         let checks: Vec<_> = group.members.iter().filter_map(|member| health::explicit_check(member.service)).collect();
-        // /etc/hosts has the host name. A check that calls another name of its own pod needs that name first.
+        // The pod's hostname is in /etc/hosts. If a healthcheck uses another of the pod's names, that name must resolve
+        // before the pod is ready.
         let mut own_names =
             others.iter().map(|other| other.name).chain([leader.name]).filter(|name| *name != pod.spec.hostname);
         let calls_itself =
             own_names.any(|name| checks.iter().flat_map(|check| check.1).any(|word| word.contains(name)));
 
-        // While old and new pods run side by side, a client must not get a new one that fails its check.
+        // While old and new pods run side by side, a client must not reach a new pod that fails its healthcheck.
         let has_one_version = pod.is_exclusive || group.is_one_off;
         let stops = matches!(leader.extension.sleep, Some((_, Depth::Stop)));
         let mut spec = json!({"selector": {SERVICE_LABEL: leader.id}});

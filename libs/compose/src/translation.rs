@@ -1,4 +1,5 @@
-//! The entry point for translating a Compose project, including the order in which `up` starts the services.
+//! The entry point for translating a Compose project into Kubernetes objects. It also decides the order in which
+//! `minictl compose up` starts the services. Services that share a pod form a group, which is named after its leader.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ use crate::{
     process, service_names, unsupported_keys, workload,
 };
 
-/// The annotation of a template with a hash of the services whose change must restart it.
+/// The pod template annotation that holds a hash of the dependencies whose changes must restart the pod.
 const RESTARTS_WITH: &str = "compose.minipod.dev/restarts-with";
 
 /// What dependents need to know about a service that is already translated.
@@ -38,10 +39,10 @@ struct EarlierService {
     is_hidden: bool,
 }
 
-/// Translates a project. Equal inputs give equal plans.
+/// Translates a project. The result is deterministic.
 ///
 /// # Errors
-/// All keys that minipod refuses.
+/// All keys that minipod rejects.
 pub fn translate(
     project: &ComposeProject,
     files: &dyn LocalFiles,
@@ -86,7 +87,7 @@ pub fn translate(
         );
     }
     let ProjectDraft { namespace, mut diagnostics, objects, .. } = draft;
-    // A refused key often makes an object invalid too, and a second message would only confuse.
+    // A rejected key often makes an object invalid too, and a second message would only confuse.
     let (objects, external_objects) =
         if diagnostics.has_errors() { Default::default() } else { objects.finish(&namespace, &mut diagnostics) };
     let inactive_services = project.inactive_services.iter().map(|name| object_name(name)).collect();
@@ -165,7 +166,7 @@ fn awaited(
     for (member, name, dependency) in group.dependencies() {
         let Some(other) = earlier.get(name) else { continue };
         let condition = match dependency.value.condition {
-            // In Docker, the name of a service that has started resolves.
+            // In Docker, a service's name resolves as soon as it has started.
             DependencyCondition::Started if other.is_hidden => DependencyCondition::Healthy,
             DependencyCondition::Healthy if other.is_one_off => DependencyCondition::CompletedSuccessfully,
             DependencyCondition::Healthy if !other.has_check => {

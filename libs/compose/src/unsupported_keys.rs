@@ -1,4 +1,6 @@
 //! Classifies the Compose keys that have no pod equivalent as either ignored or rejected.
+//!
+//! In the messages, a "guarded release" is a rollout that rolls back automatically if a new pod fails.
 
 use minipod_compose_file::{FileLocation, UntypedKey, UntypedValue};
 
@@ -75,7 +77,7 @@ pub(crate) const SERVICE_KEYS: &[(&str, KeySupport)] = &[
     ("volumes.consistency", WithoutEffect("it is for Docker Desktop")),
 ];
 
-/// The untyped keys of the project, and of its networks, configs and secrets.
+/// The same for top-level keys, and for the keys of networks, configs and secrets.
 pub(crate) const PROJECT_KEYS: &[(&str, KeySupport)] = &[
     ("attachable", WithoutEffect("a pod joins a network by a label")),
     ("enable_ipv4 enable_ipv6 ipam", WithoutEffect("pods get IPv4 addresses from the cluster's range")),

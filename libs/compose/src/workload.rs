@@ -1,4 +1,8 @@
-//! Creates the Deployment or Job for a group of Compose services that share a pod.
+//! Creates the Deployment or Job for a group of Compose services that share a pod. The workload is named after the
+//! group's leader, the service that owns the network.
+//!
+//! Deployments use guarded rollouts (the `RELEASE` annotation), which roll back automatically unless each new pod stays
+//! healthy for an observation period (`WATCH`). The `sleep` annotations pause an idle service or scale it to zero.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -148,7 +152,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
     let mut spec =
         json!({"selector": {"matchLabels": {SERVICE_LABEL: leader.id}}, "strategy": strategy(draft, leader, pod)});
 
-    // Without the field, `up` keeps the number that `minictl scale` or an autoscaler has set.
+    // Without the field, `minictl compose up` keeps the replica count that `minictl scale` or an autoscaler has set.
     if let Some(replicas) = &service.replicas {
         spec["replicas"] = replicas.value.into();
     }

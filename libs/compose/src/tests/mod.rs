@@ -20,7 +20,8 @@ use crate::{ComposePlan, LocalEntry, LocalFiles, PROJECT_LABEL, PinnedImages, tr
 /// The project's directory.
 const DIRECTORY: &str = "/home/anna/shop";
 
-/// The name of a file determines its mode: `*.sh` is executable, and `*.private` is owner-only. `*.big` has 2 MB.
+/// The name of a file determines its mode: `*.sh` is executable, and `*.private` is owner-only. `*.big` is 2 MB in
+/// size.
 impl LocalFiles for InputsInMemory {
     fn describe(&self, path: &Path) -> io::Result<LocalEntry> {
         let size_bytes = match ComposeInputs::read(self, path) {
@@ -47,7 +48,7 @@ impl LocalFiles for InputsInMemory {
     }
 }
 
-/// The text is that of `compose.yaml`. Each line `--- PATH` begins another file.
+/// `text` starts with the content of `compose.yaml`. Each `--- PATH` line begins another file.
 fn inputs_of(text: &str) -> InputsInMemory {
     let mut inputs = InputsInMemory::default();
     let mut path = Path::new(DIRECTORY).join("compose.yaml");
@@ -72,7 +73,7 @@ fn plan_of(text: &str) -> Result<ComposePlan, ComposeProblems> {
     translate(&project_of(&inputs), &inputs, &PinnedImages::new())
 }
 
-/// Prints a value on one line if that is short, and else each of its members.
+/// Prints a value on one line if it fits, and otherwise member by member.
 fn print_value(out: &mut String, depth: usize, name: &str, value: &Value) {
     let line = format!("{}{name}: {}", "  ".repeat(depth), value.to_string().replace("\\\"", "'").replace('"', ""));
     let members: Vec<(&str, &Value)> = match value {
@@ -94,8 +95,8 @@ fn print_value(out: &mut String, depth: usize, name: &str, value: &Value) {
     members.into_iter().for_each(|(name, member)| print_value(out, depth + 1, name, member));
 }
 
-/// Prints the parts that `shown` names: `plan`, `names`, `all` objects, a kind, or a kind with a path such as
-/// `Deployment/spec/strategy`. `pod` stands for the template of a workload. Notes and errors always appear.
+/// Prints the parts listed in `shown`: `plan`, `names`, `all` objects, a kind, or a kind with a path such as
+/// `Deployment/spec/strategy`. `pod` stands for a workload's pod template. Notes and errors always appear.
 fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> String {
     let plan = match result {
         Ok(plan) => plan,

@@ -54,8 +54,8 @@ fn a_change_reaches_only_the_objects_that_it_concerns() {
         ("token-one", "token-two", "Secret/migrate-env Job/migrate"),
         ("schema-one", "schema-two", "ConfigMap/migrate-schema-sql-c2aeba Job/migrate"),
         ("key-one", "key-two", "Secret/migrate-secret-key Job/migrate"),
-        // db's Deployment is unchanged, because a guarded rollout starts by itself when its Secret changes. The proxy
-        // has `restart: true`.
+        // db's Deployment is unchanged: it uses guarded rollouts (with automatic rollback), which start by themselves
+        // when a Secret changes. The proxy has `restart: true`.
         ("db-one", "db-two", "Secret/db-env Deployment/proxy"),
     ] {
         assert_eq!(changed(&FILES.replacen(old, new, 1), &PinnedImages::new()), want, "{new}");

@@ -9,7 +9,7 @@ use minipod_proto::{Kind, base64, validate};
 use super::{plan_of, printed};
 use crate::{ComposePlan, REMOVABLE_KINDS};
 
-/// The value of each variable in the tables that must stay secret.
+/// The value that the test cases give to every variable that must stay secret.
 const SECRET: &str = "hunter2";
 
 fn check_objects(title: &str, plan: &ComposePlan) {
