@@ -56,7 +56,7 @@ impl ComposeText {
         let origin = Rc::new(FileOrigin { location, directory: directory.to_owned(), variables: variables.clone() });
         let documents = yaml::read_documents(loading, &origin, &self.text)?;
         if let Some(other) = documents.iter().find(|document| document.map().is_none()) {
-            // The file can be a `.env` that was named by mistake, so the message does not show the text.
+            // The file may be a `.env` passed by mistake, so the message does not show its content.
             loading.error(&other.location(), "", "want a map with keys such as services and volumes");
             return None;
         }
@@ -170,7 +170,7 @@ fn local_file(field: &FieldReader) -> Option<PathBuf> {
     field.path()
 }
 
-/// Adds the entries of an included project to a document. Both may have an entry only if it is the same.
+/// Adds the entries of an included project to a document. An entry that both define must be identical.
 fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
     let (YamlValue::Map(included), Some(own)) = (included.value, document.map_mut()) else { return };
     for (key, section) in included {
@@ -223,7 +223,7 @@ struct ServiceExtender<'a> {
 }
 
 impl<'a> ServiceExtender<'a> {
-    /// Returns whether each `extends` was found.
+    /// Returns whether every `extends` target was found.
     fn extend_all(loading: &'a LoadContext<'a>, path: &Path, document: &mut YamlNode) -> bool {
         let Some(services) = services_of(document) else { return true };
         let names: Vec<String> = services.keys().cloned().collect();
@@ -259,7 +259,7 @@ impl<'a> ServiceExtender<'a> {
         }
     }
 
-    /// A copy of the service that an `extends` names.
+    /// A copy of the service that an `extends` refers to.
     fn base(&mut self, own_path: &Path, extends: &FieldReader) -> Option<YamlNode> {
         let (service, file) = match extends.node.map() {
             None => (extends.clone(), None),

@@ -13,7 +13,7 @@ const WANT_ENTRY: &str = "want NAME=value, with a name of letters, digits and _,
 pub(crate) struct EnvFile<'a> {
     pub loading: &'a LoadContext<'a>,
     pub location: FileLocation,
-    /// The variables that have priority over earlier lines in `${NAME}`.
+    /// Looks up the variables that take precedence over earlier lines when `${NAME}` is expanded.
     pub outer: &'a dyn Fn(&str) -> Option<String>,
 }
 
@@ -34,7 +34,7 @@ impl EnvFile<'_> {
         }
     }
 
-    /// Adds the entries of a file with `format: raw`, in which a value is all that follows the `=`.
+    /// Adds the entries of a file with `format: raw`, in which a value is everything after the `=`.
     pub fn read_raw(&self, text: &str, values: &mut EnvValues) {
         let lines = text.lines().map(str::trim_start).zip(1..);
         for (entry, line) in lines.filter(|(entry, _)| !entry.is_empty() && !entry.starts_with('#')) {
@@ -135,7 +135,7 @@ fn until_quote(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// Replaces the escapes of a value in double quotes. The result is a template, so a literal `$` is `$$`.
+/// Unescapes a double-quoted value. The result is a template, so a literal `$` is `$$`.
 fn unescape(mut rest: &str) -> String {
     let mut text = String::new();
     while let Some((before, after)) = rest.split_once('\\') {

@@ -72,8 +72,8 @@ fn directory_of(options: &ComposeOptions, files: &[PathBuf]) -> PathBuf {
     absolute(&options.working_directory, options.project_directory.as_deref().or(of_file).unwrap_or(Path::new(".")))
 }
 
-/// Adds the variables of `files`, or of the `.env` that `directory` may have. A later file has priority over an earlier
-/// one, but not over the variables that are known already.
+/// Adds the variables from `files`, or from the `.env` in `directory` if there is one. A later file overrides an
+/// earlier one, but not variables that are already set.
 pub(crate) fn add_variables(
     loading: &LoadContext,
     variables: &mut ProjectVariables,
@@ -89,7 +89,7 @@ pub(crate) fn add_variables(
                 let file = EnvFile { loading, location, outer: &|name| loading.variable(variables, name) };
                 file.read(&text.unwrap_or_default(), &mut values);
             }
-            // Python's virtual environments are often directories with the name `.env`.
+            // Python's virtual environments are often directories named `.env`.
             Err(error)
                 if default.is_some() && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => {}
             Err(error) => {

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The largest file that this crate reads. The largest published compose files have about 100 KiB.
+/// The maximum file size. The largest publicly available Compose files are about 100 KiB.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
 
 /// The files and the environment of the user's machine.

@@ -7,12 +7,12 @@ use saphyr_parser::{Parser, ScanError};
 
 use crate::{load_context::LoadContext, problem::FileLocation};
 
-/// The parser restarts after each repair.
+/// Limits the number of repairs, because the parser restarts after each one.
 const MAX_REPAIRS: usize = 500;
 const MAX_INDENT: usize = 256;
 
-/// Corrects the text to valid YAML. If that fails, returns the original text. Its first error is closest to the missing
-/// bracket or quote.
+/// Corrects the text to valid YAML. If that fails, returns the original text, whose first error is closest to the
+/// missing bracket or quote.
 pub(crate) fn strict_yaml<'t>(loading: &LoadContext, location: &FileLocation, text: &'t str) -> Cow<'t, str> {
     let deepest = text.lines().map(|line| line.len() - line.trim_start_matches([' ', '-']).len()).max();
     let indent = " ".repeat(deepest.unwrap_or(0).min(MAX_INDENT) + 2);
@@ -51,7 +51,7 @@ fn insertions<'i>(text: &str, error: &ScanError, indent: &'i str) -> Option<Vec<
             let quoted = &text[position..position + quoted_length(&text[position..])?];
             quoted.match_indices('\n').map(|(offset, _)| (position + offset + 1, indent)).collect()
         }
-        // The last word of [tar, -xf, -].
+        // A lone dash in a flow sequence, as in `[tar, -xf, -]`.
         "plain scalar cannot start with '-' followed by ,[]{}"
             if text[position..].starts_with('-') && text[..position].trim_end().ends_with(['[', ',']) =>
         {

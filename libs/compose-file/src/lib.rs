@@ -45,10 +45,10 @@ use crate::{
     load_context::LoadContext,
 };
 
-/// Reads a project.
+/// Loads a project.
 ///
 /// # Errors
-/// All problems of its files.
+/// All errors found in its files.
 pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<ComposeProject, ComposeProblems> {
     let loading = LoadContext::new(inputs, &options.working_directory);
     let project = load(&loading, options);
@@ -83,10 +83,11 @@ pub fn load_partial_project(
     Ok((ComposeProject { name, directory: found.directory, files: found.files, ..project }, problems))
 }
 
-/// Finds only the project's name, so that `down` works even if a service is invalid or a variable is missing.
+/// Finds only the project's name, so that `minictl compose down` works even if a service is invalid or a variable is
+/// missing.
 ///
 /// # Errors
-/// When the name is not valid, or no option names it and no file can be read.
+/// When the name is invalid, or no option specifies it and no file can be read.
 pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<String, ComposeProblems> {
     let loading = LoadContext::new(inputs, &options.working_directory);
 

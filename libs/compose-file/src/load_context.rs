@@ -32,7 +32,7 @@ pub(crate) const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 /// The variables that do not come from the process's environment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProjectVariables {
-    /// The values of `.env`. The process's environment has priority.
+    /// The values from `.env`. The process environment takes precedence.
     pub of_files: BTreeMap<String, String>,
     /// The project's name, as soon as it is known.
     pub project_name: Option<String>,
@@ -43,7 +43,7 @@ pub(crate) struct LoadContext<'a> {
     pub working_directory: &'a Path,
     errors: RefCell<BTreeSet<ComposeProblem>>,
     warnings: RefCell<BTreeSet<ComposeProblem>>,
-    /// A warning for each use of a variable without a value.
+    /// A warning for each use of an unset variable.
     unset: RefCell<BTreeSet<ComposeProblem>>,
     /// Likely causes of errors. They appear only if there is an error.
     likely_causes: RefCell<BTreeSet<ComposeProblem>>,
@@ -58,7 +58,7 @@ impl<'a> LoadContext<'a> {
     }
 
     pub fn error(&self, location: &FileLocation, key: &str, message: impl Into<String>) {
-        // After a limit was reached, values are missing, and further errors would mislead.
+        // Once a limit is reached, values are missing, and more errors would be misleading.
         if !self.is_exhausted() {
             add(&self.errors, location, key, message.into());
         }
@@ -171,7 +171,7 @@ impl<'a> LoadContext<'a> {
         Ok(None)
     }
 
-    /// The result with the warnings, or all errors. A variable without a value gets one warning.
+    /// Returns the result and its warnings, or all errors. Each unset variable gets one warning.
     pub fn finish<T>(self, result: Option<T>) -> Result<(T, Vec<ComposeProblem>), ComposeProblems> {
         let errors = self.errors.into_inner();
         let unset = self.unset.into_inner();

@@ -1,8 +1,8 @@
 //! Merges a later Compose file into an earlier one, and a service into the one that it extends.
 //!
 //! Keys with two syntaxes are normalized first. Then maps merge key by key, lists are concatenated, and a later scalar
-//! replaces an earlier one. Of two items for the same thing, such as two mounts with one target, `read` keeps the
-//! later.
+//! replaces an earlier one. If two list items conflict, such as two mounts with the same target, the `read` module
+//! keeps the later one.
 
 use std::{collections::btree_map::Entry, mem};
 
@@ -18,17 +18,17 @@ enum KeyRule {
     Pairs,
     /// A map, or a list of names.
     Names,
-    /// As `Names`, but a name in a list has the default condition, also after a file with another one.
+    /// Like `Names`, but a name in a list gets the default condition, even if an earlier file set another.
     Dependencies,
-    /// A list, or its only item.
+    /// A list, or a single item.
     Items,
     /// A list of `HOST=ADDRESS`, or a map.
     Hosts,
-    /// A map, or its `context`.
+    /// A map, or a string that is its `context`.
     Build,
     /// A later value replaces the whole earlier one.
     Whole,
-    /// The options of one driver mean nothing to another one.
+    /// Options are specific to a logging driver, so they do not carry over to a different one.
     Logging,
     Plain,
 }

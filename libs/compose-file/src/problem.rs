@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc};
 pub struct FileLocation {
     /// The file as shown in messages: relative to the working directory if it is below it. Empty for the command line.
     pub file: Arc<str>,
-    /// The line, from 1. 0 stands for the whole file.
+    /// The 1-based line number, or 0 for the whole file.
     pub line: u32,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for ComposeProblem {
     }
 }
 
-/// All errors of a project, in the order of files and lines. Prints one line for each.
+/// All errors of a project, sorted by file and line. Displays one error per line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComposeProblems(pub Vec<ComposeProblem>);
 
@@ -85,7 +85,7 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// A hint such as `; did you mean image?` if a known name differs from `name` in a few characters.
 pub(crate) fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
-    // The limits bound the time, which grows with the product of both lengths and the number of names.
+    // The limits bound the running time, which grows with the product of both lengths and the number of names.
     let name = Some(name).filter(|name| name.len() <= 40)?.to_ascii_lowercase();
     let similar = known.take(200).filter(|known| known.len().abs_diff(name.len()) <= 3);
     let (distance, nearest) = similar.map(|known| (strsim::osa_distance(&name, known), known)).min()?;

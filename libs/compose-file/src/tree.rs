@@ -35,7 +35,7 @@ pub(crate) struct YamlNode {
     /// For a value in a map, the line of its key.
     pub line: usize,
     pub tag: Option<MergeTag>,
-    /// The first variable whose value is in this text.
+    /// The first variable that was substituted into this value.
     pub variable: Option<Rc<str>>,
 }
 
@@ -60,7 +60,7 @@ impl YamlNode {
         Self { value, origin: origin.clone(), line, tag: None, variable: None }
     }
 
-    /// Another value from the same line and the same variable.
+    /// Creates a node with a different value, but the same source line and variable.
     pub fn with(&self, value: YamlValue) -> Self {
         Self { variable: self.variable.clone(), ..Self::new(&self.origin, self.line, value) }
     }
@@ -121,12 +121,12 @@ impl YamlNode {
             && self.children().zip(other.children()).all(|(own, other)| own.means_the_same(other))
     }
 
-    /// The value for a message. It never shows the value of a variable.
+    /// Formats the value for a message, without revealing the value of any variable.
     pub fn shown(&self) -> String {
         self.part_shown(self.text().unwrap_or_default())
     }
 
-    /// As `shown`, for a part of the text.
+    /// Like `shown`, for a substring.
     pub fn part_shown(&self, part: &str) -> String {
         match (&self.value, &self.variable) {
             (YamlValue::Null, _) => "nothing".to_owned(),

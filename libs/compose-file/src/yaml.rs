@@ -108,7 +108,7 @@ impl<'a> YamlReader<'a> {
             ("!", "reset") => Some(MergeTag::Reset),
             ("!", "override") => Some(MergeTag::Override),
             (_, "str" | "int" | "float" | "bool" | "null" | "seq" | "map") if tag.is_yaml_core_schema() => None,
-            // An unquoted password that begins with ! is a tag, so the message must not have it.
+            // An unquoted password that begins with ! parses as a tag, so the message must not show it.
             _ => self
                 .fail(line, "found an unknown tag, want !reset or !override; put a text that begins with ! in quotes"),
         }

@@ -29,7 +29,7 @@ pub struct Located<T> {
 pub enum UntypedValue {
     /// No value.
     Null,
-    /// Text, a number or a boolean. An unquoted boolean is `true` or `false`, and a number is decimal.
+    /// A string, a number or a boolean. An unquoted boolean is `true` or `false`, and a number is decimal.
     Text(String),
     /// A list.
     List(Vec<Located<UntypedValue>>),
@@ -37,10 +37,11 @@ pub enum UntypedValue {
     Map(Vec<(String, Located<UntypedValue>)>),
 }
 
-/// A key of the specification that has no field. A key whose value is null, false or empty does not appear.
+/// A key from the Compose specification that the model has no field for. Keys with a null, false or empty value are
+/// omitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UntypedKey {
-    /// The path below the service or the other owner, without positions in lists and without names of networks, such as
+    /// The path relative to the service or other top-level entry, without list indices and network names, such as
     /// `logging`, `deploy.endpoint_mode`, `networks.ipv4_address` or `volumes.bind.propagation`.
     pub key: String,
     /// Its value and line.
@@ -54,11 +55,11 @@ pub struct ComposeProject {
     pub name: String,
     /// The base directory for relative paths.
     pub directory: PathBuf,
-    /// The compose files, without those of `include` and `extends`.
+    /// The Compose files, excluding those referenced by `include` and `extends`.
     pub files: Vec<PathBuf>,
     /// The services without profiles, and those with an active profile.
     pub services: BTreeMap<String, ComposeService>,
-    /// The names of the other services. They are still defined, so `up` must not remove them.
+    /// The names of the other services. They are still defined, so `minictl compose up` must not remove them.
     pub inactive_services: Vec<String>,
     /// `COMPOSE_IGNORE_ORPHANS`, from the environment or `.env`.
     pub ignores_orphans: bool,
@@ -102,7 +103,7 @@ pub struct ComposeVolume {
 /// An entry of the project's `networks`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComposeNetwork {
-    /// The line of its key. An implied `default` has the first file, without a line.
+    /// The line of its key. For the implicit `default` network, the first file without a line number.
     pub location: FileLocation,
     /// `name`, or the older `external.name`.
     pub name: Option<Located<String>>,
@@ -134,7 +135,7 @@ pub struct ComposeContent {
 pub enum ContentSource {
     /// `file`. This crate does not read it.
     File(PathBuf),
-    /// `content`, or the value of the variable that `environment` names.
+    /// `content`, or the value of the variable that `environment` specifies.
     Text(String),
     /// `external`, or a secret that has only a `driver`.
     External,

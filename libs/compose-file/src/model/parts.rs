@@ -8,7 +8,7 @@ use super::Located;
 /// `build`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageBuild {
-    /// An absolute path, or the address of a repository.
+    /// An absolute path or a repository URL.
     pub context: String,
     /// As written: absolute, or relative to the context.
     pub dockerfile: Option<String>,
@@ -17,7 +17,7 @@ pub struct ImageBuild {
     pub args: BTreeMap<String, Located<String>>,
     pub target: Option<String>,
     pub labels: BTreeMap<String, Located<String>>,
-    /// Absolute paths, addresses, or `service:NAME`.
+    /// Absolute paths, URLs, or `service:NAME`.
     pub additional_contexts: BTreeMap<String, Located<String>>,
     /// `default`, or `ID=PATH`.
     pub ssh: Vec<String>,
@@ -83,7 +83,7 @@ pub struct ServiceDependency {
     pub condition: DependencyCondition,
     /// If false, a failure of the other service is only a warning.
     pub required: bool,
-    /// A change of the other service restarts this one.
+    /// Restart this service when the dependency changes.
     pub restart: bool,
 }
 
@@ -98,7 +98,7 @@ pub enum DependencyCondition {
 /// One port of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PortMapping {
-    /// The container's port, from 1.
+    /// The container port, at least 1.
     pub target: u16,
     /// The host port. With a range, any one of its ports will do. `None` means any free port.
     pub published: Option<RangeInclusive<u16>>,
@@ -146,12 +146,12 @@ pub struct ServiceMount {
 /// The content of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountSource {
-    /// A key of the project's `volumes`, or without a name an anonymous volume.
+    /// An entry of the project's `volumes`, or an anonymous volume if `name` is `None`.
     Volume { name: Option<String>, subpath: Option<String>, nocopy: bool },
     /// A path on the user's machine. `is_relative`: it was written as `./x`, `../x` or `~/x`, and not as `/x`.
     /// `create_host_path`: Docker creates a missing directory.
     Bind { path: PathBuf, is_relative: bool, create_host_path: bool },
-    /// `options` has the other options of the key `tmpfs`, such as `noexec` or `uid=1000`.
+    /// `options` holds the remaining `tmpfs` options, such as `noexec` or `uid=1000`.
     Tmpfs { size_bytes: Option<u64>, mode: Option<u32>, options: Vec<String> },
     /// The files of an image.
     Image { image: String, subpath: Option<String> },
@@ -175,10 +175,10 @@ pub struct ContentMount {
 /// An entry of `devices`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceMapping {
-    /// A host path, or a name of the Container Device Interface such as `nvidia.com/gpu=all`.
+    /// A host path, or a Container Device Interface (CDI) name such as `nvidia.com/gpu=all`.
     pub source: String,
     pub target: String,
-    /// Letters of `rwm`.
+    /// Any combination of `r`, `w` and `m`.
     pub permissions: String,
 }
 
@@ -189,7 +189,7 @@ pub struct DeviceRequest {
     /// `None` means all, or those of `device_ids`.
     pub count: Option<u32>,
     pub device_ids: Vec<String>,
-    /// Has `gpu` for the key `gpus`.
+    /// Includes `gpu` if the request comes from the `gpus` key.
     pub capabilities: Vec<String>,
 }
 

@@ -11,7 +11,7 @@ use crate::problem::FileLocation;
 pub struct ComposeService {
     /// The line of the service's name.
     pub location: FileLocation,
-    /// A service has `image`, `build` or both, unless it has the untyped key `provider`.
+    /// A service has `image`, `build` or both, unless it has `provider`, which is kept in `untyped`.
     pub image: Option<Located<String>>,
     pub build: Option<Located<ImageBuild>>,
     /// `always`, `never`, `missing` (also for `if_not_present`), `build`, `refresh`, `daily`, `weekly` or `every_...`.
@@ -21,7 +21,7 @@ pub struct ComposeService {
 
     /// A string is split as a shell splits it. An empty list removes the image's command.
     pub command: Option<Located<Vec<String>>>,
-    /// As `command`.
+    /// Same format as `command`.
     pub entrypoint: Option<Located<Vec<String>>>,
     /// `environment` merged over `env_file`. A name without a value takes it from the environment, and is omitted if
     /// unset.
@@ -48,8 +48,8 @@ pub struct ComposeService {
     pub ports: Vec<Located<PortMapping>>,
     /// One entry for each port of a range. Only `target` and `protocol` are set.
     pub expose: Vec<Located<PortMapping>>,
-    /// The networks, each with the service's aliases in it. It has `default` if the service names neither a network nor
-    /// a `network_mode`.
+    /// The networks, each with the service's aliases in it. Contains `default` if the service specifies neither a
+    /// network nor a `network_mode`.
     pub networks: BTreeMap<String, Located<Vec<String>>>,
     /// Such as `host`, `none`, `bridge`, `service:NAME` or `container:NAME`.
     pub network_mode: Option<Located<String>>,
@@ -64,7 +64,7 @@ pub struct ComposeService {
 
     /// `volumes`, and then `tmpfs`. Each target appears once.
     pub mounts: Vec<Located<ServiceMount>>,
-    /// `SERVICE` or `container:NAME`, perhaps with `:ro` or `:rw`.
+    /// `SERVICE` or `container:NAME`, optionally with `:ro` or `:rw`.
     pub volumes_from: Vec<Located<String>>,
     pub configs: Vec<Located<ContentMount>>,
     pub secrets: Vec<Located<ContentMount>>,
@@ -99,7 +99,7 @@ pub struct ComposeService {
     pub annotations: BTreeMap<String, Located<String>>,
     /// `x-minipod`.
     pub minipod: Option<Located<UntypedValue>>,
-    /// The other keys. [`UNTYPED_SERVICE_KEYS`] lists all that can appear.
+    /// The keys that have no field of their own. [`UNTYPED_SERVICE_KEYS`] lists all that can appear.
     pub untyped: Vec<UntypedKey>,
 }
 

@@ -1,4 +1,5 @@
-//! Checks the references between the active services and the other entries of a project.
+//! Validates the references from a Compose project's active services (those enabled by the selected profiles) to its
+//! other entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 

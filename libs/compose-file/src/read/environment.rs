@@ -44,7 +44,7 @@ pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<Strin
     variables
 }
 
-/// `environment` merged over `env_file`. The files of a service that is not active need not exist.
+/// `environment` merged over `env_file`. The files of a service whose profile is inactive need not exist.
 pub(super) fn environment(fields: &MapReader, is_active: bool) -> EnvValues {
     let own = variables(fields, "environment");
     let mut values =
@@ -66,7 +66,7 @@ pub(super) fn labels(fields: &MapReader, is_active: bool) -> EnvValues {
     values
 }
 
-/// In the files, `${NAME}` is a variable of the project, or else one of `own`, or else an earlier entry.
+/// In these files, `${NAME}` is looked up in the project's variables, then in `own`, then in earlier entries.
 fn values_of_files(
     fields: &MapReader,
     key: &'static str,

@@ -17,7 +17,7 @@ use crate::{
     tree::{YamlNode, YamlValue},
 };
 
-/// A service or other top-level entry. It collects the keys below it that the model has no field for.
+/// A service or other top-level entry. It collects the keys below it that the model has no field for (untyped keys).
 pub(crate) struct KeyOwner<'a> {
     pub loading: &'a LoadContext<'a>,
     allowed: &'static [&'static str],
@@ -45,7 +45,7 @@ pub(crate) struct FieldReader<'a> {
     pub node: &'a YamlNode,
     /// The whole path, for messages.
     pub key: String,
-    /// The path as [`UntypedKey::key`] has it, with a trailing dot.
+    /// The path in the format of [`UntypedKey::key`], with a trailing dot.
     prefix: String,
 }
 
@@ -67,7 +67,7 @@ impl<'a> FieldReader<'a> {
         self.owner.loading.warn(&self.node.location(), &self.key, message);
     }
 
-    /// The value of a variable, as the file of this value sees it.
+    /// Looks up a variable in the scope of the file that this value comes from.
     pub fn variable(&self, name: &str) -> Option<Located<String>> {
         let loading = self.owner.loading;
         let location = self.node.location();
@@ -81,7 +81,7 @@ impl<'a> FieldReader<'a> {
         self.node.text().and_then(parse).or_else(|| self.fail_expecting(want))
     }
 
-    /// As `parsed`, for a parser whose error says what is expected.
+    /// Like `parsed`, for a parser whose error says what is expected.
     pub fn checked<T>(&self, parse: impl FnOnce(&str) -> Result<T, &'static str>) -> Option<T> {
         parse(&self.text()?).map_or_else(|want| self.fail_expecting(want), Some)
     }
@@ -119,7 +119,7 @@ impl<'a> FieldReader<'a> {
         self.parsed("a size such as 512m or 2g", amounts::bytes)
     }
 
-    /// Permissions of a file. YAML has already read an unquoted 0440 as octal.
+    /// Reads a file mode. YAML has already read an unquoted 0440 as octal.
     pub fn mode(&self) -> Option<u32> {
         let radix = if matches!(self.node.value, YamlValue::Number { .. }) { 10 } else { 8 };
         self.parsed("permissions such as 0440", |text| {

@@ -1,4 +1,4 @@
-//! Reads the volumes, configs, secrets and devices of a service.
+//! Reads the volumes, configs, secrets and devices of a Compose service.
 
 use std::collections::BTreeSet;
 
@@ -130,7 +130,7 @@ fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
     Some(ServiceMount { source, target: in_container("/", target), read_only })
 }
 
-/// Reads `configs` or `secrets`. Relative targets are resolved against `directory`. The secrets of a build have none.
+/// Reads `configs` or `secrets`. Relative targets are resolved against `directory`. It is `None` for build secrets.
 pub(super) fn content_mounts(
     fields: &MapReader,
     key: &'static str,

@@ -1,4 +1,4 @@
-//! Reads the ports, networks and names of a service.
+//! Reads the ports, networks and DNS names of a Compose service.
 
 use super::field::{FieldReader, MapReader, last_of_each};
 use crate::{

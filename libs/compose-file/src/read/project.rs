@@ -1,4 +1,5 @@
-//! Reads the top level of a project, and chooses the active services.
+//! Reads the top level of a Compose project, and selects the active services by profile. Keys that the model has no
+//! field for are kept as untyped keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,7 +97,7 @@ fn read_services(fields: &MapReader, options: &ComposeOptions, project: &mut Com
 fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&str, FieldReader)]) -> BTreeSet<String> {
     let mut profiles: BTreeSet<String> = options.profiles.iter().cloned().collect();
     if profiles.is_empty() {
-        // Without the variable, the profile with the empty name is active. Files use that for a default.
+        // If the variable is unset, the profile with the empty name is active. Some files use it as a default profile.
         let listed = top.variable("COMPOSE_PROFILES").unwrap_or_default();
         profiles.extend(listed.value.split(',').map(|name| name.trim().to_owned()));
     }
@@ -196,7 +197,7 @@ fn network(fields: &MapReader) -> Option<ComposeNetwork> {
     })
 }
 
-/// Reads a config or a secret. Its variable must be set only if a service uses it.
+/// Reads a config or a secret. Its environment variable is required only if a service uses it.
 fn content(fields: &MapReader, is_used: bool) -> Option<ComposeContent> {
     let (node, (name, external)) = (fields.field.node, name_and_external(fields));
     let source = match (fields.get("file"), fields.get("content"), fields.get("environment")) {

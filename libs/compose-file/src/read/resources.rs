@@ -119,7 +119,7 @@ fn ulimit(field: &FieldReader) -> Option<UlimitPair> {
     })
 }
 
-/// Reads `restart`, and the `condition` of `deploy.restart_policy`, which has other words for the same rules.
+/// Reads `restart`, and the `condition` of `deploy.restart_policy`, which uses different names for the same rules.
 fn restart(field: &FieldReader) -> Option<RestartRule> {
     let text = field.non_empty_text()?;
     match (text.as_str(), text.strip_prefix("on-failure:").map(str::parse::<u32>)) {

@@ -1,4 +1,4 @@
-//! Reads a service: its image, its process, and the services that it waits for.
+//! Reads a Compose service: its image, process settings and dependencies.
 
 use super::{
     environment,
@@ -87,7 +87,7 @@ fn pull_policy(field: &FieldReader) -> Option<String> {
     }
 }
 
-/// A command can have a password, so no message shows it.
+/// A command may contain a password, so messages never show it.
 fn command(field: &FieldReader) -> Option<Vec<String>> {
     let Some(text) = field.node.text() else { return arguments(field) };
     let split = words::split(text).map_or_else(|want| field.fail(format!("want {want}")), Some)?;

@@ -9,7 +9,7 @@ fn leading_number(text: &str) -> Option<(f64, &str)> {
     Some((number.parse().ok()?, rest))
 }
 
-/// The integer part of a number, if it fits into the 63 bits that Docker has for it.
+/// The integer part of a number, if it fits into the 63 bits that Docker allows.
 fn whole(number: f64) -> Option<u64> {
     (0.0..i64::MAX as f64).contains(&number).then_some(number as u64)
 }

@@ -16,7 +16,7 @@ pub struct DecodeTextError {
 /// its first two bytes is zero.
 ///
 /// # Errors
-/// When some bytes are not text.
+/// When the bytes are invalid in the detected encoding.
 pub fn decode_text(bytes: &[u8]) -> Result<String, DecodeTextError> {
     let (is_little_endian, units) = match bytes {
         [0xff, 0xfe, rest @ ..] => (true, rest),
@@ -52,8 +52,8 @@ pub(crate) fn normalize_lines(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n")
 }
 
-/// The first unusual space, such as the no-break space of web pages, where YAML needs a plain one: in an indentation,
-/// after a dash or after a colon. Returns its line too.
+/// Finds the first unusual space character, such as a no-break space pasted from a web page, where YAML requires an
+/// ASCII space: in indentation, or after a dash or colon. Also returns its line number.
 pub(crate) fn misplaced_space(text: &str) -> Option<(usize, char)> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let after_colon = line.split_once(':').and_then(|(_, value)| value.chars().next());

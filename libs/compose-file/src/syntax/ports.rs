@@ -1,4 +1,4 @@
-//! The short syntax of ports: `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, with ranges.
+//! Parses Compose's short port syntax: `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, with ranges.
 
 use std::{net::IpAddr, ops::RangeInclusive};
 

@@ -4,7 +4,7 @@
 /// An unquoted scalar.
 pub(crate) enum PlainScalar {
     Null,
-    /// A number as Docker Compose gives it to a container, such as `1.1` for `1.10`.
+    /// A number as Docker Compose passes it to a container, such as `1.1` for `1.10`.
     Number(String),
     Text(String),
 }
@@ -39,7 +39,7 @@ fn integer(text: &str) -> Option<String> {
     (value >= i128::from(i64::MIN)).then(|| value.to_string())
 }
 
-/// Go writes a float with an exponent if that is below -4 or above 5.
+/// Formats a float as Go does, in scientific notation if the exponent is below -4 or above 5.
 fn float(text: &str) -> Option<String> {
     let value = text.parse::<f64>().ok().filter(|value| value.is_finite())?;
     let scientific = format!("{value:e}");

@@ -7,7 +7,7 @@ const MAX_NESTING: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Expansion {
     pub text: String,
-    /// The first variable whose value is in the text.
+    /// The first variable that was substituted into the text.
     pub variable: Option<String>,
     /// The variables that have neither a value nor a default.
     pub unset: Vec<String>,
@@ -16,7 +16,7 @@ pub(crate) struct Expansion {
 #[derive(Debug)]
 pub(crate) enum TemplateError {
     Malformed,
-    /// `${NAME:?reason}`. The reason is as written, without values.
+    /// `${NAME:?reason}`. The reason is not interpolated.
     Required {
         name: String,
         reason: String,
@@ -111,8 +111,8 @@ fn leading_name(text: &str) -> Option<(&str, &str)> {
     (end > 0 && !text.starts_with(|first: char| first.is_ascii_digit())).then(|| text.split_at(end))
 }
 
-/// The position of the brace that closes an open one in the same line. If the line has more opening braces than closing
-/// ones, its last closing brace counts.
+/// The position of the matching closing brace on the same line. If the line has more opening than closing braces, its
+/// last closing brace is used.
 fn closing_brace(text: &str) -> Option<usize> {
     let mut open = 1;
     let mut last = None;

@@ -1,8 +1,8 @@
 //! Runs the golden tests in `testdata`. `UPDATE_TESTDATA=1` rewrites the expected output; review the diff.
 //!
 //! A case begins with `=== TITLE`. `--- NAME` begins a file, `--- environment` the variables, and `--- options` the
-//! command line. `--- gives` has the errors, or the project's non-default values. There `@7` is a line of compose.yaml,
-//! and `$` marks a value from a variable.
+//! command line. `--- gives` lists the expected errors, or the project's non-default values. In that section, `@7`
+//! means line 7 of compose.yaml, and `$` marks a value from a variable.
 
 use std::{fmt::Debug, fs};
 
