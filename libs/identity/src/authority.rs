@@ -16,16 +16,16 @@ use x509_parser::{certification_request::X509CertificationRequest, prelude::From
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Validity of the certificates of API servers, schedulers and users.
+/// The lifetime of API server, scheduler and user certificates.
 pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
-/// Validity of the certificates of nodes.
+/// The lifetime of node certificates.
 pub const MONTH: Duration = Duration::from_secs(30 * 86_400);
-/// Validity of a certificate that starts in 1970 and must be valid whatever the clock says. Only for keys that never
-/// leave one process's memory.
+/// The lifetime of a certificate that starts in 1970 and must be valid regardless of the clock. Only for keys that
+/// never leave one process's memory.
 pub const MILLENNIUM: Duration = Duration::from_secs(365_000 * 86_400);
 /// Validity of the CA's own certificate: 100 years, because all certificates of the cluster would expire with it.
 const CA_VALIDITY_DAYS: u32 = 36_500;
-/// A certificate's validity begins this long before the time of issue, because the clocks of machines differ.
+/// Certificates are backdated by this much to allow for clock skew between machines.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(2 * 86_400);
 
 /// An Ed25519 private key in PKCS #8 consists of this prefix, followed by 32 secret bytes (RFC 8410).
@@ -61,10 +61,10 @@ pub struct CertificateAuthority {
 pub struct Subject {
     /// The name of the user that the certificate identifies.
     pub name: String,
-    /// The user's group, or empty for no group. There is at most one, because the library rcgen writes only one
-    /// organization into a certificate.
+    /// The user's group, or empty for no group. There is at most one, because rcgen writes only one organization into a
+    /// certificate.
     pub group: String,
-    /// The host names and IP addresses of a server. Empty: the certificate is only for clients.
+    /// A server's hostnames and IP addresses. Empty for a client-only certificate.
     pub hosts: Vec<String>,
     /// How long the certificate is valid.
     pub lifetime: Duration,
@@ -83,7 +83,7 @@ impl CertificateAuthority {
     /// Creates a new CA.
     ///
     /// # Errors
-    /// When the random generator or the key's algorithm fails.
+    /// When random number generation or the key algorithm fails.
     pub fn create(now: SystemTime) -> Result<CertificateAuthority, CaError> {
         let name = "minipod";
         let key = KeyPair::generate().map_err(|source| CaError::Make { whom: name.to_owned(), source })?;
@@ -116,7 +116,7 @@ impl CertificateAuthority {
         Ok(CertificateAuthority { certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// Reads a CA from the PEM of its certificate and its key.
+    /// Reads a CA from its PEM-encoded certificate and key.
     ///
     /// # Errors
     /// When the certificate or the key is invalid.
@@ -182,7 +182,7 @@ impl CertificateAuthority {
 /// because the CA chooses them.
 ///
 /// # Errors
-/// When the random generator or the key's algorithm fails.
+/// When random number generation or the key algorithm fails.
 pub fn signing_request() -> Result<(String, String), CaError> {
     let failed = |source| CaError::Make { whom: "a signing request".to_owned(), source };
     let key = KeyPair::generate().map_err(failed)?;
@@ -228,7 +228,7 @@ fn parse_request(pem: &str) -> Result<CertificateSigningRequestParams, CaError> 
 /// reads the time to find out whether a certificate was issued before a revocation.
 fn serial(now: SystemTime) -> SerialNumber {
     let mut random = [0; 8];
-    // Without randomness the number is still unique as long as the clock moves.
+    // Without randomness the number is still unique as long as the clock advances.
     let _ = SystemRandom::new().fill(&mut random);
     let micros = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
     SerialNumber::from([micros.to_be_bytes(), random].concat())

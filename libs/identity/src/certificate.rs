@@ -8,7 +8,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer, time::ASN1Time
 
 use crate::User;
 
-/// The contents of a certificate that decide who its owner is, and for how long.
+/// The identity and validity period of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
     /// The user. The name is the certificate's common name, the groups are its organizations.
@@ -18,7 +18,7 @@ pub struct Certificate {
     /// The time at which the certificate expires.
     pub not_after: SystemTime,
     /// The time of issue, which the cluster's CA encodes in the serial number. It only orders certificates and
-    /// revocations, and can be in the future. It has no meaning in certificates that other tools have made.
+    /// revocations, and can be in the future. It has no meaning in certificates issued by other tools.
     pub issued: SystemTime,
     /// The SHA-256 of the public key.
     pub key_hash: [u8; 32],
@@ -52,7 +52,7 @@ impl Certificate {
         })
     }
 
-    /// Reads the first certificate of a PEM text.
+    /// Reads the first certificate in a PEM string.
     ///
     /// # Errors
     /// As [`Certificate::from_der`].
@@ -68,13 +68,13 @@ impl Certificate {
         self.not_after - self.not_after.duration_since(self.not_before).unwrap_or_default() / 3
     }
 
-    /// Whether the certificate is due for renewal, because it is old or was issued by a clock that was ahead.
+    /// Whether the certificate is due for renewal, because it is old or was issued while the clock was ahead.
     #[must_use]
     pub fn is_due(&self, now: SystemTime) -> bool {
         !(self.not_before..self.renew_at()).contains(&now)
     }
 
-    /// Whether this time is within the certificate's validity.
+    /// Whether this time is within the certificate's validity period.
     #[must_use]
     pub fn is_valid_at(&self, now: SystemTime) -> bool {
         (self.not_before..=self.not_after).contains(&now)

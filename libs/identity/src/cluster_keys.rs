@@ -13,7 +13,7 @@ pub const CA_CERTIFICATE: &str = "ca.pem";
 pub const CA_KEY: &str = "ca-key.pem";
 /// The file with the keys that encrypt Secrets in the datastore.
 pub const SECRETS_KEYS: &str = "secrets.key";
-/// The file with the key that signs the tokens of service accounts.
+/// The file with the key that signs ServiceAccount tokens.
 pub const TOKEN_KEY: &str = "tokens.key";
 /// The file that holds the contents of the four files above as JSON, in the format of `minictl store snapshot`.
 pub const BACKUP: &str = "backup.keys";
@@ -42,7 +42,7 @@ pub fn backup(keys: &SharedFiles) -> String {
     format!("{:#}\n", serde_json::Value::Object(texts.collect()))
 }
 
-/// The name and the text of each file, in the order in which to write them. The CA's certificate comes last, so a
+/// The name and content of each file, in the order in which to write them. The CA's certificate comes last, so a
 /// directory that contains the certificate also contains the other files.
 #[must_use]
 pub fn files(keys: &SharedFiles) -> [(&'static str, &str); 4] {

@@ -30,7 +30,7 @@ pub fn own_address() -> Option<IpAddr> {
     std::fs::read_to_string(OWN_ADDRESS_FILE).ok()?.trim().parse().ok()
 }
 
-/// Creates a channel to an `https://` address. The channel connects when the first call is made. `set_up` sets the
+/// Creates a channel to an `https://` address. The channel connects lazily, on the first call. `set_up` sets the
 /// endpoint's timeouts and HTTP/2 window sizes. `server_name` is the name in the server's certificate, if that name
 /// differs from the host in `address`.
 ///
@@ -124,8 +124,8 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Behind 1:1 NAT, the address `own` belongs to a router that may not support hairpinning, so a local server is reached
-/// over loopback. Other ports of the router may forward to other machines.
+/// Behind 1:1 NAT, this machine's advertised address (`own`) belongs to a router that may not support hairpinning, so a
+/// local server is reached over loopback. Other ports of the router may forward to other machines.
 async fn connect(host: &str, port: u16, own: Option<IpAddr>) -> io::Result<TcpStream> {
     if own.is_some_and(|own| host.parse() == Ok(own) && UdpSocket::bind((own, 0)).is_err())
         && let Ok(stream) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await

@@ -41,7 +41,7 @@ impl Credentials {
         Credentials { trust, server_name: None, own: None, token: None }
     }
 
-    /// The credentials from a kubeconfig.
+    /// The credentials from a kubeconfig context (`Login`).
     ///
     /// # Errors
     /// When the client certificate or key is invalid.
@@ -54,8 +54,8 @@ impl Credentials {
         })
     }
 
-    /// Creates a channel to an `https://` address. The channel connects when the first call is made. It does not add
-    /// the bearer token to requests. `set_up` sets the endpoint's timeouts and HTTP/2 window sizes.
+    /// Creates a channel to an `https://` address. The channel connects lazily, on the first call. It does not add the
+    /// bearer token to requests. `set_up` sets the endpoint's timeouts and HTTP/2 window sizes.
     ///
     /// # Errors
     /// When the address or the trusted CA certificates are invalid.

@@ -12,21 +12,21 @@ use crate::authority::{CaError, CertificateAuthority, KeyAndCertificate, Subject
 pub const CLIENT: &str = "front-proxy-client";
 /// The name of the CA. Servers of all versions must agree on it.
 const CA_NAME: &str = "minipod front proxy";
-/// A client certificate is used for an hour. It lasts longer because the clocks of machines differ.
+/// A client certificate is used for an hour. It is valid for longer to allow for clock skew.
 const LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 
-/// The front proxy's CA. Its certificate has the same bytes on each API server of the cluster, and after each restart.
+/// The front proxy's CA. Its certificate is byte-identical on all of the cluster's API servers and across restarts.
 ///
 /// # Errors
-/// When the key of the cluster's CA is invalid.
+/// When the cluster CA's key is invalid.
 pub fn authority(cluster: &CertificateAuthority) -> Result<CertificateAuthority, CaError> {
     CertificateAuthority::derived(&cluster.key(), CA_NAME, SystemTime::UNIX_EPOCH)
 }
 
-/// Issues a client certificate of the front proxy's CA.
+/// Issues a client certificate signed by the front-proxy CA.
 ///
 /// # Errors
-/// When the key of the cluster's CA is invalid.
+/// When the cluster CA's key is invalid.
 pub fn client(cluster: &CertificateAuthority, now: SystemTime) -> Result<KeyAndCertificate, CaError> {
     let subject = Subject { name: CLIENT.to_owned(), group: String::new(), hosts: Vec::new(), lifetime: LIFETIME };
     authority(cluster)?.issue(&subject, now)

@@ -2,13 +2,13 @@
 //! may join.
 //!
 //! The format is `ID.SECRET:FINGERPRINT@HOST:PORT[,HOST:PORT…]`. The part `ID.SECRET` is a *bootstrap token*, as in
-//! Kubernetes. `FINGERPRINT` is the SHA-256 of the certificate of the cluster's CA.
+//! Kubernetes. `FINGERPRINT` is the SHA-256 of the cluster CA certificate.
 
 use std::{fmt, str::FromStr};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The characters that the id and the secret of a bootstrap token consist of, as in Kubernetes.
+/// The characters allowed in a bootstrap token's ID and secret, as in Kubernetes.
 const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
@@ -27,8 +27,8 @@ pub struct BootstrapToken {
 pub struct JoinToken {
     /// Proves that the machine may join.
     pub bootstrap: BootstrapToken,
-    /// The SHA-256 of the certificate of the cluster's CA. The machine sends the secret only to a server whose CA has
-    /// this fingerprint.
+    /// The SHA-256 of the cluster CA certificate. The machine sends the secret only to a server whose CA has this
+    /// fingerprint.
     pub authority: [u8; 32],
     /// Addresses of API servers, `HOST:PORT`, at least one.
     pub servers: Vec<String>,
@@ -54,8 +54,7 @@ impl BootstrapToken {
         while letters.len() < ID_LENGTH + SECRET_LENGTH {
             let mut bytes = [0; 32];
             random.fill(&mut bytes).ok()?;
-            // All 36 characters must be equally likely. So only 252 values of a byte are used, which is a multiple of
-            // 36.
+            // Avoid modulo bias by using only byte values below 252, which is a multiple of 36.
             let indices = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % ALPHABET.len());
             letters.extend(indices.filter_map(|index| ALPHABET.get(index)).map(|letter| char::from(*letter)));
         }

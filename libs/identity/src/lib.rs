@@ -48,7 +48,7 @@ pub const OPEN_PORT: &str = "minipod-open-port";
 pub const WARNING: &str = "minipod-warning";
 /// The header with a gRPC caller's field manager name.
 pub const FIELD_MANAGER: &str = "minipod-field-manager";
-/// The header with the user that a caller wants to act as.
+/// The header with the user that a caller wants to impersonate.
 pub const IMPERSONATE_USER: &str = "impersonate-user";
 /// The header with a group of the impersonated user. A request can have this header several times.
 pub const IMPERSONATE_GROUP: &str = "impersonate-group";

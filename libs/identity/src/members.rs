@@ -21,8 +21,8 @@ pub struct MemberCertificates {
 }
 
 /// Issues the certificate of a member that others reach at `host`. `cluster_key` is the PEM key of the cluster's CA. A
-/// member generates its certificate at each start and never renews it, so the certificate is valid whatever the clock
-/// says.
+/// member generates its certificate at each start and never renews it, so the certificate is valid regardless of the
+/// clock.
 ///
 /// # Errors
 /// When the key or the host is invalid.

@@ -40,7 +40,7 @@ impl std::fmt::Debug for Proxy {
 impl FromStr for Proxy {
     type Err = &'static str;
 
-    /// The error does not repeat the URL, which may have a password.
+    /// The error does not repeat the URL, which may contain a password.
     fn from_str(url: &str) -> Result<Proxy, &'static str> {
         const WANTED: &str = "want http://HOST:PORT or socks5://HOST:PORT";
         let uri: Uri = url.parse().map_err(|_| WANTED)?;
@@ -100,7 +100,7 @@ impl Proxy {
     }
 }
 
-/// Replaces each `%XX` by its byte (RFC 3986, 2.1).
+/// Percent-decodes a string (RFC 3986, 2.1).
 fn unescaped(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }

@@ -1,4 +1,4 @@
-//! Certificates in files that an operator or a tool may replace at any time.
+//! Reloads certificate files that an operator or a tool may replace at any time.
 //!
 //! Each new connection reads the files. They are small, so this costs less than the TLS handshake. Unlike a watch on
 //! the files, it also works when a symbolic link or a whole directory is replaced.

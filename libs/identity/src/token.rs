@@ -1,4 +1,4 @@
-//! The tokens of service accounts: JSON Web Tokens (RFC 7519) with the claims of Kubernetes, signed with ES256.
+//! ServiceAccount tokens: JSON Web Tokens (RFC 7519) with Kubernetes' claims, signed with ES256.
 //!
 //! [`TokenKey`] signs and verifies tokens. A token can be *bound* to a pod, a Secret or a node, and is then valid only
 //! while that object exists. The API server checks that the object and the service account exist; this module does not.
@@ -22,15 +22,15 @@ use crate::authority::CLOCK_SKEW;
 /// Kubernetes' default.
 pub const API: &str = "https://kubernetes.default.svc.cluster.local";
 
-/// The key of the token in the data of a token Secret.
+/// The data key that holds the token in a ServiceAccount token Secret.
 pub const SECRET_KEY: &str = "token";
 
-/// The content of a token.
+/// A token's JWT claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     /// The services that may accept the token.
     pub aud: Vec<String>,
-    /// The time of expiry, seconds since 1970. The token of a token Secret has none.
+    /// The expiry time, in Unix seconds. Tokens stored in a token Secret do not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exp: Option<i64>,
     /// The time of issue, seconds since 1970.
@@ -78,7 +78,7 @@ pub struct ObjectId {
 /// Why a token is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text is not a token that this cluster has signed.
+    /// The string is not a token that this cluster has signed.
     #[error("the token is not one of this cluster")]
     Foreign,
     /// The token has expired.
@@ -87,7 +87,7 @@ pub enum TokenError {
     /// The token was issued while the clock was ahead, or the clock is behind now.
     #[error("the token is not valid yet; correct the API server's clock, or get a new one: minictl create token NAME")]
     NotYetValid,
-    /// The token is for other services.
+    /// The token is for a different audience.
     #[error("the token is for {0}, not for this service")]
     Audience(String),
 }
@@ -166,7 +166,7 @@ impl TokenKey {
         Ok(claims)
     }
 
-    /// The public key as a JSON Web Key Set (RFC 7517). With it, other services check tokens themselves.
+    /// The public key as a JSON Web Key Set (RFC 7517), with which other services can verify tokens themselves.
     #[must_use]
     pub fn public_keys(&self) -> serde_json::Value {
         // An uncompressed point: the byte 4, then both coordinates with 32 bytes each.
@@ -179,7 +179,7 @@ impl TokenKey {
     }
 }
 
-/// Whether a token's time of issue is further ahead than the clocks of two machines may differ.
+/// Whether a token's issue time is in the future by more than the allowed clock skew.
 #[must_use]
 pub fn is_from_future(issued_s: i64, now_s: i64) -> bool {
     issued_s > now_s.saturating_add_unsigned(CLOCK_SKEW.as_secs())
@@ -191,7 +191,7 @@ pub fn encode(bytes: &[u8]) -> String {
     base64::encode(bytes).trim_end_matches('=').replace('+', "-").replace('/', "_")
 }
 
-/// The reverse of [`encode`]; `None` for any other text.
+/// The reverse of [`encode`]; `None` for invalid input.
 #[must_use]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     if text.contains(['+', '/', '=', '\n', '\r']) {

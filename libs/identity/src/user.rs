@@ -1,4 +1,4 @@
-//! The caller of a request. Names and groups are those of Kubernetes.
+//! The identity of an API caller. User and group names are the same as in Kubernetes.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct User {
 
 /// This group may do everything.
 pub const MASTERS: &str = "system:masters";
-/// The group of the nodes' agents.
+/// The group of all node agents (minipod's kubelets).
 pub const NODES: &str = "system:nodes";
 /// The group of all authenticated callers.
 pub const AUTHENTICATED: &str = "system:authenticated";
@@ -53,7 +53,7 @@ impl User {
         User { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()], ..User::default() }
     }
 
-    /// The agent of a node.
+    /// A node agent.
     #[must_use]
     pub fn node(name: &str) -> User {
         User::new(format!("{NODE_PREFIX}{name}"), [NODES.to_owned()])

@@ -1,7 +1,7 @@
 //! Issues the certificates that users request with a CertificateSigningRequest.
 //!
-//! A certificate gets only the key, the user and the groups of its request. So no extension of a request can make it
-//! the certificate of a server or of a CA.
+//! A certificate gets only the key, the user and the groups of its request. Requested extensions are ignored, so they
+//! cannot turn it into a server or CA certificate.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,9 +15,9 @@ use crate::authority::{self, CaError, CertificateAuthority, Subject, YEAR};
 
 /// The prefix of all users and groups to which minipod itself grants permissions.
 const RESERVED: &str = "system:";
-/// A certificate's validity begins this long before the time of issue, as in Kubernetes.
+/// Certificates are backdated by this much, as in Kubernetes.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
-/// The attributes of a name (RFC 4519).
+/// The OIDs of distinguished name attributes (RFC 4519).
 const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 const ORGANIZATION: &[u64] = &[2, 5, 4, 10];
 /// The position of the subject among the signed fields of a certificate (RFC 5280, section 4.1).
@@ -31,10 +31,10 @@ pub struct UserRequest {
 }
 
 impl UserRequest {
-    /// Reads and checks a request in PEM.
+    /// Parses and validates a PEM-encoded request.
     ///
     /// # Errors
-    /// The reason why the request gets no certificate, for its author.
+    /// A message that tells the requester why no certificate is issued.
     pub fn parse(pem: &[u8]) -> Result<UserRequest, String> {
         let unreadable = || "it cannot be read: want the output of `openssl req -new`";
         let der = CertificateSigningRequestDer::from_pem_slice(pem).map_err(|_| unreadable())?;
@@ -68,12 +68,12 @@ impl UserRequest {
         let draft = params.signed_by(&self.key, &ca.issuer).map_err(failed)?;
         let der = with_subject(draft.der(), &self.subject(), ca.issuer.key()).map_err(failed)?;
 
-        // 48 bytes give the 64 characters of a line (RFC 7468).
+        // 48 bytes encode to one 64-character line (RFC 7468).
         let lines: Vec<String> = der.chunks(48).map(base64::encode).collect();
         Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
     }
 
-    /// The groups and the user, as a name in DER.
+    /// The groups and the user, as a DER-encoded distinguished name.
     fn subject(&self) -> Vec<u8> {
         let attributes = self.groups.iter().map(|group| (ORGANIZATION, group)).chain([(COMMON_NAME, &self.user)]);
         sequence(attributes.map(|(oid, value)| {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::{Certificate, User, rbac};
 
-    /// A request with up to two users and two groups. It also asks to be a server and a CA.
+    /// A request with up to two users and two groups. It also requests server and CA extensions.
     fn request(users: &[&str], groups: &[&str]) -> String {
         let mut params = CertificateParams::new(["kubernetes.default.svc".to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

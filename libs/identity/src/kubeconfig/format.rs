@@ -1,7 +1,7 @@
 //! The entries of a kubeconfig file, as client-go defines them in `tools/clientcmd/api/v1`.
 //!
-//! Left out are the fields that cannot change a request of minipod's clients: `preferences`, `disable-compression`
-//! (the clients ask for no compression), and the `extensions` of other programs.
+//! Fields that cannot affect minipod's clients are omitted: `preferences`, `disable-compression` (the clients never
+//! request compression), and the `extensions` of other tools.
 
 use std::collections::BTreeMap;
 

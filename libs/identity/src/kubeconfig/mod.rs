@@ -20,7 +20,7 @@ use serde_json::Value as Json;
 use self::format::{Cluster, Context, User};
 use crate::{authority::KeyAndCertificate, proxy::Proxy, tls::Trust};
 
-/// Maximum size of a kubeconfig file, in bytes. Even a file with hundreds of clusters has only a few MB.
+/// Maximum size of a kubeconfig file, in bytes. Even a file with hundreds of clusters is only a few MB.
 const MAX_BYTES: u64 = 32 << 20;
 
 /// Why a kubeconfig file cannot be used.
@@ -44,7 +44,7 @@ pub enum KubeconfigError {
     },
 }
 
-/// A cluster's address and a user's credentials.
+/// The connection settings from a kubeconfig context: the API server's address and the user's credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     /// The URL of the API server.
@@ -77,7 +77,7 @@ impl std::fmt::Debug for Login {
     }
 }
 
-/// The user that a client acts as. The client's own user must be allowed the RBAC verb `impersonate`.
+/// The user that a client impersonates. The authenticated user needs the RBAC verb `impersonate`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Impersonation {
     /// The name of the user.
@@ -131,7 +131,7 @@ pub struct Kubeconfig {
 }
 
 impl Kubeconfig {
-    /// The file's text.
+    /// Serializes the file as YAML.
     #[must_use]
     pub fn to_yaml(&self) -> String {
         manifest::value_to_yaml(serde_json::to_value(self).unwrap_or_default())
@@ -145,8 +145,8 @@ impl Kubeconfig {
         Kubeconfig::parse(&read_text(path)?, path)
     }
 
-    /// Reads several files as kubectl reads those of `KUBECONFIG`. The first file that has an entry of a name, or a
-    /// current context, wins. Missing and empty files are left out. The paths in the result are absolute.
+    /// Merges several files as kubectl does for `KUBECONFIG`. The first file to define a given entry name or the
+    /// current context wins. Missing and empty files are skipped. The paths in the result are absolute.
     ///
     /// # Errors
     /// As [`Kubeconfig::read`].

@@ -1,5 +1,6 @@
-//! Turns a context of a kubeconfig into the settings of a client. A field that the client cannot honour is an error,
-//! because the client must not act with more permissions, or connect by another route, than the file specifies.
+//! Resolves a kubeconfig context into client settings, including the server address and credentials (`Login`). A field
+//! that the client cannot honour is an error, because the client must not act with more permissions, or connect by
+//! another route, than the file specifies.
 
 use std::path::Path;
 
@@ -14,12 +15,12 @@ use crate::{authority::KeyAndCertificate, tls::Trust};
 
 impl Kubeconfig {
     /// The server and credentials of `context`, or of the current context if `context` is `None`. `path` is the path of
-    /// the kubeconfig file. Relative paths in the kubeconfig start from that file's directory.
+    /// the kubeconfig file. Relative paths in the kubeconfig are resolved against that file's directory.
     ///
     /// A [`Login`] has no proxy. The client connects directly, as daemons of version 0.1.1 did, and a warning says so.
     ///
     /// # Errors
-    /// As [`Kubeconfig::resolve`]. Also when the context has `as`, which a [`Login`] cannot hold.
+    /// As [`Kubeconfig::resolve`]. Also when the context sets `as` (impersonation), which a [`Login`] cannot hold.
     pub fn login(&self, context: Option<&str>, path: &Path) -> Result<Login, KubeconfigError> {
         let name = &self.context(context, path)?.cluster;
         let mut direct = self.clone();
@@ -40,8 +41,8 @@ impl Kubeconfig {
     /// All settings of a context, as in [`Kubeconfig::login`]. `token` replaces the credentials of the context's user.
     ///
     /// # Errors
-    /// When the context does not exist, is incomplete, names a file that cannot be read, or has a field that minipod
-    /// cannot honour.
+    /// When the context does not exist, is incomplete, refers to a file that cannot be read, or has a field that
+    /// minipod cannot honour.
     pub fn resolve(
         &self,
         context: Option<&str>,
@@ -179,8 +180,8 @@ fn impersonation(user: &UserFields) -> Result<Option<Impersonation>, &'static st
     }
 }
 
-/// The servers of the extension [`SERVERS`]. The list is used only if it contains the entry's own server. Otherwise the
-/// user has pointed the entry elsewhere, perhaps at another cluster.
+/// The servers listed in the [`SERVERS`] extension. The list is used only if it contains the entry's own server.
+/// Otherwise the user has pointed the entry elsewhere, perhaps at another cluster.
 fn listed_servers(cluster: &ClusterFields) -> Result<Vec<String>, String> {
     let Some(found) = cluster.extensions.iter().find(|extension| extension.name == SERVERS) else {
         return Ok(Vec::new());
@@ -203,8 +204,8 @@ fn at_port_443(server: &str) -> Option<String> {
     (!host.contains('/') && host.rfind(':') <= host.rfind(']')).then(|| format!("https://{host}:443"))
 }
 
-/// Reads a value that either of two fields of the kubeconfig `config` can give. `field` has the path `file`. The field
-/// with the suffix `-data` has the content in base64 (`data`), and takes precedence.
+/// Reads PEM that the kubeconfig at `config` specifies in one of two ways: as a path (`file`) in `field`, or as base64
+/// (`data`) in the matching `-data` field, which takes precedence.
 fn read_pem(config: &Path, field: &str, file: &str, data: &str) -> Result<Option<String>, KubeconfigError> {
     if !data.is_empty() {
         let decoded = base64::decode(data).and_then(|bytes| String::from_utf8(bytes).ok());

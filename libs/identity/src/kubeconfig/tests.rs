@@ -1,4 +1,5 @@
-//! Tests of reading, resolving, merging and writing kubeconfig files.
+//! Tests of reading, resolving, merging and writing kubeconfig files. A `Login` is a context's server address and
+//! credentials.
 
 use super::*;
 

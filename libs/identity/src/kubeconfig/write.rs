@@ -1,5 +1,5 @@
 //! Generates kubeconfig files. A file has one user, and a cluster and a context for each API server, because kubectl
-//! knows only one server for a cluster. The first context is the current one.
+//! supports only one server per cluster. The first context is the current one.
 
 use minipod_proto::base64;
 use sha2::{Digest, Sha256};
@@ -21,7 +21,7 @@ struct KubeconfigBuilder<'a> {
 }
 
 impl Kubeconfig {
-    /// A file for a user with a certificate. `ca` is the PEM text of the cluster's CA. The contexts are called
+    /// A file for a user with a certificate. `ca` is the cluster CA certificate in PEM. The contexts are called
     /// `USER@minipod`, `USER@minipod-2` and so on.
     #[must_use]
     pub fn new(servers: &[String], ca: &str, user: &str, certificate: &KeyAndCertificate) -> Kubeconfig {
@@ -43,7 +43,7 @@ impl Kubeconfig {
         KubeconfigBuilder { servers, cluster: cluster_with_ca(ca), user, login, namespace }.distinct()
     }
 
-    /// A kubeconfig with only this server and these credentials. Its entry names are unique to this file.
+    /// A kubeconfig with only the server and credentials in `login`. Its entry names are unique to this file.
     #[must_use]
     pub fn of_login(login: &Login) -> Kubeconfig {
         let login = login.clone();
@@ -89,8 +89,8 @@ fn user_with_certificate(certificate: &KeyAndCertificate) -> UserFields {
 }
 
 impl KubeconfigBuilder<'_> {
-    /// The file with a digest of its content in all names. With `KUBECONFIG=a:b`, an entry of `a` hides an entry of
-    /// `b` with the same name.
+    /// Builds the file with a content digest in every entry name, because with `KUBECONFIG=a:b` an entry in `a` shadows
+    /// one with the same name in `b`.
     fn distinct(&self) -> Kubeconfig {
         let digest = Sha256::digest(self.named("").to_yaml());
         self.named(&format!("-{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2]))

@@ -22,7 +22,7 @@ pub fn aggregate(roles: &[ClusterRole]) -> BTreeMap<String, Vec<PolicyRule>> {
         sources.iter().map(|(name, _)| ((*name).to_owned(), Vec::new())).collect();
 
     // A source can have an aggregation rule too, and such roles can select each other. The rules of a role only grow
-    // from round to round, so the loop ends.
+    // from round to round, so the loop terminates.
     loop {
         let mut grown = false;
         for (name, sources) in &sources {

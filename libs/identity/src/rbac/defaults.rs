@@ -16,7 +16,7 @@
 //! | `schedulings` | `update` | responds to `get` and `fit` queries | `system:kube-scheduler` |
 //! | `backups` | `list` | lists the backups of a namespace | `view`, `edit`, `admin` |
 //! | `backups` | `get`, `delete` | reads the objects of a backup; deletes it | `edit`, `admin` |
-//! | `backuppasswords` | `export` | shows the password of a namespace's repository | `admin` |
+//! | `backuppasswords` | `export` | shows the password of a namespace's backup repository | `admin` |
 //! | `clusterbackups`, `clusterbackuppasswords` | the same | the same for the cluster's repository | |
 //! | `images` | `list` | lists the images on nodes | |
 //! | `images` | `get` | saves images to a file | |
@@ -24,11 +24,11 @@
 //! | `images` | `delete` | removes images, by name or because no pod uses them | |
 //! | `inspections` | `get` | reads the datastore and the nodes' kernels for `minictl check` | |
 //! | `stores` | `get` | shows the members of the datastore and their status | |
-//! | `stores` | `create` | makes a snapshot | |
+//! | `stores` | `create` | takes a datastore snapshot | |
 //! | `stores` | `update` | adds and removes members | |
-//! | `jointokens` | `create`, `list`, `delete` | manages the tokens with which machines join | |
-//! | `externalips` | `use` | gives a Service `externalIPs`; a resource name is an address | `minipod:external-ips` |
-//! | `nodes/accept` | `update` | accepts a node that has pods of another cluster | |
+//! | `jointokens` | `create`, `list`, `delete` | manages the join tokens for new machines | |
+//! | `externalips` | `use` | sets a Service's `externalIPs`; a resource name is an address | `minipod:external-ips` |
+//! | `nodes/accept` | `update` | accepts a node that has pods from another cluster | |
 //!
 //! As in Kubernetes, only `cluster-admin` has `pods/ephemeralcontainers` and `pods/resize`. An operator can add them to
 //! `edit` with a role that has the label above.
@@ -61,7 +61,7 @@ pub(super) enum Rule {
     On(&'static str, &'static str, &'static str),
     /// Verbs, API group, resource, and the name of one object.
     Named(&'static str, &'static str, &'static str, &'static str),
-    /// Paths that can be read.
+    /// Non-resource URLs that may be read.
     Paths(&'static str),
 }
 use Rule::{Named, On, Paths};
@@ -109,7 +109,7 @@ const VIEW: &[Rule] = &[
 ];
 
 /// Rules of `edit` in addition to `view`. Reading Secrets and exec into containers are not part of `view`, because both
-/// reveal the tokens of the namespace's service accounts.
+/// reveal the namespace's ServiceAccount tokens.
 const EDIT: &[Rule] = &[
     On(READ_WRITE, CORE, "pods/attach pods/exec pods/portforward pods/proxy secrets services/proxy"),
     On(WRITE, CORE, "configmaps events persistentvolumeclaims pods replicationcontrollers"),
@@ -358,8 +358,8 @@ pub fn defaults() -> ClusterObjects {
     ClusterObjects { roles, bindings }
 }
 
-/// The binding that lets everybody who may write a Service give it `externalIPs`, as version 0.1.1 did. It is not a
-/// default binding: a cluster gets it once, at its upgrade.
+/// The binding that lets anyone who may write a Service set its `externalIPs`, as version 0.1.1 did. It is not a
+/// default binding: a cluster gets it once, when it is upgraded.
 #[must_use]
 pub fn external_ips_for_all() -> ClusterRoleBinding {
     same_name(EXTERNAL_IPS, vec![Subject::group(AUTHENTICATED)])

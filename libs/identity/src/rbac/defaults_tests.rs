@@ -72,7 +72,7 @@ const PEOPLE: &str = "
     list nodes                                    -    -    -     own
 ";
 
-/// The expected decisions for a user who has the role in the whole cluster: allowed or denied in every namespace.
+/// The expected decisions for a user who has the role cluster-wide: allowed or denied in every namespace.
 const CLUSTER: &[(&str, &str, &str)] = &[
     (
         "cluster-admin",

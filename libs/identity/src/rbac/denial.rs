@@ -21,16 +21,16 @@ const USER_FACING_ROLES: [&str; 5] = [EXTERNAL_IPS, "view", "edit", "admin", CLU
 /// A denied request.
 struct Denial<'a> {
     user: &'a User,
-    /// The request in words.
+    /// A human-readable description of the request.
     action: String,
-    /// Empty for the whole cluster.
+    /// Empty at cluster scope.
     namespace: &'a str,
     /// The flags of `minictl create role` for a role that allows the request. `None` if the request needs all
     /// permissions.
     rule_flags: Option<String>,
 }
 
-/// Why a request for objects was denied.
+/// Explains why a resource request was denied.
 pub(super) fn request(policy: &Policy, request: &Request) -> String {
     let resource = request.full_resource();
     let number = policy.resource_number(&resource);
@@ -57,7 +57,7 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
     denial.sentence(default_roles(policy, |role| role.allows(request, &resource, number)))
 }
 
-/// Why a request for a path was denied.
+/// Explains why a non-resource request was denied.
 pub(super) fn path(policy: &Policy, request: &PathRequest) -> String {
     let PathRequest { user, verb, path } = *request;
     let denial = Denial {
@@ -86,7 +86,7 @@ pub(super) fn describe_user(user: &User) -> String {
 }
 
 impl Denial<'_> {
-    /// `roles` are the default roles that allow the request, the least powerful first.
+    /// `roles` are the default roles that allow the request, least privileged first.
     fn sentence(&self, mut roles: Vec<&str>) -> String {
         let denied = format!("{} cannot {}", describe_user(self.user), self.action);
         if self.user.name == ANONYMOUS {
@@ -118,7 +118,7 @@ impl Denial<'_> {
         Some(format!("minictl create {kind} NAME {flags}{scope} && {}", self.binding(&format!("--{kind}=NAME"))))
     }
 
-    /// The command that binds a role to the user. `role` is the flag that names the role.
+    /// The command that binds a role to the user. `role` is the flag that specifies the role.
     fn binding(&self, role: &str) -> String {
         let subject = match self.user.name.strip_prefix(SERVICE_ACCOUNT) {
             Some(account) => format!("--serviceaccount={}", shell_quote(account)),
@@ -142,7 +142,7 @@ fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@*".contains(&byte))
 }
 
-/// The text, in quotes if it has unusual characters. The fields of a request can contain any characters.
+/// Quotes a string if it has unusual characters, since request fields can contain anything.
 fn quote_if_needed(text: &str) -> Cow<'_, str> {
     if is_plain(text) { text.into() } else { format!("{text:?}").into() }
 }

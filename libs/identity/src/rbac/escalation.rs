@@ -54,7 +54,7 @@ pub enum EscalationError {
 }
 
 impl Policy {
-    /// Checks that a user has all these rules in `namespace`. An empty `namespace` stands for the whole cluster.
+    /// Checks that a user has all these rules in `namespace`. An empty `namespace` means cluster-wide.
     ///
     /// # Errors
     /// The rules that the user lacks.
@@ -139,7 +139,7 @@ impl Policy {
         self.covers(user, namespace, &role.rules).map_err(missing)
     }
 
-    /// Whether the user has the verb `escalate` on a role. `old`: the metadata of the stored role. For a new role the
+    /// Whether the user has the verb `escalate` on a role. `old` is the stored role's metadata. For a new role the
     /// check uses an empty name, see [`Request::name`].
     fn may_escalate(&self, user: &User, resource: &str, namespace: &str, old: Option<&ObjectMeta>) -> bool {
         let name = old.map_or("", |meta| &meta.name);

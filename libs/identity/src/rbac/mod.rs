@@ -1,4 +1,4 @@
-//! Roles and their bindings, and the decision whether a user may do something. The rules are those of Kubernetes' RBAC.
+//! Kubernetes-compatible RBAC: roles, bindings and authorization decisions.
 //!
 //! - [`types`]: Role, ClusterRole, RoleBinding and ClusterRoleBinding, as in `rbac.authorization.k8s.io/v1`.
 //! - [`validate`]: whether such an object may be stored.

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::user::{MASTERS, SERVICE_ACCOUNT, User};
 
-/// A user's request for objects.
+/// A resource request to authorize.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     /// The caller.
@@ -25,15 +25,15 @@ pub struct Request<'a> {
     pub resource: &'a str,
     /// For example `log`; empty for the object itself.
     pub subresource: &'a str,
-    /// Empty for objects without a namespace, and for a request across all namespaces.
+    /// Empty for cluster-scoped objects, and for a request across all namespaces.
     pub namespace: &'a str,
-    /// The name of the object. As in Kubernetes, it is empty when an object is created, because that request has its
-    /// name in the body alone. For `list`, `watch` and `deletecollection` it is the name that the field selector
-    /// `metadata.name=NAME` asks for. Rules with `resourceNames` do not match an empty name.
+    /// The name of the object. As in Kubernetes, it is empty when an object is created, because that request carries
+    /// the name only in its body. For `list`, `watch` and `deletecollection` it is the name that the field selector
+    /// `metadata.name=NAME` selects. Rules with `resourceNames` do not match an empty name.
     pub name: &'a str,
 }
 
-/// A user's request for a path that does not name an object, such as `/metrics`.
+/// A non-resource request to authorize, such as one for `/metrics`.
 #[derive(Debug, Clone, Copy)]
 pub struct PathRequest<'a> {
     /// The caller.
@@ -63,8 +63,8 @@ pub enum Decision {
 pub struct Policy {
     /// Sorted by namespace and name. Cluster roles have no namespace, so they come first.
     roles: Vec<IndexedRole>,
-    /// Gives a number to each resource that occurs in a rule, so that the search within a role compares integers
-    /// instead of strings.
+    /// Interns each resource name that occurs in a rule, so that the search within a role compares integers instead of
+    /// strings.
     resources: HashMap<String, u32>,
     users: HashMap<String, Grants>,
     groups: HashMap<String, Grants>,
@@ -77,14 +77,14 @@ struct Grants {
     by_namespace: HashMap<String, Vec<usize>>,
 }
 
-/// A role, with tables that find its rules by resource.
+/// A role whose rules are indexed by resource.
 #[derive(Debug)]
 pub(super) struct IndexedRole {
     /// Empty for a cluster role.
     pub namespace: String,
     pub name: String,
     pub rules: Vec<PolicyRule>,
-    /// Sorted pairs: a number from `Policy::resources`, and the index of a rule that names this resource.
+    /// Sorted pairs: a number from `Policy::resources`, and the index of a rule that lists this resource.
     by_resource: Vec<(u32, usize)>,
     /// The indices of the rules whose resources include `*` or `*/SUBRESOURCE`.
     wildcards: Vec<usize>,
@@ -165,15 +165,15 @@ impl Policy {
             || self.roles_of(request.user, request.namespace).any(|role| role.allows(request, &resource, number))
     }
 
-    /// As [`Policy::authorize_path`], without a reason. Only bindings for the whole cluster count.
+    /// As [`Policy::authorize_path`], without a reason. Only ClusterRoleBindings apply.
     #[must_use]
     pub fn allows_path(&self, request: &PathRequest) -> bool {
         request.user.is_in(MASTERS)
             || self.roles_of(request.user, "").any(|role| role.allows_path(request.verb, request.path))
     }
 
-    /// The rules that a user has in a namespace. An empty `namespace` stands for the whole cluster, and only there do
-    /// rules for paths have an effect. Members of `system:masters` may do everything, whatever this returns.
+    /// The rules that a user has in a namespace. An empty `namespace` means cluster scope, the only scope in which
+    /// non-resource rules apply. Members of `system:masters` may do everything, whatever this returns.
     pub fn rules_of<'a>(&'a self, user: &'a User, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
         self.roles_of(user, namespace).flat_map(|role| &role.rules)
     }

@@ -14,7 +14,7 @@ fn user(name: &str, groups: &[&str]) -> User {
 
 #[test]
 fn a_rule_matches_as_in_kubernetes() {
-    /// A request, the name in it, and whether the rule allows it.
+    /// A request, its object name, and whether the rule allows it.
     type Case = (&'static str, &'static str, bool);
     let cases: &[(&str, &[Case])] = &[
         (

@@ -97,7 +97,7 @@ impl Random {
     }
 }
 
-/// The action that a request asks for: verb, group, resource, subresource and name, or verb and path.
+/// The requested action: verb, group, resource, subresource and name, or verb and path.
 #[derive(Debug, Clone, Copy)]
 enum Action {
     Object([&'static str; 5]),
@@ -151,7 +151,7 @@ fn rule_allows(rule: &PolicyRule, action: Action) -> bool {
     }
 }
 
-/// The rules of a cluster role, and of all that it collects.
+/// A cluster role's rules, including those of all roles that it aggregates.
 fn collect<'a>(objects: &'a Objects, name: &'a str, seen: &mut BTreeSet<&'a str>) -> Vec<&'a PolicyRule> {
     let Some(role) = objects.cluster.roles.iter().find(|role| role.metadata.name == name) else { return Vec::new() };
     let Some(rule) = &role.aggregation_rule else { return role.rules.iter().collect() };
@@ -245,7 +245,7 @@ fn covered_rules_grant_nothing_new() {
         covered += usize::from(found.is_ok());
 
         let missing = found.err().unwrap_or_default();
-        // A RoleBinding gives no access to paths, whatever its role has.
+        // A RoleBinding never grants access to non-resource URLs, whatever its role allows.
         let counts = |action: &&Action| namespace.is_empty() || matches!(action, Action::Object(_));
         for action in all.iter().filter(counts).filter(|action| rule_allows(&rule, **action)) {
             let known =

@@ -24,7 +24,7 @@ pub struct Changes {
     /// Existing objects, with the missing parts added. They keep their resourceVersion, so the update fails if the
     /// object has changed meanwhile.
     pub update: ClusterObjects,
-    /// Messages for the log. Each names a default object that cannot be extended, and gives the reason.
+    /// Log messages. Each identifies a default object that cannot be extended, and gives the reason.
     pub notices: Vec<String>,
 }
 

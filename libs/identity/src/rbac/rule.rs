@@ -32,14 +32,14 @@ impl PolicyRule {
             && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == request.name))
     }
 
-    /// The verb `*` stands for `impersonate:MODE` only in a rule for everything, which has `impersonate` anyway.
-    /// A stored rule with `*` for token reviews, for example, must not begin to allow impersonation.
+    /// The verb `*` matches `impersonate:MODE` only in a rule that allows everything, and so includes `impersonate`
+    /// anyway. An existing rule with `*` on token reviews, for example, must not start to allow impersonation.
     fn has_verb(&self, verb: &str) -> bool {
         let is_for_everything = || has(&self.api_groups, ALL) && has(&self.resources, ALL);
         self.verbs.iter().any(|own| own == verb || (own == ALL && (!is_identity_verb(verb) || is_for_everything())))
     }
 
-    /// Whether the rule allows a request for a path.
+    /// Whether the rule allows a non-resource request.
     pub(super) fn allows_path(&self, verb: &str, path: &str) -> bool {
         has(&self.verbs, verb) && self.non_resource_urls.iter().any(|own| path_covers(own, path))
     }

@@ -13,7 +13,7 @@ pub const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
 /// Stands for all verbs, all API groups, all resources or all paths.
 pub const ALL: &str = "*";
 
-/// Allows some verbs on some resources, or on some paths. Rules only allow. No rule takes anything away.
+/// Allows verbs on resources or on non-resource URLs. Rules are purely additive: there are no deny rules.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct PolicyRule {
@@ -24,7 +24,7 @@ pub struct PolicyRule {
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub api_groups: Vec<String>,
     /// `pods`, `pods/log`, `*/status` for this subresource of all resources, or `*` for all resources and subresources.
-    /// There is no `pods/*`: Kubernetes accepts this text, but it matches nothing.
+    /// There is no `pods/*`: Kubernetes accepts that string, but it matches nothing.
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<String>,
     /// If not empty, the rule applies only to objects with these names, and does not match requests without a name.
@@ -50,7 +50,7 @@ pub struct Role {
     pub rules: Vec<PolicyRule>,
 }
 
-/// Rules for all namespaces, for objects without a namespace, and for paths.
+/// Rules for all namespaces, for cluster-scoped objects, and for non-resource URLs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 #[allow(missing_docs)]
@@ -109,7 +109,7 @@ pub struct ClusterRoleBinding {
     pub role_ref: RoleRef,
 }
 
-/// Names the role of a binding.
+/// The role that a binding refers to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RoleRef {
@@ -266,7 +266,7 @@ fn set_defaults(role_ref: &mut RoleRef, subjects: &mut [Subject]) {
     }
 }
 
-/// Reads a list, and takes null as the empty list, because Kubernetes prints an empty list as null.
+/// Deserializes a list, treating null as empty, because Kubernetes prints an empty list as null.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }

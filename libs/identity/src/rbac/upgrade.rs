@@ -1,20 +1,20 @@
-//! Decides which default roles an existing cluster gets. A binding may name a role that does not exist, for example
-//! because it came with a chart. Such a binding grants nothing, and an upgrade must not change that.
+//! Decides which default roles an existing cluster gets. A binding may refer to a role that does not exist, for example
+//! because it came with a Helm chart. Such a binding grants nothing, and an upgrade must not change that.
 
 use super::{
     defaults::{BOOTSTRAPPING_LABEL, LATER_ROLES, defaults},
     types::{ClusterObjects, Objects},
 };
 
-/// The default roles and bindings that a cluster with these objects should have. Also returns a message for the log
-/// about each role that the cluster does not get.
+/// The default roles and bindings that a cluster with these objects should have. Also returns a log message about each
+/// role that the cluster does not get.
 #[must_use]
 pub fn applicable_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
     let mut applicable = defaults();
     let mut notices = Vec::new();
     let stored = |name: &str| existing.cluster.roles.iter().find(|role| role.metadata.name == name);
 
-    // Only an API server that has written the default roles before can have stored bindings without effect.
+    // Dangling bindings can exist only in a cluster whose API server has already written the default roles.
     if stored("system:aggregate-to-edit").is_none() {
         return (applicable, notices);
     }

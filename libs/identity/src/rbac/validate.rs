@@ -1,5 +1,5 @@
-//! Checks the content of roles and bindings, with the rules of Kubernetes. Reports all problems at once, each with the
-//! field, the value and what would be valid. `minipod_proto::validate` checks the metadata and the types of the fields.
+//! Validates roles and bindings as Kubernetes does. Reports all errors (`Problem`s) at once, each with the field, the
+//! value and what would be valid. `minipod_proto::validate` checks the metadata and field types.
 //!
 //! For an update of a binding, `old` is the stored binding: its `roleRef` must not change. An empty `apiGroup` in a
 //! binding is valid, because it stands for the default.
@@ -14,7 +14,7 @@ use super::types::{
     AggregationRule, ClusterRole, ClusterRoleBinding, GROUP, PolicyRule, Role, RoleBinding, RoleRef, Subject,
 };
 
-/// The problems of a Role.
+/// Validates a Role.
 #[must_use]
 pub fn role(role: &Role) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -22,7 +22,7 @@ pub fn role(role: &Role) -> Vec<Problem> {
     problems
 }
 
-/// The problems of a ClusterRole.
+/// Validates a ClusterRole.
 #[must_use]
 pub fn cluster_role(role: &ClusterRole) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -33,7 +33,7 @@ pub fn cluster_role(role: &ClusterRole) -> Vec<Problem> {
     problems
 }
 
-/// The problems of a RoleBinding.
+/// Validates a RoleBinding.
 #[must_use]
 pub fn role_binding(old: Option<&RoleBinding>, new: &RoleBinding) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -42,7 +42,7 @@ pub fn role_binding(old: Option<&RoleBinding>, new: &RoleBinding) -> Vec<Problem
     problems
 }
 
-/// The problems of a ClusterRoleBinding.
+/// Validates a ClusterRoleBinding.
 #[must_use]
 pub fn cluster_role_binding(old: Option<&ClusterRoleBinding>, new: &ClusterRoleBinding) -> Vec<Problem> {
     let mut problems = Vec::new();

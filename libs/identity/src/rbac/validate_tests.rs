@@ -11,7 +11,7 @@ fn text(problems: Vec<Problem>) -> String {
 /// A mutation of an object, and the validation errors that it causes.
 type Case<T> = (fn(&mut T), &'static str);
 
-/// Changes a valid object, and compares the problems.
+/// Applies each mutation to a valid object, and checks the validation errors.
 fn check<T: Clone>(valid: &T, problems: fn(Option<&T>, &T) -> Vec<Problem>, cases: &[Case<T>]) {
     assert_eq!(text(problems(None, valid)), "");
     assert_eq!(text(problems(Some(valid), valid)), "");

@@ -65,7 +65,7 @@ impl OwnCertificate {
         Ok(Arc::new(OwnCertificate(RwLock::new(Arc::new(certified(pem)?)))))
     }
 
-    /// As [`OwnCertificate::new`], for a user's client certificate. Such a certificate may also have X.509 version 1.
+    /// As [`OwnCertificate::new`], for a user's client certificate. Such a certificate may also be X.509 v1.
     ///
     /// # Errors
     /// As [`OwnCertificate::new`].
@@ -82,7 +82,7 @@ impl OwnCertificate {
     /// Replaces the certificate and its key.
     ///
     /// # Errors
-    /// As [`OwnCertificate::new`]. The old certificate then stays.
+    /// As [`OwnCertificate::new`]. The old certificate then remains in use.
     pub fn replace(&self, pem: &KeyAndCertificate) -> Result<(), TlsError> {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(certified(pem)?);
         Ok(())
@@ -115,7 +115,7 @@ fn unusable(error: impl fmt::Display) -> TlsError {
 
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // Go prefers this suite too. Processors have instructions for its SHA-256, and few have any for SHA-384.
+    // Go prefers this suite too. CPUs accelerate its hash, SHA-256, but few accelerate SHA-384.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
@@ -205,10 +205,10 @@ pub enum ClientCertificateError {
 }
 
 impl ClientCertificates {
-    /// Accepts certificates issued by the CAs in this PEM text.
+    /// Accepts certificates issued by the CAs in this PEM bundle.
     ///
     /// # Errors
-    /// When the text has no certificate.
+    /// When the bundle has no certificate.
     pub fn of(authorities: &str) -> Result<Arc<ClientCertificates>, TlsError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider()).build();
         Ok(Arc::new(ClientCertificates {
@@ -264,7 +264,7 @@ impl ClientCertVerifier for ClientCertificates {
     }
 
     /// The server does not tell clients which CAs it accepts. With such a list, a client written in Go would withhold a
-    /// certificate from another CA. Its user would then read "no login" instead of the real reason.
+    /// certificate from another CA. Its user would then see "no login" (no credentials) instead of the real reason.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -328,7 +328,7 @@ pub fn server(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) ->
 /// Like [`server`], but the handshake fails unless the client presents a valid certificate from one of these CAs.
 ///
 /// # Errors
-/// When the PEM text has no certificate.
+/// When the PEM bundle has no certificate.
 pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<ServerConfig>, TlsError> {
     server(own, Arc::clone(&ClientCertificates::of(authorities)?.usual))
 }
@@ -338,7 +338,7 @@ pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<
 /// The servers that a client trusts.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// Servers with a certificate from a CA in this PEM text, or with a certificate that is itself in the text.
+    /// Servers with a certificate from a CA in this PEM bundle, or with a certificate that is itself in the bundle.
     Authorities(String),
     /// Servers whose CA has this [`fingerprint`]. The server sends the CA certificate.
     Fingerprint([u8; 32]),

@@ -16,7 +16,7 @@ fn issue(ca: &CertificateAuthority, hosts: &[&str]) -> KeyAndCertificate {
     ca.issue(&subject, SystemTime::now()).expect("a certificate")
 }
 
-/// Does a handshake in memory, and returns the certificates that the server received.
+/// Performs a handshake in memory, and returns the certificates that the server received.
 fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Result<Vec<CertificateDer<'static>>, Error> {
     let mut from = Connection::from(ClientConnection::new(client, "server".try_into().expect("a name"))?);
     let mut to = Connection::from(ServerConnection::new(server)?);
@@ -94,7 +94,7 @@ fn encoded(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag], &length[..], content].concat()
 }
 
-/// The same certificate without its version and its extensions, signed by `signer`. rcgen makes only version 3.
+/// The same certificate without its version and its extensions, signed by `signer`. rcgen generates only version 3.
 fn as_version_1(own: &KeyAndCertificate, signer: &CertificateAuthority) -> KeyAndCertificate {
     let der = CertificateDer::from_pem_slice(own.certificate.as_bytes()).expect("PEM");
     let parts = members(&der);

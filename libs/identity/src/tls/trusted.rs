@@ -31,7 +31,7 @@ pub(super) enum Accepted {
     All,
 }
 
-/// Checks that a server has an accepted certificate, and the key of this certificate.
+/// Checks that a server presents an accepted certificate and holds its private key.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub accepted: Accepted,
@@ -88,7 +88,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Checks everything but the issuer: the time, the purpose and the name.
+/// Checks everything but the issuer: validity period, key usage and server name.
 fn check_pinned(own: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<ServerCertVerified, Error> {
     let (_, parsed) = X509Certificate::from_der(own).map_err(|_| CertificateError::BadEncoding)?;
     check_time(&parsed, now)?;

@@ -12,15 +12,15 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer, x509::X509Vers
 
 use super::trusted::check_time;
 
-/// Says how to get a certificate of version 3.
+/// A hint on how to get a v3 certificate.
 pub(super) const REMEDY: &str =
     "make one of version 3: give `openssl x509 -req` an -extfile with the line basicConstraints=CA:FALSE";
 
-/// A certificate of version 1.
+/// An X.509 v1 certificate.
 pub(super) struct Version1<'a>(X509Certificate<'a>);
 
 impl<'a> Version1<'a> {
-    /// `None` for everything but a well-formed certificate of version 1.
+    /// Returns `None` unless the input is a well-formed v1 certificate.
     pub fn parse(der: &'a [u8]) -> Option<Version1<'a>> {
         let (rest, parsed) = X509Certificate::from_der(der).ok()?;
         (rest.is_empty() && parsed.version() == X509Version::V1 && parsed.extensions().is_empty())
@@ -58,7 +58,7 @@ impl<'a> Version1<'a> {
         Ok(check_time(&self.0, now)?)
     }
 
-    /// Checks that the other end of a TLS 1.2 handshake has the certificate's private key.
+    /// Checks that the peer in a TLS 1.2 handshake has the certificate's private key.
     pub fn verify_tls12(
         &self,
         message: &[u8],

@@ -1,5 +1,5 @@
-//! The verbs of constrained impersonation (KEP-5284). With them, a role lets a user act as somebody else in chosen
-//! requests only. `impersonate:MODE` names the identities, and `impersonate-on:MODE:VERB` names the requests.
+//! The verbs of constrained impersonation (KEP-5284). With them, a role lets a user impersonate someone for specific
+//! requests only. `impersonate:MODE` selects the identities, and `impersonate-on:MODE:VERB` selects the requests.
 
 use std::borrow::Cow;
 
@@ -9,14 +9,14 @@ use crate::rbac::types::{ClusterRole, PolicyRule};
 
 /// The API group of the identities in rules.
 pub const GROUP: &str = "authentication.k8s.io";
-/// The annotation that gives a role's verbs of constrained impersonation their effect. Earlier releases stored these
-/// verbs without effect, and an upgrade must not grant anything.
+/// The annotation that enables a role's constrained impersonation verbs. Earlier versions stored these verbs but
+/// ignored them, and an upgrade must not grant new permissions.
 pub const ENABLE_ANNOTATION: &str = "minipod.dev/constrained-impersonation";
 
 /// The kind of identity that a user impersonates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// The node to which the token of a service account is bound.
+    /// The node to which the caller's ServiceAccount token is bound.
     AssociatedNode,
     /// Any node.
     ArbitraryNode,
@@ -29,7 +29,7 @@ pub enum Mode {
 impl Mode {
     const ALL: [Mode; 4] = [Mode::AssociatedNode, Mode::ArbitraryNode, Mode::ServiceAccount, Mode::UserInfo];
 
-    /// The verb that allows an identity.
+    /// The verb that allows impersonating this kind of identity.
     #[must_use]
     pub fn verb(self) -> &'static str {
         match self {
@@ -56,14 +56,14 @@ pub(crate) fn is_identity_verb(verb: &str) -> bool {
     Mode::ALL.into_iter().any(|mode| mode.verb() == verb)
 }
 
-/// Whether this is a verb of constrained impersonation.
+/// Whether this is a constrained impersonation verb.
 #[must_use]
 pub fn is_constrained_verb(verb: &str) -> bool {
     let on = verb.strip_prefix("impersonate-on:").and_then(|rest| rest.split_once(':'));
     is_identity_verb(verb) || on.is_some_and(|(name, _)| Mode::ALL.into_iter().any(|mode| mode.name() == name))
 }
 
-/// Whether a role with these rules names verbs of constrained impersonation, and lacks the [`ENABLE_ANNOTATION`].
+/// Whether a role with these rules uses constrained impersonation verbs but lacks the [`ENABLE_ANNOTATION`].
 #[must_use]
 pub fn has_inactive_verbs(meta: &ObjectMeta, rules: &[PolicyRule]) -> bool {
     !meta.annotations.contains_key(ENABLE_ANNOTATION)
