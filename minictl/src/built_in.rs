@@ -12,7 +12,7 @@ fn find(programs: &Path, name: &str, in_checkout: &str) -> PathBuf {
     if installed.is_dir() { installed } else { in_checkout.into() }
 }
 
-/// The directory of the image archives.
+/// The directory that contains the image archives.
 pub fn images_dir(programs: &Path) -> PathBuf {
     find(programs, "images", "target/images")
 }

@@ -21,7 +21,8 @@ macro_rules! print_stderr {
     }};
 }
 
-/// Prints a progress message on standard output. Ignores errors, because the work must continue even if nobody reads.
+/// Prints a progress message on standard output. Ignores errors, because the work must continue even if the output is
+/// closed.
 macro_rules! print_progress {
     ($($words:tt)*) => {{
         use std::io::Write as _;
@@ -29,14 +30,14 @@ macro_rules! print_progress {
     }};
 }
 
-/// Prints a warning on standard error, as one line with visible control characters.
+/// Prints a warning on standard error, as one line with control characters escaped.
 macro_rules! print_warning {
     ($($words:tt)*) => {
         $crate::console::print_stderr!("warning: {}", $crate::view::text::line(&format!($($words)*)))
     };
 }
 
-/// Prints a note on standard error, as one line with visible control characters.
+/// Prints a note on standard error, as one line with control characters escaped.
 macro_rules! print_note {
     ($($words:tt)*) => {
         $crate::console::print_stderr!("note: {}", $crate::view::text::line(&format!($($words)*)))
@@ -46,7 +47,7 @@ macro_rules! print_note {
 pub(crate) use {print_note, print_progress, print_stderr, print_warning};
 
 tokio::task_local! {
-    /// The lines of [`collect_stderr`].
+    /// The lines captured by [`collect_stderr`].
     static COLLECTED: RefCell<Vec<String>>;
 }
 
@@ -94,8 +95,8 @@ impl ProgressLine {
     }
 }
 
-/// Prints data on standard output. If the receiving program has closed the pipe (`| head`), the command exits without
-/// an error message.
+/// Prints data on standard output. If the reader has closed the pipe (`| head`), the command exits without an error
+/// message.
 pub fn print(data: &str) -> Result<(), CliError> {
     print_bytes(data.as_bytes())
 }

@@ -1,4 +1,4 @@
-//! Errors of commands: a sentence that says what failed, and a hint that says what to do next.
+//! minictl's error type. An error has a message that says what failed, and usually a hint that says what to do next.
 
 use std::error::Error;
 use std::io;
@@ -26,10 +26,10 @@ pub enum CliError {
     /// A call to the API server failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A data directory of the store or a saved snapshot is unusable.
+    /// A datastore directory or snapshot is unusable.
     #[error(transparent)]
     StoreFiles(#[from] AdminError),
-    /// A call to a member of the store failed.
+    /// A call to a datastore member failed.
     #[error(transparent)]
     StoreMember(#[from] RemoteError),
     /// The cluster on this machine cannot be started or removed.
@@ -52,7 +52,7 @@ pub enum CliError {
     /// Writing to standard output failed.
     #[error("write to standard output")]
     Output(#[source] io::Error),
-    /// The command line is wrong in a way that clap cannot detect.
+    /// The command line is invalid in a way that clap cannot detect.
     #[error("{message}")]
     Usage {
         /// The mistake, without advice.
@@ -65,7 +65,7 @@ pub enum CliError {
     PartlyFailed {
         /// Number of failed operations.
         failed: usize,
-        /// Number of all operations.
+        /// Total number of operations.
         all: usize,
     },
     /// Copying files failed.
@@ -76,7 +76,7 @@ pub enum CliError {
     Waited {
         /// What the command waited for, such as `the start of pod "web"`.
         what: String,
-        /// How long minictl has waited, seconds.
+        /// How long minictl waited, in seconds.
         seconds: u64,
         /// The last state that minictl has seen.
         last: String,
@@ -89,7 +89,7 @@ pub enum CliError {
         /// Why it is gone, such as `it was deleted`.
         why: String,
     },
-    /// The state of the cluster does not allow the command, or the work that it has asked for has failed.
+    /// The cluster's state does not allow the command, or the requested operation failed.
     #[error("{message}")]
     Failed {
         /// The object, and the reason.
@@ -97,16 +97,16 @@ pub enum CliError {
         /// Advice, such as the next command.
         hint: String,
     },
-    /// As `Failed`, for a failure without advice.
+    /// Like `Failed`, but without a hint.
     #[error("{0}")]
     FailedWithoutHint(String),
-    /// A repository of backups cannot be read.
+    /// A backup repository cannot be read.
     #[error(transparent)]
     Backup(#[from] minipod_backup::Error),
     /// A command in a container exited with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),
-    /// The program that reads minictl's standard output has closed the pipe, as `| head` does.
+    /// The process that reads minictl's standard output has closed the pipe, as `| head` does.
     #[error("standard output was closed")]
     Closed,
 }
@@ -122,7 +122,8 @@ impl CliError {
         CliError::Failed { message: message.into(), hint: hint.into() }
     }
 
-    /// There is no `what` of this name. The hint has the first `known` names, or else the command `to_create` one.
+    /// The error for an unknown `what` with this name. The hint lists the first `known` names or, if there are none,
+    /// suggests the `to_create` command.
     #[must_use]
     pub fn unknown(what: &str, name: &str, known: &[&str], to_create: &str) -> CliError {
         let hint = match known.split_at_checked(MAX_NAMES) {
@@ -139,7 +140,7 @@ impl CliError {
         if error.kind() == io::ErrorKind::BrokenPipe { CliError::Closed } else { CliError::Output(error) }
     }
 
-    /// Returns a function for `map_err` that makes a [`CliError::File`].
+    /// Returns a function for `map_err` that builds a [`CliError::File`].
     pub fn file(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> CliError {
         let path = path.into();
         move |source| FileError { operation, path, source }.into()
@@ -223,8 +224,8 @@ impl CliError {
         }
     }
 
-    /// The exit code of minictl: that of the command in the container, 0 for a closed output, 2 for a wrong command
-    /// line, else 1.
+    /// minictl's exit code: that of the command in the container, 0 for a closed stdout, 2 for a usage error, and
+    /// otherwise 1.
     #[must_use]
     pub fn exit_code(&self) -> ExitCode {
         match self {
@@ -273,7 +274,7 @@ const fn store_hint(error: &AdminError) -> Option<&'static str> {
     }
 }
 
-/// The name of a patch from the command line, in [`CliError::Manifest`].
+/// The source name that [`CliError::Manifest`] uses for a patch given on the command line.
 pub const INLINE_PATCH: &str = "the patch";
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub async fn unready_nodes(client: &Client) -> Vec<String> {
     nodes(client).await.iter().filter(|node| !node.is_ready()).map(|node| node.name().to_owned()).collect()
 }
 
-/// The lines of `why` about the cluster's images that these pods wait for.
+/// The `minictl why` lines about the cluster images that these pods are waiting for.
 pub async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
     if pods.iter().all(|pod| images::failed_pulls(pod).is_empty()) {
         return Vec::new();

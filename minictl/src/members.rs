@@ -16,7 +16,7 @@ pub const SECURE_PORT: u16 = 6443;
 pub enum MemberDeparture {
     /// It stays a member, and counts as failed until it returns.
     Stays,
-    /// The store removes it.
+    /// It is removed from the datastore membership.
     Removed,
 }
 
@@ -31,7 +31,7 @@ pub fn name_of(members: &[StoreMember], id: u64) -> String {
     member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
 }
 
-/// The members that vote, except `leaving`.
+/// The voting members, except `leaving`.
 pub fn other_voters<'a>(members: &'a [StoreMember], leaving: &StoreMember) -> Vec<&'a StoreMember> {
     members.iter().filter(|member| !member.is_learner && member.id != leaving.id).collect()
 }
@@ -107,7 +107,7 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
     ))
 }
 
-/// Warns if the store has two voters.
+/// Warns if the datastore has exactly two voting members.
 pub fn warn_if_two_voters(members: &[StoreMember]) {
     if members.iter().filter(|member| !member.is_learner).count() == 2 {
         print_warning!("the cluster stops when one of two API servers fails; let a third one join");
@@ -118,7 +118,7 @@ pub fn warn_if_two_voters(members: &[StoreMember]) {
 mod tests {
     use super::*;
 
-    /// Makes members from their names, such as `a -b +c`. `-` marks a member that does not answer, `+` a learner.
+    /// Builds members from their names, such as `a -b +c`. `-` marks an unresponsive member, `+` a learner.
     fn members(text: &str) -> Vec<StoreMember> {
         let member = |(id, word): (u64, &str)| StoreMember {
             id,

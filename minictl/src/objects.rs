@@ -1,4 +1,4 @@
-//! Objects of any kind as JSON, and their names in messages.
+//! Converts API objects of any kind to and from JSON, and formats their names for messages.
 
 use minipod_api_types::{KindContent, ParsedContent};
 use minipod_kube_schema::{Message, strategic, three_way};
@@ -17,19 +17,20 @@ pub fn json(object: &Object) -> Value {
     serde_json::to_value(&object).unwrap_or_default()
 }
 
-/// Converts a value to an [`Object`] through its JSON form. This is for kinds that the API stores as JSON, such as
-/// roles.
+/// Converts a value to an [`Object`] through its JSON form. This is for kinds that the API stores as JSON (a
+/// `Document`), such as roles.
 pub fn document(value: &impl serde::Serialize) -> Result<Object, CliError> {
     Document::of(value).map(Object::from).map_err(unreadable)
 }
 
-/// Reads a Sidecar or a ClusterSidecar. `None` for an object of another kind.
+/// Reads a Sidecar or ClusterSidecar, the kinds that inject a container into pods. `None` for an object of another
+/// kind.
 pub fn sidecar(object: &Object) -> Result<Option<Sidecar>, CliError> {
     let is_sidecar = object.kind_of().is_some_and(|kind| sidecars::KINDS.contains(&kind));
     object.as_document().filter(|_| is_sidecar).map(Document::read).transpose().map_err(unreadable)
 }
 
-/// The error for an object whose fields are not those that minictl knows.
+/// The error for an object that minictl cannot parse.
 pub fn unreadable(error: impl std::fmt::Display) -> CliError {
     CliError::usage(format!("the object cannot be read: {error}"), "compare the versions: minictl version")
 }
@@ -65,7 +66,7 @@ pub fn merge_patch(before: &Value, after: &Value) -> Option<Value> {
     (!patch.is_empty()).then(|| patch.into())
 }
 
-/// Removes a field of a JSON object. `path` leads to the field, for example `["metadata", "managedFields"]`.
+/// Removes a field of a JSON object. `path` is the field's path, for example `["metadata", "managedFields"]`.
 pub fn remove_field(json: &mut Value, path: &[&str]) {
     let Some((last, parents)) = path.split_last() else { return };
     if let Some(Value::Object(fields)) = parents.iter().try_fold(json, |parent, name| parent.get_mut(*name)) {

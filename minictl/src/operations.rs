@@ -25,7 +25,8 @@ const MAX_OUTAGE: Duration = Duration::from_secs(300);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The interval between progress lines when standard error is not a terminal.
 const NON_TERMINAL_INTERVAL: Duration = Duration::from_secs(5);
-/// The attempts to create an operation: one finds the finished object, and one may lose against another client.
+/// How many times to try creating an operation: one attempt may find a finished object, and another may lose a race
+/// with another client.
 const ATTEMPTS: usize = 3;
 
 /// The metadata of a new object.
@@ -33,7 +34,7 @@ pub fn named(namespace: &str, name: &str) -> ObjectMeta {
     ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() }
 }
 
-/// The fields of the status that all operations have.
+/// The status fields common to all operations.
 pub fn progress(object: &Object) -> Progress {
     Typed::<IgnoredAny, Progress>::read(object).map(|typed| typed.status).unwrap_or_default()
 }
@@ -43,7 +44,7 @@ pub async fn find(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> Res
     if_found(connection.client.get_object(kind, &meta.namespace, &meta.name).await)
 }
 
-/// Reads a Secret from the namespace of the backup destinations and alert targets.
+/// Reads a Secret from the system namespace that holds the credentials for backup storage and alert receivers.
 pub async fn find_system_secret(connection: &Connection, name: &str) -> Result<Option<Secret>, ClientError> {
     let found = find(connection, Kind::Secret, &named(SECRETS_NAMESPACE, name)).await?;
     Ok(found.and_then(|object| Secret::try_from(object).ok()))
@@ -58,8 +59,8 @@ pub async fn delete(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> R
     }
 }
 
-/// Creates an operation, in place of a finished one of the same name. If an operation of that name runs, the result is
-/// that one, whose spec may differ.
+/// Creates an operation, replacing a finished one with the same name. If one with that name is still running, returns
+/// it instead; its spec may differ.
 pub async fn start(connection: &Connection, kind: Kind, object: &Object) -> Result<Object, ClientError> {
     for _ in 1..ATTEMPTS {
         match connection.client.create_object(object.clone(), false).await {
@@ -83,7 +84,7 @@ pub async fn moves_of(connection: &Connection, namespace: &str, claim: &str) -> 
     Ok(all.iter().filter_map(VolumeMove::read).filter(|it| !it.status.phase.is_finished() && has_claim(it)).collect())
 }
 
-/// Starts a move, unless one of the claim runs already. The result may be that one, whose spec may differ.
+/// Starts a move, unless the PVC is already being moved. In that case returns the running move, whose spec may differ.
 pub async fn start_move(connection: &Connection, namespace: &str, spec: &MoveSpec) -> Result<VolumeMove, ClientError> {
     if let Some(running) = moves_of(connection, namespace, &spec.claim).await?.into_iter().next() {
         return Ok(running);
@@ -159,7 +160,7 @@ pub fn failure(object: &Object) -> CliError {
     CliError::failed(message, format!("see its events: minictl describe {name}{namespace_flag}"))
 }
 
-/// The option `--timeout`, which holds for all waits of a command together.
+/// The `--timeout` flag, which limits a command's total waiting time.
 #[derive(Debug, Clone, Copy)]
 pub struct TimeLimit {
     timeout: Duration,
@@ -185,7 +186,7 @@ pub struct ProgressMeter {
     line: ProgressLine,
     /// The last phase with its message.
     pub state: String,
-    /// The time and the bytes from which the speed is measured.
+    /// The time and byte count at the start of the speed measurement.
     origin: Option<(Instant, u64)>,
     printed_at: Option<Instant>,
 }

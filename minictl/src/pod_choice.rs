@@ -1,6 +1,7 @@
-//! Chooses the pod that `logs`, `exec`, `attach` and `port-forward` use for an argument such as `deploy/web`. The order
-//! of the pods is kubectl's (`ByLogging` and `ActivePods` in its package `podutils`), but a pod that is being deleted
-//! comes after those that stay. Unlike kubectl, it leaves out the pods of other workloads with the same labels.
+//! Chooses the pod that `logs`, `exec`, `attach` and `port-forward` use for an argument such as `deploy/web`. Pods are
+//! ranked as in kubectl (`ByLogging` and `ActivePods` in its package `podutils`), but terminating pods come after the
+//! others. Unlike kubectl, it leaves out the pods of other workloads with the same labels. If a workload has no pods
+//! because it sleeps (is scaled to zero while idle), the error says so.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -30,23 +31,23 @@ pub const KINDS: [Kind; 8] = [
 /// How often to check whether a pod has started.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The use of the pod, which decides the order.
+/// What the pod is needed for, which determines the ranking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodPurpose {
     /// A terminated pod is acceptable, and one with many restarts has the most informative log.
     Logs,
-    /// The pod must run, and should be steady.
+    /// The pod must be running, and should be stable.
     Connect,
 }
 
 /// A workload or a Service, with its pods.
 #[derive(Debug)]
 pub struct PodSelection {
-    /// The object that the user has named.
+    /// The object that the user specified.
     pub object: Object,
     /// The best pod.
     pub first: Pod,
-    /// The other pods, in their order.
+    /// The other pods, best first.
     pub others: Vec<Pod>,
 }
 
@@ -118,7 +119,7 @@ pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod
     Ok(pods)
 }
 
-/// Whether a pod belongs to another workload than the one with this `kind` and `uid`. `sets` are the known ReplicaSets.
+/// Whether a pod belongs to a workload other than the one with this `kind` and `uid`. `sets` are the known ReplicaSets.
 fn is_of_another(pod: &ObjectMeta, kind: Kind, uid: &str, sets: &[&ObjectMeta]) -> bool {
     let Some(owner) = pod.controller() else { return false };
     match kind {
@@ -172,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    /// The first word is the phase. The numbers of `ready=` and `created=` are times.
+    /// The first word is the phase. The values of `ready=` and `created=` are times.
     fn pod(words: &str) -> Pod {
         let mut pod = Pod::default();
         pod.spec_mut().node_name = "a".into();

@@ -31,7 +31,7 @@ pub struct HttpResource {
     pub is_preferred: bool,
 }
 
-/// Asks the server for all its resources.
+/// Lists all resources that the server supports.
 pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliError> {
     let mut all: Vec<HttpResource> = Vec::new();
     for path in ["/api", "/apis"] {
@@ -61,8 +61,8 @@ pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliE
     Ok(all)
 }
 
-/// Finds the resource to which an object belongs. The catalog caches the server's resources, and asks the server only
-/// when it meets a custom kind that is not in the cache.
+/// Finds the resource to which an object belongs. The catalog caches the server's resources, and queries the server
+/// only when it encounters a custom kind that is not in the cache.
 #[derive(Default)]
 pub struct ResourceCatalog(Vec<HttpResource>);
 
@@ -101,9 +101,8 @@ impl ResourceCatalog {
     }
 }
 
-/// The custom resource that the arguments `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first
-/// argument names one of Kubernetes' kinds or no kind at all, if the arguments name different kinds, or if the request
-/// for the server's resources fails.
+/// Resolves `KIND NAME…` or `KIND/NAME…` to a custom resource and the object names. `None` if the first argument is a
+/// built-in kind or not a kind at all, if the arguments mix kinds, or if API discovery fails.
 pub async fn custom(connection: &Connection, words: &[String]) -> Option<(HttpResource, Vec<String>)> {
     let (first, rest) = words.split_first()?;
     let word = first.split('/').next().filter(|word| crate::targets::parse(&[(*word).to_owned()]).is_err())?;
@@ -124,7 +123,7 @@ impl HttpResource {
         HttpResource { api_version, plural, kind: name, is_namespaced: kind.namespaced(), ..HttpResource::default() }
     }
 
-    /// Whether a user means this resource by a word such as `widgets`, `Widget` or `widgets.example.com`.
+    /// Whether a name such as `widgets`, `Widget` or `widgets.example.com` refers to this resource.
     pub fn is_called(&self, word: &str) -> bool {
         let (name, group) = word.split_once('.').unwrap_or((word, ""));
         let is_name =
@@ -138,7 +137,7 @@ impl HttpResource {
         self.path_with_suffix(namespace, name, "", parameters)
     }
 
-    /// As [`HttpResource::path`], for a subresource. `suffix` is like `/scale`.
+    /// Like [`HttpResource::path`], for a subresource. `suffix` is, for example, `/scale`.
     pub fn path_with_suffix(&self, namespace: &str, name: &str, suffix: &str, parameters: &[(&str, &str)]) -> String {
         let escaped =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
@@ -153,7 +152,7 @@ impl HttpResource {
         format!("{}{namespace}/{}/{}{suffix}?{query}", prefix(&self.api_version), self.plural, escaped(name))
     }
 
-    /// Sends a request about the object with this name. `verb` is for the text of an error.
+    /// Sends a request about the object with this name. `verb` is only used in error messages.
     pub async fn send(
         &self,
         connection: &Connection,

@@ -1,4 +1,6 @@
-//! Tracks a Deployment's rollout, and fetches the logs that explain a failure.
+//! Tracks a Deployment's rollout, and fetches the logs that explain a failure. A *guarded* rollout (a "release" in the
+//! API) rolls back automatically on failure, and also versions its *sources*: the ConfigMaps and Secrets that its pods
+//! use.
 
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::Kind;
@@ -35,7 +37,7 @@ impl OutdatedStatus {
         OutdatedStatus(None)
     }
 
-    /// As [`progress::of`], for a later state of the same workload.
+    /// Like [`progress::of`], for a later state of the same workload.
     pub fn progress(&self, workload: &Object) -> UpdateProgress {
         if self.0.as_ref().is_some_and(|outdated| *outdated == guarded_rollout::seen_sources(workload)) {
             return UpdateProgress::InProgress("the controller has not seen the last change yet".to_owned());
@@ -44,15 +46,15 @@ impl OutdatedStatus {
     }
 }
 
-/// A heading and the last lines of the pod that has made a rollout fail, safe for a terminal. Empty if there are none,
-/// or if the user may not read them.
+/// A heading and the last log lines of the pod that caused a rollout to fail, escaped for a terminal. Empty if there
+/// are none, or if the user may not read them.
 pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed());
     let Some(pod) = verdict.and_then(|verdict| verdict.failed_pod) else { return Vec::new() };
     quoted_log(connection, pod.last_lines_request(&deployment.meta().namespace), &pod.container).await
 }
 
-/// As [`last_lines`], for any request for the log of this container.
+/// Like [`last_lines`], for an arbitrary log request for this container.
 pub async fn quoted_log(connection: &Connection, request: LogsRequest, container: &str) -> Vec<String> {
     let heading = format!("the last lines of container {container} in pod {}:", request.pod);
     let mut output = Vec::new();

@@ -1,4 +1,4 @@
-//! Host names of Ingresses on the command line, and the URLs at which a user reaches them.
+//! Sites: parses Ingress hostnames on the command line, and builds the URLs at which a user reaches them.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use minipod_proto::names;
 use crate::error::CliError;
 use crate::local::SitePorts;
 
-/// An object that the gateway serves.
+/// An Ingress, Gateway or route that the gateway (the built-in ingress proxy) serves.
 pub struct RouteObject<'a> {
     /// Empty for an Ingress.
     pub kind: &'static str,
@@ -28,7 +28,7 @@ impl RouteObject<'_> {
     }
 }
 
-/// Parses the host of an Ingress: a name in lower case, which may begin with `*.`.
+/// Parses an Ingress host: a lower-case name, which may begin with `*.`.
 pub fn host(text: &str) -> Result<String, String> {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let bare = rest.split(['/', ':', '?']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
@@ -53,7 +53,8 @@ pub fn is_localhost(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
 
-/// The URL for a host that `expose` has given a route. `ports` are those of a cluster on this machine.
+/// The URL for a host that `expose` has given a route. `ports` are the loopback ports that forward to a local cluster's
+/// gateways.
 pub fn url(host: &str, path: &str, ports: Option<SitePorts>) -> String {
     match ports {
         _ if !is_localhost(host) => format!("https://{host}{path}"),

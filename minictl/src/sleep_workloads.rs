@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::objects;
 use crate::view::sidecar::in_namespace;
 
-/// The API server declares a wake failed within this time after its timeout.
+/// The API server marks a wake-up as failed within this time after the wake timeout.
 const WAKE_FAILURE_DELAY: Duration = Duration::from_secs(3);
 
 /// A Deployment or a StatefulSet that has the condition `Sleeping`.
@@ -24,7 +24,7 @@ pub struct SleepWorkload {
     pub kind: Kind,
     pub object: Object,
     pub sleeping: Sleeping,
-    /// The reason for which it has no ready pod, if that is not only its sleep.
+    /// Why it has no ready pod, if sleep is not the only reason.
     pub cannot_wake: Option<CannotWake>,
     pub replicas: u32,
 }
@@ -55,7 +55,7 @@ impl SleepWorkload {
         Settings::read(&self.object.meta().annotations).ok()?
     }
 
-    /// Whether its sleep deletes its pods.
+    /// Whether it sleeps by scaling to zero ("stopping") rather than by freezing.
     pub fn can_stop(&self) -> bool {
         self.settings().is_some_and(|settings| settings.depth == Depth::Stop)
     }
@@ -65,13 +65,13 @@ impl SleepWorkload {
         templates::stopped_state(&self.object).is_some()
     }
 
-    /// The time in which a wake should make all pods ready. A StatefulSet starts them one after the other.
+    /// How long a wake-up may take until all pods are ready. A StatefulSet starts them one after the other.
     pub fn time_to_wake(&self) -> Duration {
         let each = Duration::from_secs(self.settings().map_or(0, |settings| settings.wake_timeout_s.into()));
         WAKE_FAILURE_DELAY + each * if self.kind == Kind::StatefulSet { self.replicas } else { 1 }
     }
 
-    /// The error of a command that finds no pod, and wakes nothing. `None` if sleep is not the cause.
+    /// The error for a command that finds no pod and does not wake the workload. `None` if sleep is not the cause.
     pub fn no_pods_error(&self) -> Option<CliError> {
         let name = self.name();
         let argument = self.argument();
@@ -99,7 +99,8 @@ pub async fn all(connection: &Connection, namespace: &str) -> Vec<SleepWorkload>
     found
 }
 
-/// The object itself, the Deployment of a ReplicaSet, or the workloads of a Service.
+/// The sleep-enabled workloads behind an object: the object itself, a ReplicaSet's Deployment, or a Service's
+/// workloads.
 pub async fn behind(connection: &Connection, object: &Object) -> Vec<SleepWorkload> {
     let meta = object.meta();
     match (object.kind_of(), meta.controller()) {
@@ -111,7 +112,7 @@ pub async fn behind(connection: &Connection, object: &Object) -> Vec<SleepWorklo
             });
             found
         }
-        // The ReplicaSet of an earlier template gets no pod from a wake.
+        // Waking a Deployment creates no pods for its old ReplicaSets.
         (Some(Kind::ReplicaSet), Some(owner)) if ReplicaSet::of(object).spec.replicas != 0 => {
             let found = connection.client.get_object(Kind::Deployment, &meta.namespace, &owner.name).await.ok();
             found
@@ -131,7 +132,7 @@ pub async fn stateful_set_of(connection: &Connection, namespace: &str, pod: &str
     (set.replicas > 0 && templates::pods_of(&set.object).iter().any(|own| own.name() == pod)).then_some(set)
 }
 
-/// Replaces the error for a pod that is missing because its StatefulSet is stopped.
+/// Replaces the error for a pod that is missing because its StatefulSet is scaled to zero.
 pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError) -> CliError {
     if !matches!(&error, CliError::Client(error) if error.is_not_found()) {
         return error;
@@ -140,7 +141,7 @@ pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError
     set.filter(|set| set.sleeping.state.is_asleep()).and_then(|set| set.no_pods_error()).unwrap_or(error)
 }
 
-/// The pods that the stopped workloads of a namespace would have beside these real ones.
+/// The pods that a namespace's scaled-to-zero workloads would have, in addition to the real `pods`.
 pub async fn placeholder_pods(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
     let sleep_workloads = all(connection, namespace).await;
     templates::stand_ins(sleep_workloads.iter().map(|sleep_workload| &sleep_workload.object), &Vec::from_iter(pods))

@@ -87,8 +87,8 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
 }
 
 fn kind_of(word: &str) -> Result<Kind, CliError> {
-    // kubectl's "all" also means the objects that manage pods. In minictl it means only pods, as in earlier releases,
-    // except in the tables of `get`.
+    // kubectl's "all" also means the objects that manage pods. In minictl it means only pods, for backward
+    // compatibility, except in the tables of `get`.
     let all = word.eq_ignore_ascii_case("all").then_some(Kind::Pod);
     let with_group =
         word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));
@@ -104,7 +104,7 @@ fn kind_of(word: &str) -> Result<Kind, CliError> {
 pub struct ChosenObject {
     /// The kind of the object.
     pub kind: Kind,
-    /// The namespace of the object. Empty for kinds without namespaces.
+    /// The namespace of the object. Empty for cluster-scoped kinds.
     pub namespace: String,
     /// The name of the object.
     pub name: String,
@@ -123,7 +123,7 @@ impl ChosenObject {
         Some(Self { kind, namespace, name, object: Some(object) })
     }
 
-    /// The object. Asks the API server if the user gave only its name.
+    /// The object. Fetches it from the API server if the user gave only its name.
     pub async fn read(self, connection: &Connection) -> Result<Object, CliError> {
         match self.object {
             Some(object) => Ok(object),
@@ -150,7 +150,7 @@ pub fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bo
     }
 }
 
-/// The objects that the user names or selects. All objects of a kind are chosen only with `all`.
+/// The objects given by name or by selector. All objects of a kind are chosen only with `all`.
 pub async fn choose(
     connection: &Connection,
     words: &[String],
@@ -202,7 +202,7 @@ pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Resul
     Ok(all)
 }
 
-/// Lists objects that are optional for the output. A user who may not list them gets none, and a warning that names
+/// Lists objects that are optional for the output. A user who may not list them gets none, and a warning that refers to
 /// them as `what`.
 pub async fn list_if_allowed<K: Resource>(
     connection: &Connection,

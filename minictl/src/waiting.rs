@@ -1,5 +1,5 @@
-//! Waits until an object reaches a state, or until a write meets no conflict. A wait for a state uses a watch, so that
-//! no change is missed.
+//! Waits until an object reaches a state, and retries writes that conflict. Waiting uses a watch, so that no change is
+//! missed.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::view::text;
 
 /// The delay after a failed read or a broken watch, before reading and watching again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long calls may fail, after the API server has answered once, before the wait fails too.
+/// How long calls may fail, after the API server has responded once, before the wait fails too.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
 /// How long the first read of the object may take if the deadline comes earlier. With `--timeout=0` the user does not
 /// want to wait, but does want to know the object's state.
@@ -64,11 +64,11 @@ pub async fn until<T>(
 #[derive(Clone, Default)]
 pub struct WatchedObjects {
     pub by_name: BTreeMap<String, Arc<Object>>,
-    /// The objects have all changes up to this revision of the store.
+    /// The objects have all changes up to this datastore revision.
     pub revision: i64,
 }
 
-/// As [`until`], for all objects of a query.
+/// Like [`until`], for all objects that match a query.
 pub async fn until_all<T>(
     connection: &Connection,
     kind: Kind,
@@ -80,7 +80,7 @@ pub async fn until_all<T>(
     loop {
         let list = match connection.client.list_objects(kind, query).await {
             Ok(list) => list,
-            // The API server has answered before, so the outage is probably short. Retry for up to `MAX_OUTAGE`.
+            // The API server has responded before, so the outage is probably short. Retry for up to `MAX_OUTAGE`.
             Err(error) if has_answered && is_temporary(&error) => {
                 if outage_since.is_none() {
                     print_stderr!("{}; trying again for {} s", text::line(&error.to_string()), MAX_OUTAGE.as_secs());

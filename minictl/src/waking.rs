@@ -36,23 +36,23 @@ pub enum AwaitedPods<'a> {
 /// How a command that needs a running pod wakes its workload.
 #[derive(Debug, Clone, Copy)]
 pub struct WakeOptions {
-    /// Such as `exec`. The workload's condition names it.
+    /// The command, such as `exec`. It is recorded in the workload's condition.
     pub command: &'static str,
-    /// The longest wait. `None`: as long as a connection would wait.
+    /// The maximum wait. `None` waits as long as an incoming connection would.
     pub timeout: Option<Duration>,
     /// Whether to leave out the note about the wait.
     pub is_quiet: bool,
 }
 
 impl WakeOptions {
-    /// As [`pod_choice::name`], after a wake if one is needed.
+    /// Like [`pod_choice::name`], but wakes the workload first if necessary.
     pub async fn pod_name(self, connection: &Connection, word: &str) -> Result<String, CliError> {
         self.wake(connection, word).await?;
         pod_choice::name(connection, word, self.timeout).await
     }
 
-    /// Wakes the workload of `NAME` or `KIND/NAME` if it is stopped. If the argument will still be valid after the next
-    /// scale-down, returns the object through which it resolves.
+    /// Wakes the workload of `NAME` or `KIND/NAME` if it is scaled to zero. If the argument will still be valid after
+    /// the next scale-down, returns the object through which it resolves.
     pub async fn wake(self, connection: &Connection, word: &str) -> Result<Option<Object>, CliError> {
         if let Ok(name) = targets::pod_name(word) {
             return self.wake_pod(connection, &connection.namespace, name).await;
@@ -72,7 +72,7 @@ impl WakeOptions {
         Ok(found.iter().any(SleepWorkload::can_stop).then_some(object))
     }
 
-    /// As [`WakeOptions::wake`] for the name of a pod. Only the pods of a StatefulSet get their names again.
+    /// Like [`WakeOptions::wake`], for a pod name. Only StatefulSet pods come back under the same name.
     pub async fn wake_pod(
         self,
         connection: &Connection,
@@ -85,7 +85,7 @@ impl WakeOptions {
             return Ok(None);
         };
 
-        // The set counts as woken with its first pod, while the others still start.
+        // A StatefulSet counts as woken once its first pod is up, while the others are still starting.
         let age_s = Time::from(minipod_clock::now()).seconds.abs_diff(set.sleeping.since.seconds);
         let still_starts = set.sleeping.state == State::Woken && age_s < set.time_to_wake().as_secs();
         if set.lacks_pods() || still_starts {
@@ -131,7 +131,7 @@ pub async fn request(
     connection.client.wake(workload.kind, &meta.namespace, &meta.name, hold, purpose).await.map(drop)
 }
 
-/// Waits for the pods themselves, because a stopped workload counts its replicas as ready.
+/// Waits for the pods themselves, because a sleeping workload reports its replicas as ready.
 pub async fn until_awake(
     connection: &Connection,
     workload: &SleepWorkload,
@@ -175,12 +175,12 @@ pub async fn until_awake(
 enum WaitDecision {
     Go,
     Wait,
-    /// With the end of a sentence about the workload.
+    /// The reason, phrased to follow the workload's name.
     Fail(String),
 }
 
 struct WakeState<'a> {
-    /// `None` if somebody has turned its sleep off during the wait.
+    /// `None` if sleep was disabled for the workload during the wait.
     workload: Option<&'a SleepWorkload>,
     replicas: u32,
     pods: Vec<Pod>,
@@ -202,14 +202,14 @@ impl WakeState<'_> {
         }
 
         let is_late = waited >= timeout;
-        // The user may want to look into the pod because it does not become ready.
+        // The user may want to inspect the pod precisely because it is not becoming ready.
         if !wants_all && (is_late || state == State::WakeFailed) && self.pods.iter().any(has_process) {
             return WaitDecision::Go;
         }
 
         let blocker = self.workload.and_then(|it| it.cannot_wake.as_ref());
         match blocker.filter(|it| it.cause != Obstacle::NoReadyPod) {
-            // The condition may still name an obstacle that the user has removed a moment ago.
+            // The condition may still report a blocker that the user has just removed.
             _ if !is_late => WaitDecision::Wait,
             Some(it) => WaitDecision::Fail(format!("cannot wake: {}", it.message)),
             None => {

@@ -1,4 +1,4 @@
-//! `minictl alarms` against a fake API server.
+//! Tests of `minictl alarms`, which manages alert receivers (`AlarmTarget`), against a fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;

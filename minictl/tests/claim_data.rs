@@ -1,4 +1,6 @@
-//! Tests of `volume`, `backup`, and `drain` with PVCs. The test simulates the API server's side of each operation.
+//! Tests of `volume`, `backup`, and `drain` with PVCs. The test simulates the API server's side of each operation. A
+//! *destination* is a directory or bucket that stores backups, and a *team* is a user with access to only one
+//! namespace.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ fn object(kind: Kind, name: &str, fields: &str) -> Object {
     Object::from_json(kind, json_of(kind, name, fields)).unwrap()
 }
 
-/// A cluster whose pod `db` has the claim `data` on node-a.
+/// A cluster whose pod `db` uses the PVC `data` on node-a.
 async fn cluster() -> Fake {
     let fake = fake().await;
     let mut node = Node::try_from(fake.stored(Kind::Node, "node-a").unwrap()).unwrap();
@@ -60,12 +62,12 @@ async fn run(fake: &Fake, words: &str) -> CommandOutput {
     minictl(fake, &Vec::from_iter(words.split(' '))).await
 }
 
-/// The output of a command that succeeds, with one space between all words.
+/// The output of a command that succeeds, with whitespace collapsed.
 async fn printed(fake: &Fake, words: &str) -> String {
     Vec::from_iter(ok(&run(fake, words).await).split_whitespace()).join(" ")
 }
 
-/// A backup whose claim `data` has 2 KiB.
+/// A backup whose PVC `data` holds 2 KiB.
 fn backup(name: &str, damage: &str) -> BackupSummary {
     let claim = backup_summary::Claim { name: "data".into(), bytes: 2048, damage: damage.into(), ..Default::default() };
     BackupSummary { name: name.into(), claims: vec![claim], ..BackupSummary::default() }

@@ -403,7 +403,7 @@ async fn port_forward_carries_connections_and_reports_errors() {
         let mut stream = std::net::TcpStream::connect(&closed).expect("it listens");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
 
-        // The connection ends or is reset. In both cases no data arrives.
+        // The connection is closed or reset. In both cases no data arrives.
         let mut nothing = Vec::new();
         let _ = std::io::Read::read_to_end(&mut stream, &mut nothing);
         assert!(nothing.is_empty());

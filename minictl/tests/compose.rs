@@ -1,4 +1,6 @@
-//! `minictl compose` against a fake API server. The tests simulate the controllers.
+//! Tests of `minictl compose` against a fake API server. The tests simulate the controllers, including the status of
+//! each rollout (a "release" in the API). An object's *record* is the annotation that lists the Compose files it came
+//! from.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;

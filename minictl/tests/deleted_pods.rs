@@ -1,11 +1,12 @@
-//! Tests of `logs` for deleted pods, against a fake API server.
+//! Tests of `minictl logs` for deleted ("gone") pods, whose logs the nodes retain, against a fake API server. A
+//! "silent" node is an unreachable one.
 
 use minipod_client::fake::Fake;
 use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, KeptRun, Time};
 
 use crate::support::*;
 
-/// A pod of the CronJob `night` with the containers `init` and `app`. The run before the last one of `app` exited with
+/// A pod of the CronJob `night` with the containers `init` and `app`. The previous run of `app` exited with
 /// `exit_code`.
 fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) -> GonePod {
     let finished_at = Some(Time::from(minipod_clock::now()).plus_seconds(-hours_ago * 3_600));

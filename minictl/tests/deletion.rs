@@ -1,4 +1,5 @@
-//! Tests that commands that delete or overwrite objects leave similar, unrelated objects alone.
+//! Tests that commands that delete or overwrite objects leave similar, unrelated objects alone. They include `alarms`,
+//! which manages alert receivers, and `backup destination`, which configures backup storage.
 
 use std::io::Write as _;
 use std::os::unix::fs::FileTypeExt as _;
@@ -223,7 +224,7 @@ async fn alarms_remove_spares_a_shared_secret() {
 async fn a_failed_destination_spares_one_created_meanwhile() {
     let fake = fake().await;
     let mut define = command(&fake.url(), &["backup", "destination", "new", "--s3", "https://s3.invalid/bucket"]);
-    // minictl looks for the destination, and then waits for the CA until the test closes its input.
+    // minictl looks up the destination, and then blocks reading the CA bundle until the test closes its input.
     define.envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"), ("AWS_CA_BUNDLE", "/dev/stdin")]);
     let mut child = define.stdin(Stdio::piped()).spawn().expect("minictl starts");
 

@@ -1,5 +1,5 @@
-//! Tests of `expose --host`, `gateway` and Ingress diagnostics against a fake API server. Like an older server, the
-//! fake lacks the `Gateway` gRPC service.
+//! Tests of `expose --host`, `gateway` (which manages the built-in ingress proxy) and Ingress diagnostics against a
+//! fake API server. Like an older server, the fake lacks the `Gateway` gRPC service.
 
 use minipod_client::fake::Fake;
 use minipod_proto::v1::{ConfigMap, Object};

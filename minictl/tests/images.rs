@@ -1,4 +1,5 @@
-//! Tests of the commands for cluster images, which `minictl image load` uploads and the nodes replicate.
+//! Tests of the commands for cluster images, which `minictl image load` uploads and the nodes replicate. A node that
+//! holds a replica is a `keeper` in the API.
 
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};

@@ -1,4 +1,4 @@
-//! Runs commands that users of kubectl know, against a fake API server.
+//! Tests of minictl's kubectl-compatible commands, against a fake API server.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Duration;
@@ -311,7 +311,7 @@ async fn a_drain_ends_when_no_pod_is_left() {
     };
     let ending = async {
         evicted("default/early").await;
-        // This pod was already on its way to the node when the node was cordoned.
+        // This pod was already being bound to the node when the node was cordoned.
         fake.put(running("late"));
         fake.remove(Kind::Pod, "default/early");
 

@@ -1,4 +1,5 @@
-//! The commands that describe the network between the nodes. The fake API server is one without encryption.
+//! Tests of the commands that describe the network between the nodes. The fake API server does not support network
+//! encryption.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Resource;

@@ -1,4 +1,5 @@
-//! `minictl problems` against a fake API server.
+//! Tests of `minictl problems`, which lists the failures that the cluster has diagnosed, against a fake API server. An
+//! "alarm target" is an alert receiver.
 
 use std::io::{BufRead, BufReader};
 
@@ -101,7 +102,7 @@ async fn a_problem_watch_reports_an_outage_and_continues() {
     tokio::time::timeout(WAIT_TIMEOUT, follow).await.expect("the changes come in time").expect("the lines are right");
 }
 
-/// The tests of the rules compare each problem's command with these files.
+/// The tests of the problem detection rules compare each problem's suggested command with these files.
 #[test]
 fn the_commands_that_problems_suggest_are_understood() {
     let stories = [

@@ -19,8 +19,8 @@ fn object(kind: Kind, name: &str, fields: &str) -> Object {
     Object::from_json(kind, manifest::parse_value(&text).unwrap()).unwrap()
 }
 
-/// A cluster with two backups. The first one has `db` and `log` as a group, and `web`. The second one has only `web`.
-/// `claims` has the state of each claim that exists.
+/// A cluster with two backups. The first one has `db` and `log` as a group (PVCs saved at the same instant), and `web`.
+/// The second one has only `web`. `claims` has the state of each existing PVC.
 async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
     let fake = fake().await;
     fake.put(object(Kind::BackupDestination, "nas", "spec: {directory: {node: node-a, path: /b}}"));
@@ -30,7 +30,7 @@ async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
         match *state {
             "lost" => claim.mark_lost(),
             "deleted" => claim.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0)),
-            // The fake's nodes do not answer for a directory.
+            // The fake's nodes do not respond to queries about a PVC's directory, so the node appears unreachable.
             "silent" => claim.mark_made(),
             _ => {}
         }
@@ -53,12 +53,13 @@ async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
     fake
 }
 
-/// Runs `backup restore`. Also returns each restored claim as `NAMESPACE/NAME<BACKUP`.
+/// Runs `backup restore`. Also returns each restored PVC as `NAMESPACE/NAME<BACKUP`.
 async fn restore(fake: &Fake, words: &str) -> (CommandOutput, String) {
     restore_with(fake, words, &Progress { phase: Phase::Succeeded, ..Progress::default() }).await
 }
 
-/// Each new VolumeRestore gets the status `end`. A promotion succeeds, with a copy that is five hours old.
+/// Each new VolumeRestore gets the status `end`. Promoting a standby copy (a replica on another node) succeeds, with a
+/// copy that is five hours old.
 async fn restore_with(fake: &Fake, words: &str, end: &Progress) -> (CommandOutput, String) {
     let client = Client::new(&Options::servers(&fake.url())).unwrap();
     let mut filled = Vec::new();
@@ -95,7 +96,7 @@ fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
     for key in claims {
         let stored = fake.stored(Kind::PersistentVolumeClaim, key).unwrap();
         let mut claim = PersistentVolumeClaim { status: None, ..stored.as_claim().unwrap().clone() };
-        // Otherwise the next restore would ask the fake's node for the directory.
+        // Otherwise the next restore would query the fake's node for the directory.
         claim.meta_mut().annotations.remove(claims::DIRECTORY);
         claim.change_data(|data| {
             data.awaits_restore = end.phase != Phase::Succeeded;
@@ -109,7 +110,7 @@ fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
     fake.put(Object::from_json(request.kind_of().unwrap(), json).unwrap());
 }
 
-/// The row of the claim `web` in the table.
+/// The table row for the PVC `web`.
 fn row(ran: &CommandOutput) -> String {
     let line = ran.stdout.lines().rfind(|line| line.starts_with("default")).unwrap_or(&ran.stderr);
     Vec::from_iter(line.split_whitespace()).join(" ")

@@ -1,4 +1,5 @@
-//! Tests of the `rollout` commands for a ClusterSidecar, against a fake API server.
+//! Tests of the `rollout` commands for a ClusterSidecar (which injects a container into pods across namespaces),
+//! against a fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;
@@ -10,7 +11,8 @@ use crate::support::*;
 
 pub const NAME: &str = "clustersidecar/logs";
 
-/// A ClusterSidecar whose revision 2 has a file and an argument that the stable revision 1 lacks.
+/// A JSON-encoded ClusterSidecar whose rollout ("release") is in `phase`. Its revision 2 has a file and an argument
+/// that the stable revision 1 lacks.
 pub fn release(phase: &str) -> Document {
     let stable = json!({"container": {"name": "c", "image": "tail:1"}, "required": false});
     let json = json!({

@@ -1,5 +1,5 @@
-//! Runs the minictl binary on a real terminal. minictl must make the terminal raw while a remote program runs, and
-//! restore it afterwards in every case.
+//! Runs the minictl binary on a real terminal. minictl must put the terminal into raw mode while a remote process runs,
+//! and restore it afterwards in every case.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -110,7 +110,7 @@ async fn the_terminal_is_restored_after_a_signal() {
         let mut stage = TerminalSession::with(&fake.url(), &["exec", "-it", "web", "--", "cat"]);
         stage.until_raw().await;
 
-        // All keys reach the remote program. On a terminal that is not raw, this one would send a signal.
+        // All keys reach the remote process. Outside raw mode, this Ctrl-C would send a signal.
         stage.keyboard.write_all(b"\x03hello").expect("typed");
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut shown = String::new();

@@ -1,4 +1,6 @@
-//! `minictl ui` against a fake API server. `tests/tests/page` has the tests with a browser.
+//! Tests of the `minictl ui` dashboard against a fake API server. The browser tests are in `tests/tests/page`. The
+//! dashboard URL contains a single-use *key*, which is exchanged for a session token. A *team* is a user with access to
+//! only one namespace.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -85,7 +87,7 @@ impl RunningDashboard {
         (self.port, self.key) = (port.parse().expect("a port"), key.to_owned());
     }
 
-    /// The whole response. `headers` has commas between its lines.
+    /// Sends a request and returns the whole response. `headers` is a comma-separated list of header lines.
     fn send(&self, line: &str, headers: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("the page listens");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
@@ -235,7 +237,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
     fake.allow_only("default");
     let page = RunningDashboard::start(&fake, &[]);
     let token = page.token();
-    // This fake answers like an API server without the list of problems.
+    // This fake behaves like an API server that does not support listing problems.
     let parts = ["<h1>default <small>namespace", "web-1", "may not read the nodes", "could not read the problems"];
     let html = page.until_shown(&token, "/", &parts);
     assert!(!html.contains("foreign") && !html.contains("all-well"), "{html}");

@@ -1,4 +1,4 @@
-//! The option `--dry-run`.
+//! Parses the `--dry-run` flag.
 
 use clap::ValueEnum;
 

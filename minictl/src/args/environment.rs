@@ -1,4 +1,4 @@
-//! The option `--env`.
+//! Parses the `--env` flag.
 
 use minipod_proto::v1::EnvVar;
 

@@ -1,4 +1,4 @@
-//! The option `-o`: how a command prints objects.
+//! The `-o` flag, which selects a command's output format.
 
 use std::str::FromStr;
 

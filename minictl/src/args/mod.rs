@@ -1,4 +1,4 @@
-//! Values and output formats that the options of several commands have in common.
+//! Flag values and output formats that several minictl commands share.
 
 mod dry_run;
 mod duration;
@@ -12,7 +12,7 @@ pub use environment::environment;
 pub use format::{ExplanationFormat, Format, JsonFormat, SimpleFormat, WideFormat};
 pub use resource::ResourceName;
 
-/// Parses the options of one command from a line of text. The tests of the commands use it.
+/// Test helper that parses one command's arguments from a string.
 #[cfg(test)]
 pub fn parse<T: clap::Args>(words: &str) -> Result<T, clap::Error> {
     let command = T::augment_args(clap::Command::new("minictl").no_binary_name(true));

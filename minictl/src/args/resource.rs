@@ -1,4 +1,4 @@
-//! Parses the name of a resource as roles and `auth can-i` use it, such as `pods` or `images.minipod.dev`.
+//! Parses a resource name as used by RBAC roles and `auth can-i`, such as `pods` or `images.minipod.dev`.
 
 use minipod_proto::Kind;
 
@@ -10,7 +10,7 @@ const MINIPOD_RESOURCES: [&str; 6] = ["images", "inspections", "jointokens", "ne
 pub struct ResourceName {
     /// The plural name.
     pub plural: String,
-    /// The API group; empty for Kubernetes' core.
+    /// The API group; empty for the core group.
     pub group: String,
     /// Whether permissions on the resource can be granted for a single namespace.
     pub is_namespaced: bool,

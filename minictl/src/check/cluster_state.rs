@@ -15,11 +15,11 @@ pub struct ClusterState {
     pub objects: BTreeMap<Kind, Result<Vec<Object>, SourceError>>,
     /// The API server's list of the cluster's problems.
     pub problems: Option<Result<ProblemList, SourceError>>,
-    /// The bindings of admission policies that cannot get their parameters.
+    /// The admission policy bindings whose parameters are missing.
     pub missing_params: Vec<(ParamRequirement, MissingParams)>,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<ListedRevisions, SourceError>>,
-    /// The revision at which minictl asked the store's members to hash their data, and their response.
+    /// The revision at which minictl asked the datastore members to hash their data, and their response.
     pub members: Option<(i64, Result<MembersInspection, SourceError>)>,
     /// Each node's report on its kernel and disk, by node name.
     pub kernels: BTreeMap<String, Result<NodeInspection, SourceError>>,
@@ -35,16 +35,17 @@ impl ClusterState {
     }
 }
 
-/// The content of the store at one revision. Each object has its resourceVersion.
+/// The datastore's contents at one revision, including each node's ledger (the record of its capacity and its pods'
+/// requests). Each object has its resourceVersion set.
 #[derive(Debug, Default)]
 pub struct StoreSnapshot {
     pub revision: i64,
-    /// The API server's time when it read the store, milliseconds since the Unix epoch.
+    /// The API server's clock when it read the datastore, in milliseconds since the Unix epoch.
     pub now_ms: i64,
     pub nodes: BTreeMap<String, Node>,
     pub pods: Vec<Pod>,
     pub ledgers: BTreeMap<String, StoredLedger>,
-    /// The cluster's settings, `--NAME=VALUE` each. Empty if the API server has version 0.1.1.
+    /// The cluster settings, each as `--NAME=VALUE`. Empty if the API server is version 0.1.1.
     pub settings: Vec<String>,
     /// The running API servers.
     pub servers: Vec<ServerFlags>,
@@ -53,7 +54,7 @@ pub struct StoreSnapshot {
 }
 
 /// The revision of each pod and node that an API server lists, by kind and key. The checker requests the lists after it
-/// has read the store.
+/// has read the datastore.
 pub type ListedRevisions = HashMap<(Kind, String), i64>;
 
 /// Why a source could not be read.

@@ -3,7 +3,7 @@
 
 use minipod_proto::Kind;
 
-/// The kinds that the rules read beside pods and nodes, each with the invariants that need it.
+/// The kinds that the rules read in addition to pods and nodes, each with the invariants that need it.
 pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Service, &[Invariant::Network]),
     (Kind::ServiceCIDR, &[]),
@@ -89,7 +89,7 @@ pub enum Source {
     /// The objects of the kinds in [`LISTED_KINDS`]. Every pass reads them, but events and roles only until they have
     /// been listed once.
     Objects,
-    /// The members of the store.
+    /// The datastore members.
     Members,
     /// The kernel and disk of this node.
     Node(String),
@@ -105,7 +105,7 @@ pub enum Confirmation {
     Twice,
     /// The finding must persist for some time, because a healthy cluster passes through this state briefly.
     Lasting,
-    /// As `Lasting`, with more time, because an agent corrects the state only at its next probe of the other nodes.
+    /// Like `Lasting`, but longer, because a node agent corrects the state only when it next probes the other nodes.
     Probed,
 }
 
@@ -116,14 +116,14 @@ pub struct Finding {
     pub confirmation: Confirmation,
     /// Identifies the finding across passes.
     pub id: String,
-    /// A sentence that names the objects.
+    /// A message that identifies the affected objects.
     pub text: String,
     /// The sources that the next pass must read again to confirm or clear the finding.
     pub sources: Vec<Source>,
 }
 
 impl Finding {
-    /// A finding that depends only on the store. Its text is also its id.
+    /// A finding that depends only on the datastore. Its text is also its id.
     pub fn new(invariant: Invariant, confirmation: Confirmation, text: String) -> Finding {
         Finding { invariant, confirmation, id: text.clone(), text, sources: Vec::new() }
     }
@@ -163,6 +163,6 @@ pub struct Evaluation {
     pub gaps: Vec<CoverageGap>,
     /// Risks that violate no invariant. The report shows those of the last pass.
     pub warnings: Vec<String>,
-    /// Sentences about things that work, but that the user may not expect.
+    /// Notes on behaviour that is correct but may surprise the user.
     pub notes: Vec<String>,
 }

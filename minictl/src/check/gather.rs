@@ -1,4 +1,5 @@
-//! Reads the cluster's state for `minictl check`, without evaluating it.
+//! Reads the cluster's state for `minictl check`, without evaluating it: the datastore, including each node's ledger
+//! (the record of its capacity and its pods' requests), the API servers' lists, and the nodes' kernel state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +16,19 @@ use super::finding::{LISTED_KINDS, Source};
 use super::params;
 
 /// The number of nodes that minictl inspects concurrently. Each request costs the API server a new TLS connection. The
-/// server also limits the requests that wait for nodes to 1,024, for all users together.
+/// server also limits pending node requests to 1,024 across all users.
 const NODES_AT_ONCE: usize = 64;
 
 /// These lists can be long and produce only warnings, so they are read once per check.
 const LISTED_ONCE: [Kind; 3] = [Kind::Event, Kind::Role, Kind::ClusterRole];
 
-/// Updates `cluster_state`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.
+/// Updates `cluster_state`: reads the datastore, and then the sources in `only`, or all sources if `only` is `None`.
 pub async fn refresh(
     client: &Client,
     cluster_state: &mut ClusterState,
     only: Option<&BTreeSet<Source>>,
 ) -> Result<(), ClientError> {
-    // Frees the previous copy first, so that a large store is not in memory twice.
+    // Frees the previous copy first, so that a large datastore is not in memory twice.
     cluster_state.store = StoreSnapshot::default();
     cluster_state.store = stored(client).await?;
     let had_policies = params::has_policies(cluster_state);
@@ -55,7 +56,7 @@ pub async fn refresh(
             };
             let list = client.list_objects(kind, &Query { fields, ..Query::all() }).await;
             let items = match list {
-                // An API server of an earlier release does not know these kinds.
+                // Older API servers do not know these kinds.
                 Err(ClientError::Invalid { .. }) if is_recent(kind) => Ok(Vec::new()),
                 list => list.map(|list| list.items).map_err(source_error),
             };
@@ -77,7 +78,7 @@ pub async fn refresh(
     kernels.extend(responses);
     cluster_state.problems = Some(problems);
 
-    // Missing parameters give only warnings, so the checker asks again only if a list of policies has failed.
+    // Missing parameters only cause warnings, so they are looked up again only if listing the policies failed.
     if !had_policies {
         let needs = params::requirements(cluster_state);
         cluster_state.missing_params = params::missing(client, needs).await;

@@ -34,8 +34,8 @@ use self::suspects::FindingTracker;
 /// most about 45 s more.
 ///
 /// # Errors
-/// When no API server can read the store, the user lacks a permission, or the API server has version 0.1.0. It is not
-/// an error if a node or a member of the store does not respond: the report names it.
+/// If no API server can read the datastore, the user lacks a permission, or the API server is version 0.1.0. It is not
+/// an error if a node or a datastore member does not respond: the report lists it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
     let mut cluster_state = ClusterState::default();
     let mut suspects = FindingTracker::default();

@@ -15,7 +15,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use super::cluster_state::ClusterState;
 use crate::resources::HttpResource;
 
-/// The kinds of the policies, each with the kind of its bindings.
+/// The policy kinds, each paired with its binding kind.
 const POLICY_KINDS: [(Kind, Kind); 2] = [
     (Kind::MutatingAdmissionPolicy, Kind::MutatingAdmissionPolicyBinding),
     (Kind::ValidatingAdmissionPolicy, Kind::ValidatingAdmissionPolicyBinding),
@@ -24,7 +24,7 @@ const POLICY_KINDS: [(Kind, Kind); 2] = [
 /// Kubernetes' APIResourceList: the resources of one API version.
 #[derive(Deserialize)]
 struct ResourceList {
-    /// The server of an APIService may write an empty list as `null`.
+    /// An aggregated API server may encode an empty list as `null`.
     resources: Option<Vec<ServedResource>>,
 }
 
@@ -43,7 +43,7 @@ struct ParamList {
     items: Option<Vec<IgnoredAny>>,
 }
 
-/// A binding with parameters, whose policy refuses a write if it fails.
+/// A binding with parameters whose policy fails closed.
 #[derive(Debug)]
 pub struct ParamRequirement {
     policy_kind: Kind,
@@ -64,7 +64,7 @@ pub enum MissingParams {
     Object,
 }
 
-/// Whether the facts have all lists of policies and bindings.
+/// Whether all policies and bindings have been listed successfully.
 pub fn has_policies(cluster_state: &ClusterState) -> bool {
     let is_listed = |kind: Kind| matches!(cluster_state.objects.get(&kind), Some(Ok(_)));
     POLICY_KINDS.into_iter().all(|(policy_kind, binding_kind)| is_listed(policy_kind) && is_listed(binding_kind))
@@ -140,8 +140,8 @@ async fn find_missing(client: &Client, need: &ParamRequirement) -> Option<Missin
 }
 
 impl ParamRequirement {
-    /// The path of the list that must not be empty; `None` if the binding also works without parameters. `served` has
-    /// the resources of the parameters' API version. Without a namespace in the binding, the list is that of all
+    /// The URL path of the list that must not be empty; `None` if the binding also works without parameters. `served`
+    /// contains the resources in the parameters' API version. If the binding has no namespace, the list spans all
     /// namespaces.
     fn path_of_params(&self, served: &ResourceList) -> Result<Option<String>, MissingParams> {
         let ParamRequirement { kind, reference, .. } = self;
@@ -168,7 +168,7 @@ impl ParamRequirement {
         Ok(Some(resource.path(&reference.namespace, "", &[(parameter, value.as_str())])))
     }
 
-    /// The sentence for the report.
+    /// The warning message for the report.
     pub fn warning(&self, lack: MissingParams) -> String {
         let ParamRequirement { policy_kind, policy, binding, kind: ParamKind { api_version, kind, .. }, reference } =
             self;

@@ -8,7 +8,8 @@ use super::cluster_state::ClusterState;
 use super::finding::{CoverageGap, Evaluation, Invariant};
 use crate::view::text;
 
-/// The text shows this many violations and gaps of each invariant. JSON has all of them.
+/// The text output shows at most this many violations and coverage gaps (things that could not be checked) per
+/// invariant. The JSON output includes all of them.
 const SHOWN: usize = 10;
 
 /// The result of [`super::run`]. Its text has a line for each invariant.

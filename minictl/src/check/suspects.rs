@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::finding::{Confirmation, Evaluation, Finding, Invariant, Source};
 
-/// A finding with [`Confirmation::Lasting`] must last this long. A pod that was deleted by force gets 2 s to terminate,
-/// and the rest is a margin for a busy node. The checker also retries an unresponsive source for this long.
+/// A finding with [`Confirmation::Lasting`] must last this long. A force-deleted pod gets 2 s to terminate, and the
+/// rest is a margin for a busy node. The checker also retries an unresponsive source for this long.
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(15);
 /// A finding with [`Confirmation::Probed`] must last this long. Agents probe each other at least every 30 s.
 const PROBE_CONFIRMATION_PERIOD: Duration = Duration::from_secs(45);
@@ -19,7 +19,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub struct FindingTracker {
     passes: u32,
-    /// The time at which each unproven finding was first seen.
+    /// The time at which each unconfirmed finding was first seen.
     open: BTreeMap<(Invariant, String), Duration>,
     proven: BTreeMap<(Invariant, String), String>,
     /// The unresponsive sources that are being retried.
@@ -77,7 +77,7 @@ impl FindingTracker {
             || finding.sources.iter().any(|source| self.retried.contains(source))
     }
 
-    /// The violations, each with its text.
+    /// The confirmed violations with their messages.
     pub fn into_proven(self) -> Vec<(Invariant, String)> {
         self.proven.into_iter().map(|((invariant, _), text)| (invariant, text)).collect()
     }

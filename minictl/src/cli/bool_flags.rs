@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, FromArgMatches};
 
-/// Parses a command line in which a switch may have the value `true` or `false`. clap refuses such a value, so this
+/// Parses a command line in which a switch may have the value `true` or `false`. clap rejects such a value, so this
 /// function rewrites the switch without one and parses again.
 pub fn parse<T: FromArgMatches>(mut command: Command, mut words: Vec<OsString>) -> Result<T, clap::Error> {
     loop {
@@ -18,7 +18,7 @@ pub fn parse<T: FromArgMatches>(mut command: Command, mut words: Vec<OsString>) 
     }
 }
 
-/// Finds a switch whose value clap has refused. Returns its index and its replacement: the switch alone for `true`,
+/// Finds a switch whose value clap rejected. Returns its index and its replacement: the switch alone for `true`,
 /// nothing for `false`.
 fn switch_with_value(words: &[OsString], error: &clap::Error) -> Option<(usize, Option<OsString>)> {
     let context = |kind| match error.get(kind) {

@@ -27,10 +27,11 @@ enum CompletionSource {
     Kinds,
     /// A kind and then names, or `KIND/NAME`.
     Targets,
-    /// As `Targets`, with the kinds that `rollout` takes.
+    /// Like `Targets`, but only the kinds that `rollout` accepts.
     Rollouts,
     Names(Kind),
-    /// Backup destinations. A namespace-scoped user may not list them as objects, so they need their own request.
+    /// Backup destinations (the directories or buckets that store backups). A namespace-scoped user may not list them
+    /// as objects, so they need their own request.
     Destinations,
     BackupPlans,
     Containers,
@@ -64,15 +65,15 @@ fn values_of(command: &str, id: &str) -> Option<CompletionSource> {
     })
 }
 
-/// Prints the completions if a shell has asked for them. Returns whether this call of minictl was such a request.
+/// Prints the completions if a shell requested them. Returns whether this invocation was such a request.
 pub(super) fn complete_if_requested(definition: fn() -> Command, words: &[OsString]) -> bool {
     if std::env::var_os(COMPLETE_ENV_VAR).is_none() {
         return false;
     }
 
     let words = join_flags(words);
-    // The words are: minictl, --, and the user's line. Most shells pass the index of the word at the cursor. With fish,
-    // it is the last word.
+    // The arguments are `minictl`, `--` and the user's command line. Most shells pass the index of the word at the
+    // cursor. With fish, it is the last word.
     let line = words.get(2..).unwrap_or_default();
     let cursor = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|index| index.parse().ok());
     let typed = Arc::new(PartialCommandLine::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
@@ -104,8 +105,8 @@ fn with_completers(command: Command, top: &str, typed: &Arc<PartialCommandLine>)
         argument.add(ArgValueCompleter::new(move |start: &OsStr| {
             let start = start.to_string_lossy();
             let mut found = typed.values(values, &start).unwrap_or_default();
-            // The shell inserts a candidate into the command line without quoting, and the name of a role can have any
-            // character. So only harmless names are offered.
+            // The shell inserts a candidate into the command line without quoting, and a role name can contain any
+            // character, so only shell-safe names are offered.
             let is_plain = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c));
             found.retain(|word| word.starts_with(&*start) && is_plain(word));
             found.into_iter().map(CompletionCandidate::new).collect()

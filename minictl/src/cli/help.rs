@@ -27,7 +27,7 @@ Exit codes:
 
 Use `minictl COMMAND --help` for a command's options and examples.";
 
-/// The examples of a command and of its subcommands: the purpose of each, and its command line. `path` is the command's
+/// The examples for a command and its subcommands, each as a description and a command line. `path` is the command's
 /// name, such as `top pods`.
 pub(super) fn examples_of(path: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     let start = format!("{} ", format!("minictl {path}").trim_end());
@@ -36,7 +36,7 @@ pub(super) fn examples_of(path: &str) -> impl Iterator<Item = (&'static str, &'s
     examples.filter(move |(_, words)| format!("{words} ").starts_with(&start))
 }
 
-/// Puts the examples at the end of each command's help, and the exit codes at the end of the top-level help.
+/// Appends the examples to each command's help, and the exit codes to the top-level help.
 pub(super) fn with_examples(root: Command) -> Command {
     fn add(command: Command, above: &str) -> Command {
         let path = format!("{above} {}", command.get_name()).trim_start().to_owned();
@@ -46,7 +46,7 @@ pub(super) fn with_examples(root: Command) -> Command {
     root.after_help(EXIT_CODES).mut_subcommands(|command| add(command, ""))
 }
 
-/// Replaces the list of all commands by a list for each group.
+/// Replaces the flat command list with one list per group.
 pub(super) fn with_groups(root: Command) -> Command {
     let title_style = *root.get_styles().get_header();
     let mut lists = String::new();

@@ -210,7 +210,7 @@ enum Command {
     Completion(completion::CompletionArgs),
 }
 
-/// The definition of the command line, with the examples of all commands.
+/// The clap command definition, including all examples.
 #[must_use]
 pub fn command() -> clap::Command {
     help::with_examples(Cli::command())
@@ -272,7 +272,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Runs the command. `called` is the name or the path by which the user has called minictl.
+/// Runs the command. `called` is the name or path that minictl was invoked with.
 async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
     let args = &cli.connection;
     let connect = || connection::open(args);

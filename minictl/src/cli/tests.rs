@@ -1,4 +1,4 @@
-//! Tests of the whole command line.
+//! Tests of minictl's command-line definition as a whole.
 
 use std::ffi::OsString;
 
@@ -9,8 +9,8 @@ fn the_definitions_are_sound() {
     Cli::command().debug_assert();
 }
 
-/// If an argument of a subcommand has the same id as a global one, clap gives its value to the global one. In this way
-/// `create secret docker-registry --docker-server` once changed the address of the API server.
+/// If a subcommand's argument has the same id as a global one, clap assigns its value to the global one. For example,
+/// `create secret docker-registry --docker-server` could then override the API server address.
 #[test]
 fn no_argument_has_the_name_of_a_global_one_above_it() {
     fn find_shadowed(command: &clap::Command, above: &[String], found: &mut Vec<String>) {

@@ -146,7 +146,7 @@ async fn set(client: &Client, options: &SetArgs, nodes: &[Node]) -> Result<(), C
     print("the addresses are set; minictl address list shows which node holds each\n")
 }
 
-/// Changes the data of the ConfigMap. An error says which value is wrong.
+/// Applies the flags to the ConfigMap's data. The error says which value is invalid.
 fn change(data: &mut BTreeMap<String, String>, options: &SetArgs, nodes: &[Node]) -> Result<(), String> {
     for (key, value) in [
         (pool::POOL, &options.pool),

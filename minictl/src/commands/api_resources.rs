@@ -1,4 +1,4 @@
-//! `api-resources`: lists the kinds of objects that the cluster has.
+//! `minictl api-resources`: lists the resource types that the cluster serves.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! `completion`: prints a completion script for a shell. The script asks minictl for each completion, see
+//! `minictl completion`: prints a shell completion script. The script invokes minictl for each completion; see
 //! `cli/complete.rs`.
 
 use std::ffi::OsString;
@@ -10,7 +10,7 @@ use clap_complete::env::Shells;
 use crate::console::print_bytes;
 use crate::error::CliError;
 
-/// The script sets this environment variable to the shell's name when it asks for completions.
+/// The script sets this environment variable to the shell's name when it requests completions.
 pub const COMPLETE_ENV_VAR: &str = "MINICTL_COMPLETE";
 
 #[derive(Debug, Args)]
@@ -19,9 +19,9 @@ pub struct CompletionArgs {
     pub shell: clap_complete::Shell,
 }
 
-/// Prints the script. `called` is the name or the path by which the user has called minictl.
+/// Prints the script. `called` is the name or path that minictl was invoked with.
 pub fn run(options: &CompletionArgs, called: Option<&OsString>) -> Result<(), CliError> {
-    // If the user has called minictl by a path, the script gets the absolute path, so that it works in every directory.
+    // If minictl was invoked by path, the script gets the absolute path, so that it works in every directory.
     let path = called
         .map(Path::new)
         .filter(|path| path.components().count() > 1)

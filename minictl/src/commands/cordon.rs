@@ -26,7 +26,7 @@ pub async fn run(connection: &Connection, options: &NodesArgs, cordoned: bool) -
     set_cordoned(connection, &chosen_nodes(connection, options).await?, cordoned).await
 }
 
-/// The names of the nodes that the user has named or selected.
+/// The names of the nodes given by name or by selector.
 pub async fn chosen_nodes(connection: &Connection, options: &NodesArgs) -> Result<Vec<String>, CliError> {
     let Some(selector) = &options.selector else {
         let name = |word: &String| targets::name_of(Kind::Node, word).map(str::to_owned);

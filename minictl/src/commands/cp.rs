@@ -61,7 +61,7 @@ pub enum CopyLocation {
     Local(PathBuf),
     /// A path in a container.
     Remote {
-        /// Empty: the namespace of the command.
+        /// Empty means the command's namespace.
         namespace: String,
         /// The pod's name, or `pod/NAME`.
         pod: String,
@@ -74,7 +74,7 @@ impl CopyLocation {
     /// Parses `[NAMESPACE/]POD:PATH` or a local path. A local path with a colon must begin with `.` or `/`.
     ///
     /// # Errors
-    /// When the text is neither. The error says what is wrong.
+    /// If the string is neither. The error says what is wrong.
     pub fn parse(words: &str) -> Result<Self, String> {
         let remote = words.split_once(':').filter(|_| !words.starts_with(['.', '/']));
         let Some((pod, path)) = remote else {
@@ -93,8 +93,7 @@ impl CopyLocation {
     }
 }
 
-/// Copies in either direction. Starts again from the beginning after a broken connection, as often as `--retries`
-/// allows.
+/// Copies in either direction. Starts over after a broken connection, as many times as `--retries` allows.
 pub async fn run(connection: &Connection, options: &CopyArgs) -> Result<(), CliError> {
     let mut left = options.retries;
     loop {
@@ -184,8 +183,8 @@ async fn names_workload(connection: &Connection, first: &str, name: &str) -> boo
         && connection.client.get_object(kind, &connection.namespace, name).await.is_ok()
 }
 
-/// Sends a directory's content to a pod that waits for the initial content of this volume, all or nothing. Returns
-/// `false` and changes nothing if the volume has content already.
+/// Atomically uploads a directory's contents to a pod that is waiting for this volume's initial contents. Returns
+/// `false` and changes nothing if the volume is already populated.
 pub async fn upload_to_volume(
     client: &Client,
     namespace: &str,
@@ -209,7 +208,7 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
     let (left_sender, mut left) = mpsc::unbounded_channel();
     let reading = tokio::task::spawn_blocking(move || {
         pack(&PathRoot::Process, from.as_os_str().as_bytes(), &mut |frame| match frame {
-            // `pack` reports a file that it has left out. The report goes to the user, not to the container.
+            // `pack` reports a file that it skipped. The report goes to the user, not to the container.
             Frame::Left(entry) => {
                 is_whole = false;
                 left_sender.send(entry).is_ok()
@@ -278,10 +277,10 @@ async fn download(
         unpack.finish().map(|()| left_out)
     });
 
-    // The end of this block closes the channel, which tells the thread that no more frames come.
+    // Leaving this block closes the channel, which signals to the thread that there are no more frames.
     let receive = async move {
         while let Some(frame) = copy.next().await? {
-            // Sending fails if the thread that writes files has ended early. `writing` returns its error.
+            // Sending fails if the writer thread has exited early. `writing` returns its error.
             if sender.send(frame).await.is_err() {
                 break;
             }

@@ -67,7 +67,7 @@ pub struct DeleteArgs {
 }
 
 impl DeleteArgs {
-    /// An empty value leaves the parameter out.
+    /// The dry-run query parameter. It is omitted if the value is empty.
     fn dry_run_parameter(&self) -> (&'static str, &'static str) {
         ("dryRun", if self.dry_run { "All" } else { "" })
     }
@@ -154,8 +154,8 @@ fn grace_seconds(options: &DeleteArgs) -> Result<Option<i64>, CliError> {
     }
 }
 
-/// The objects of the manifests, or those that the command line names or selects. The first list has the objects of
-/// built-in kinds, and the second list has the custom resources.
+/// The objects from the manifests, or those given by name or selector. Returns the built-in objects and the custom
+/// resources separately.
 async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<ChosenObject>, Vec<Object>), CliError> {
     if !options.files.is_empty() {
         let objects = select_from_manifests(connection, options)?;
@@ -222,7 +222,8 @@ async fn delete_built_in(
         return Ok((!is_gone).then_some(object));
     }
 
-    // Only Kubernetes' HTTP API has dry runs and the other policies. There, a path without a name means all objects.
+    // Only the Kubernetes HTTP API supports dry runs and the other propagation policies. There, a path without a name
+    // would delete all objects.
     if name.is_empty() {
         return Err(CliError::usage(format!("a {kind} has no name"), "name the object that you want to delete"));
     }
@@ -288,11 +289,11 @@ async fn wait(connection: &Connection, options: &DeleteArgs, terminating: Vec<(K
     Ok(())
 }
 
-/// Warns about unreachable nodes that have pods to terminate, because the wait may then never finish.
+/// Warns about unreachable ("silent") nodes that have pods to terminate, because the wait may then never finish.
 async fn warn_of_unreachable_nodes(connection: &Connection, terminating: &[(Kind, Object)]) {
     let nodes: BTreeSet<&str> = terminating.iter().filter_map(|(_, object)| object.as_pod()?.node_name()).collect();
     for name in nodes {
-        // An error does not matter here, because this is only a warning. The wait that follows asks the server again
+        // An error does not matter here, because this is only a warning. The wait that follows queries the server again
         // and reports errors.
         let Ok(node) = connection.client.get::<Node>("", name).await else { continue };
         if minipod_proto::node_loss::is_marked_silent(&node) {

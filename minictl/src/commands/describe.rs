@@ -1,4 +1,5 @@
-//! `describe`: shows objects in detail, with their events.
+//! `minictl describe`: shows objects in detail, with their events. A PVC's users include placeholder pods, which
+//! represent sleeping (scaled-to-zero) workloads.
 
 use minipod_client::Query;
 use minipod_proto::Resource;
@@ -68,7 +69,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     Ok(())
 }
 
-/// The pods of a node or a PVC.
+/// The pods on a node, or those that use a PVC.
 async fn readable_pods(connection: &Connection, query: &Query) -> Result<Vec<Pod>, CliError> {
     targets::list_if_allowed(connection, query, "the pods and their requests").await
 }

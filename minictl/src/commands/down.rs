@@ -22,8 +22,8 @@ pub struct DownArgs {
     pub delete_data: bool,
 }
 
-/// Stops the named clusters. Without a name it stops every cluster that no running process owns, and removes the
-/// remains of crashed ones.
+/// Stops the named clusters. Without a name it stops every cluster that no running process owns, and cleans up after
+/// crashed ones.
 pub fn run(options: &DownArgs) -> Result<(), CliError> {
     let known = local::clusters();
     if known.is_empty() && local::has_clusters_of_root() {
@@ -90,7 +90,7 @@ fn find<'a>(known: &'a [KnownCluster], name: &str) -> Result<&'a KnownCluster, C
     })
 }
 
-/// The number of a cluster, with its name if it has one.
+/// A cluster's number, with its name if it has one.
 fn label(cluster: &KnownCluster) -> String {
     if cluster.name.is_empty() { cluster.number.to_string() } else { format!("{} ({})", cluster.number, cluster.name) }
 }

@@ -23,7 +23,7 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::{loaded_images, waiting};
 
-/// Delay before `drain` lists the pods again and retries the evictions that a budget has refused.
+/// Delay before `drain` lists the pods again and retries the evictions that a PodDisruptionBudget blocked.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Args)]
@@ -102,7 +102,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
 }
 
 /// Fails if an eviction would destroy data in emptyDir volumes, unless the user allows that. The error contains
-/// `state`, which tells what `drain` has changed so far.
+/// `state`, which describes what `drain` has changed so far.
 fn check_data(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliError> {
     if options.delete_emptydir_data {
         return Ok(());
@@ -115,8 +115,9 @@ fn check_data(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliE
     Err(CliError::usage(message, format!("say --delete-emptydir-data to lose it; {state}")))
 }
 
-/// Whether a pod has data in an emptyDir volume. An injected sidecar's own volumes do not count. Otherwise one
-/// ClusterSidecar would make every drain need `--delete-emptydir-data`, and the check would no longer protect the apps.
+/// Whether a pod has data in an emptyDir volume. Volumes that belong to an injected sidecar (`helpers` in the API) do
+/// not count. Otherwise a single cluster-wide sidecar would make every drain need `--delete-emptydir-data`, and the
+/// check would no longer protect the apps.
 fn has_data(pod: &Pod) -> bool {
     let spec = pod.spec();
     let is_of_sidecar = |name: &str| spec.current_helpers().flat_map(|it| &it.volumes).any(|it| it.name == name);
@@ -160,9 +161,9 @@ impl Drain<'_> {
         }
     }
 
-    /// Tries to evict every pod, so that a pod that a budget protects does not delay the others. Then waits for the
-    /// termination of one evicted pod, at most for [`ROUND_INTERVAL`]. Returns why pods are left, or `None` if the
-    /// nodes had no more pods to evict.
+    /// Tries to evict every pod, so that a pod that a budget protects does not delay the others. Then waits up to
+    /// [`ROUND_INTERVAL`] for one evicted pod to terminate. Returns why pods are left, or `None` if the nodes had no
+    /// more pods to evict.
     async fn round(&mut self, deadline: Instant) -> Result<Option<String>, CliError> {
         // Lists the pods again in each round: a pod that was bound just before the node was cordoned may appear late.
         let mut pods = self.pods().await?;
@@ -213,14 +214,14 @@ impl Drain<'_> {
             pods.extend(self.connection.client.list::<Pod>(&query).await?.items);
         }
 
-        // Pods of DaemonSets stay, because their DaemonSet would create them again on the same node.
+        // DaemonSet pods are skipped, because they would be recreated on the same node.
         let daemon_set =
             |pod: &Pod| pod.meta().controller().filter(|it| it.kind == "DaemonSet").map(|it| it.uid.clone());
         if pods.iter().any(|pod| daemon_set(pod).is_some()) {
             // A cluster from version 0.1.0 can have pods whose DaemonSet does not exist. Such pods are evicted.
             let sets = match self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await {
                 Ok(list) => list.items,
-                // A server of version 0.1.0 does not know the kind.
+                // A 0.1.0 server does not know the kind.
                 Err(ClientError::Invalid { .. }) => Vec::new(),
                 Err(error) => return Err(error.into()),
             };

@@ -19,13 +19,13 @@ use crate::waiting;
 /// Message prefix of a move that failed because there is no target node.
 const NO_NODE_FITS: &str = "no node fits";
 
-/// Claims that move together, because pods share them.
+/// PVCs that move together, because pods share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ClaimGroup {
     namespace: String,
     node: String,
     claims: BTreeSet<String>,
-    /// Why the claims must stay, if their pods depend on host paths of the node.
+    /// Why the PVCs cannot move, if their pods depend on host paths on the node.
     host_path_blocker: Option<String>,
 }
 
@@ -82,7 +82,7 @@ fn host_path_blocker(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeC
     anchor.copied_to().is_none().then(|| anchor.explanation())
 }
 
-/// The PVCs on a node that belong to services using its host paths. Deleting the node would make them `Lost`.
+/// The PVCs on a node that belong to Compose services using its host paths. Deleting the node would make them `Lost`.
 pub struct AnchoredClaims {
     groups: Vec<ClaimGroup>,
 }
@@ -144,17 +144,17 @@ struct RunningMove {
     meter: ProgressMeter,
 }
 
-/// The moves of one `drain`.
+/// The volume moves started by one `drain`.
 pub struct VolumeMoves<'a> {
     connection: &'a Connection,
-    /// Whether the user wants no moves.
+    /// Whether `--leave-claims` disables moves.
     leaves_claims: bool,
-    /// The claims whose pods all wait for a drained node, as after a drain that could not move them.
+    /// The PVCs whose pods all wait for a drained node, as after a drain that could not move them.
     stranded: Vec<ClaimGroup>,
     running: Vec<RunningMove>,
-    /// The claims for which no move is possible.
+    /// The PVCs that cannot be moved.
     staying: Vec<ClaimGroup>,
-    /// The uids of the pods whose claims were looked at.
+    /// The UIDs of the pods whose PVCs have been examined.
     seen: BTreeSet<String>,
 }
 
@@ -241,7 +241,7 @@ impl<'a> VolumeMoves<'a> {
         Ok(())
     }
 
-    /// All claims; none if the user may not list them or the API server does not know the kind.
+    /// All PVCs; none if the user may not list them or the API server does not know the kind.
     async fn claims(&self) -> Result<Vec<PersistentVolumeClaim>, ClientError> {
         match self.connection.client.list(&Query::all()).await {
             Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) => {
@@ -254,7 +254,7 @@ impl<'a> VolumeMoves<'a> {
         }
     }
 
-    /// Why a group cannot leave its node.
+    /// Why a group cannot leave its node, for example because the node is unreachable ("silent").
     async fn blocker(&self, group: &ClaimGroup) -> Result<Option<String>, ClientError> {
         if group.host_path_blocker.is_some() {
             return Ok(group.host_path_blocker.clone());
@@ -313,7 +313,7 @@ impl<'a> VolumeMoves<'a> {
 
         match why_staying {
             Some(why) => {
-                // A move that waits for a dead node would block a promotion or a restore.
+                // A move that waits for a dead node would block a restore, or a failover to the volume's replica.
                 if status.phase == Phase::Waiting {
                     operations::delete(self.connection, Kind::VolumeMove, meta).await?;
                 }

@@ -22,7 +22,7 @@ use crate::waking::{self, AwaitedPods};
 const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
 const PURPOSE: &str = "a drain";
 
-/// Call this before the cordon, which would keep the pods from their data. Leaves out the workloads that
+/// Call this before cordoning, which would stop the pods from being scheduled where their data is. Skips workloads that
 /// the user may not list or wake.
 pub async fn wake_owners_of_claims(
     connection: &Connection,
@@ -47,7 +47,7 @@ pub async fn wake_owners_of_claims(
 
     let mut woken = Vec::new();
     for owner in owners {
-        // A workload that is awake gets the request too. Otherwise it could stop while the others start.
+        // A workload that is awake gets the wake request too. Otherwise it could scale to zero while the others start.
         if (is_dry_run || wake(connection, &owner).await?) && owner.lacks_pods() {
             let verb = if is_dry_run { "would wake" } else { "wakes" };
             print_escaped(&format!("{} {verb}, so that its claims move\n", owner.argument()))?;

@@ -42,10 +42,10 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         run_editor(&path, &text)?;
         let text = encoding::read(&path)?;
 
-        // If the server or the parser refuses the text, the file is not deleted: it may hold an hour of work.
+        // If the server or the parser rejects the text, the file is not deleted: it may hold an hour of work.
         let refused = |why: String| {
             let path = path.display();
-            // The hint names `--force` only for pods: with other kinds it could delete data.
+            // The hint suggests `--force` only for pods: with other kinds it could delete data.
             let force = if kind == Kind::Pod { "; --force makes the pod anew" } else { "" };
             let hint = format!("correct it, then: minictl replace -f {path}{force}");
             CliError::usage(format!("{path}: {why}"), hint)
@@ -66,7 +66,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         match patch {
             None => print_stderr!("{} stays as it is", objects::name(&live)),
             Some(patch) => {
-                // The patch has only the user's changes, so it keeps the changes that others have made in between.
+                // The patch contains only the user's edits, so it preserves concurrent changes by others.
                 let patched = connection.client.patch_object(kind, &namespace, &name, &patch.to_string()).await;
                 patched.map_err(|error| refused(error.to_string()))?;
                 print(&format!("{} edited\n", objects::name(&live)))?;
@@ -78,7 +78,8 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
     Ok(())
 }
 
-/// The injected sidecars whose containers the user has changed or removed. The API server ignores these changes.
+/// The injected sidecars (`helpers` in the API) whose containers the user has changed or removed. The API server
+/// ignores these changes.
 fn edited_sidecars<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
     let container = |pod: &Pod, name: &str| serde_json::to_value(pod.spec().container(name)).ok();
     live.spec().current_helpers().filter(move |it| container(live, it.name()) != container(edited, it.name()))
@@ -104,7 +105,7 @@ fn draft(name: &str, text: &str) -> Result<PathBuf, CliError> {
     Ok(path)
 }
 
-/// Runs the editor on the file, and waits until it exits. `draft` is the file's content before the editing.
+/// Runs the editor on the file, and waits until it exits. `draft` is the file's original content.
 fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
     let set = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
     let editor = ["KUBE_EDITOR", "VISUAL", "EDITOR"].into_iter().find_map(set).unwrap_or_else(|| "vi".to_owned());
@@ -124,7 +125,7 @@ fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
         return Err(CliError::usage(message, hint));
     }
 
-    // The editor has failed, and the file is unchanged. So no work is lost if the file is deleted.
+    // The editor failed and the file is unchanged, so deleting it loses no work.
     std::fs::remove_file(path).map_err(CliError::file("remove", path))?;
     Err(CliError::usage(message, "nothing was changed; EDITOR names another editor"))
 }

@@ -51,7 +51,7 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
         fields.push(format!("involvedObject.kind={},involvedObject.name={name}", kind.name()));
     }
 
-    // There are only two types of events. If the user names both, no filter is needed.
+    // There are only two event types. If the user specifies both, no filter is needed.
     if let [only] = options.types.as_slice() {
         fields.push(format!("type={only}"));
     }
@@ -75,7 +75,7 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
 pub async fn readable(connection: &Connection, object: &Object) -> Result<Vec<Event>, CliError> {
     let meta = object.meta();
     let kind = object.as_document().map_or_else(|| object.kind_of().map_or("", Kind::name), |document| &document.kind);
-    // Events of objects without namespace are in `default`, as in Kubernetes.
+    // Events for cluster-scoped objects are in `default`, as in Kubernetes.
     let namespace = if meta.namespace.is_empty() { "default" } else { &meta.namespace };
     let mut fields = format!("involvedObject.kind={kind},involvedObject.name={}", meta.name);
     if object.as_pod().is_some() && !meta.uid.is_empty() {

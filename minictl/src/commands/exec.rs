@@ -41,7 +41,7 @@ pub struct ExecArgs {
 /// Runs a command in a container. The output is not filtered, because interactive programs need control characters to
 /// draw on the terminal.
 pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliError> {
-    // clap mistakes an unknown option for the first word of the command, so this code has to refuse it.
+    // clap mistakes an unknown option for the first word of the command, so this code has to reject it.
     if let Some(word) = options.plain.first().filter(|word| word.starts_with('-')) {
         let hint = "minictl exec --help has the options; a command that begins with a dash stands after --";
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));

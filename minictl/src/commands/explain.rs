@@ -11,7 +11,7 @@ use crate::console::print_escaped;
 use crate::error::CliError;
 use crate::resources;
 
-/// Maximum length of a line of a description.
+/// The width at which descriptions are wrapped.
 const WIDTH: usize = 100;
 
 #[derive(Debug, Args)]

@@ -31,7 +31,7 @@ pub struct FitArgs {
     pub output: Option<ExplanationFormat>,
 }
 
-/// Asks the scheduler where the pods of the manifests would run. Prints a table with a row for each node, or JSON.
+/// Asks the scheduler where the pods in the manifests would run. Prints a table with a row for each node, or JSON.
 pub async fn run(connection: &Connection, options: &FitArgs) -> Result<(), CliError> {
     let mut pods: Vec<Pod> = Vec::new();
     for object in manifests::read(connection, &options.files, options.recursive)? {

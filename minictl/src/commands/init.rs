@@ -1,4 +1,4 @@
-//! `init`: creates a cluster, with this machine as its first machine.
+//! `minictl init`: creates a new cluster on this machine.
 
 use std::path::{Path, PathBuf};
 
@@ -49,8 +49,8 @@ pub struct InitArgs {
     restore: Option<PathBuf>,
 }
 
-/// Starts the services. On a machine that has the cluster's data already, it starts that cluster again, also
-/// at a new address.
+/// Starts the system services. If the machine already has a cluster's data, restarts that cluster, even at a new
+/// address.
 pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     Service::ApiServer.require()?;
     clock::require_set()?;
@@ -67,7 +67,8 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     address::open_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
         restore(snapshot, &mut server_options)?;
-        // The journal of an earlier recovery does not describe this datastore. Most machines have none.
+        // A progress journal left by an earlier `backup recover` does not apply to this datastore. Most machines have
+        // none.
         let _ = std::fs::remove_dir_all(StoreDir::of(&server_options).recovery());
     } else if node_kubeconfig(&OptionsFile::read(Service::Agent)?).exists() && !kubeconfig_path.exists() {
         return Err(CliError::usage(
@@ -115,9 +116,9 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     print(NEXT_STEPS)
 }
 
-/// Turns the encryption of a new cluster on, if this machine's node can encrypt.
+/// Enables network encryption in a new cluster, if this machine's node supports it.
 async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
-    // With other nodes, the cluster is in use: it is older than this machine, or `init` has failed long ago.
+    // If there are other nodes, the cluster is already in use: it predates this machine, or `init` failed long ago.
     let own = saved_node_name(&OptionsFile::read(Service::Agent)?);
     if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own.as_deref()) {
         network::warn_if_unencrypted(client).await;
@@ -177,7 +178,7 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
         ));
     }
 
-    // A damaged backup must not stop a server that works.
+    // A corrupt snapshot must not take down a working server.
     minipod_store::admin::verify_snapshot(snapshot)?;
     Service::ApiServer.stop()?;
     new_cluster::finish()?;

@@ -55,7 +55,7 @@ pub fn machine_name(text: &str) -> Result<String, String> {
     Kind::Node.check_name(text).map(|()| text.to_owned()).map_err(|problem| problem.to_string())
 }
 
-/// Asks the cluster what the token is for, and starts that service.
+/// Queries the cluster for the token's role, and starts the matching service.
 pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     let JoinArgs { token, machine, data_dir } = options;
     clock::require_set()?;
@@ -88,7 +88,8 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     }
 }
 
-/// Never fails: the node has joined, and scripts rely on the exit code for that.
+/// Prints the node's connectivity to the other nodes. Never fails: the node has joined, and scripts rely on the exit
+/// code for that.
 async fn report_paths(node: &str) -> Result<(), CliError> {
     let reported: Result<(), CliError> = async {
         let client = client_at(&node_kubeconfig(&OptionsFile::read(Service::Agent)?), &[])?;
@@ -101,7 +102,7 @@ async fn report_paths(node: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The name, or else the host name.
+/// The given name, or else the hostname.
 pub fn name_or_host(name: Option<String>) -> Result<String, CliError> {
     let host = || std::fs::read_to_string(HOST_NAME).map_err(CliError::file("read", HOST_NAME));
     name.map_or_else(|| Ok(host()?.trim().to_lowercase()), Ok)
@@ -114,7 +115,7 @@ fn valid_name_or_host(name: Option<String>) -> Result<String, CliError> {
     })
 }
 
-/// The name that the agent with these options has been given.
+/// The node name saved in the node agent's options.
 pub fn saved_node_name(options: &OptionsFile) -> Option<String> {
     options.flag("--name").or_else(|| options.get("MINIPOD_NODE_NAME"))
 }
@@ -179,7 +180,8 @@ pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliErro
     Ok(joining)
 }
 
-/// Gets the node's credentials, starts the agent, and waits until the node is ready. Returns the node's name.
+/// Obtains the node's credentials (its "login"), starts the node agent, and waits until the node is ready. Returns the
+/// node's name.
 pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<String, CliError> {
     Service::Agent.require()?;
     let mut options = OptionsFile::read(Service::Agent)?;

@@ -1,4 +1,5 @@
-//! `join` with a token for an API server, or for a machine that is API server and node.
+//! `minictl join` with a token for an API server, or for a machine that is both an API server and a node. Each API
+//! server embeds one *member* of the replicated datastore. `DaemonLogin` manages a daemon's credentials.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
@@ -26,14 +27,14 @@ use crate::services::{Service, new_cluster};
 /// If one of these environment variables is set, the administrator has chosen the API server's address.
 const ADDRESS_VARIABLES: [&str; 4] = [ADVERTISE, "MINIPOD_SECURE_LISTEN", "MINIPOD_PEER_LISTEN", "MINIPOD_PEERS"];
 
-/// Joins as API server, and then as a node of that server. Returns the node's name.
+/// Joins as an API server, and then as a node of that server. Returns the node's name.
 pub async fn join_as_machine(
     token: &JoinToken,
     machine: &MachineArgs,
     examined: &JoinResponse,
 ) -> Result<String, CliError> {
     Service::Agent.require()?;
-    // `node remove` finds the node and the member by one name. So each takes the name of the other, unless it has one.
+    // `node remove` looks up the node and the member by a single name, so each defaults to the other's name.
     let of_server = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_NAME");
     let of_node = saved_node_name(&OptionsFile::read(Service::Agent)?);
     let node = MachineArgs { name: machine.name.clone().or(of_node).or(of_server.clone()), ..machine.clone() };
@@ -47,8 +48,8 @@ pub async fn join_as_machine(
 }
 
 /// Starts an API server and a scheduler, and waits until the server's datastore member is a voting member. Returns a
-/// client of that server. `examined` is the cluster's response about the token. `node_name` names the node that will
-/// join afterwards. If another machine has one of the names, nothing is changed.
+/// client for that server. `examined` is the cluster's response about the token. `node_name` is the node that will join
+/// afterwards. If another machine already uses either name, nothing is changed.
 pub async fn join_as_server(
     token: &JoinToken,
     machine: &MachineArgs,
@@ -129,7 +130,7 @@ pub async fn join_as_server(
     Ok(client)
 }
 
-/// This machine's member. One that has joined is known by its URL, because its name may be another member's too.
+/// This machine's member. One that has joined is identified by its URL, because another member may have the same name.
 fn own_member<'a>(voters: &'a [StoreMember], record: Option<MemberRecord>, name: &str) -> Option<&'a StoreMember> {
     match record {
         Some(record) => voters.iter().find(|member| member.peer_urls.contains(&record.url)),
@@ -137,7 +138,7 @@ fn own_member<'a>(voters: &'a [StoreMember], record: Option<MemberRecord>, name:
     }
 }
 
-/// The address that the new API server must advertise. `None` if its options or its default route give one.
+/// The address that the new API server must advertise. `None` if its options or its default route already provide one.
 fn server_address(
     token: &JoinToken,
     machine: &MachineArgs,
@@ -177,8 +178,8 @@ fn server_address(
     Ok(in_place_of_default(ip::default_addresses().first().copied(), &sources))
 }
 
-/// The address that must replace the one of the machine's default route, because the machine has none, or because the
-/// cluster uses the other IP family. `sources` are the machine's addresses towards the cluster.
+/// The address to use instead of the default route's, if the machine has no default route or the cluster uses the other
+/// IP family. `sources` are the machine's source addresses for reaching the cluster.
 fn in_place_of_default(default: Option<IpAddr>, sources: &[IpAddr]) -> Option<IpAddr> {
     let fits = default.is_some_and(|default| sources.iter().any(|source| source.is_ipv4() == default.is_ipv4()));
     sources.iter().copied().find(|source| !fits && !source.is_loopback())
@@ -190,7 +191,7 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
     let kubeconfig_path = dir.admin_kubeconfig();
     let cluster = client_at(&kubeconfig_path, &token.servers)?;
     match dir.member() {
-        // The server continues to join when it starts.
+        // The server resumes the join when it starts.
         Some(record) if !record.join_at.is_empty() => return Ok(()),
         Some(record) => {
             let all = cluster.store_status().await?.members;
@@ -209,7 +210,7 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
     }
 
     Service::ApiServer.stop()?;
-    // If the token's server was this machine's under another address, its datastore must stay.
+    // If the token's issuer was this machine's own server under another address, its datastore must be kept.
     if let Err(error) = daemon::examine(token).await {
         Service::ApiServer.start()?;
         return Err(error.into());

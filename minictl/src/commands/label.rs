@@ -135,7 +135,8 @@ fn split(words: &[String]) -> Result<(Vec<String>, Changes), CliError> {
     Ok((targets.into_iter().cloned().collect(), changes))
 }
 
-/// The merge patch for an object. `None` if nothing changes. Fails if a key has another value and `overwrite` is false.
+/// The merge patch for an object. `None` if nothing changes. Fails if a key already has a different value and
+/// `overwrite` is false.
 fn patch(object: &Object, field: MetadataMap, changes: &Changes, overwrite: bool) -> Result<Option<Value>, CliError> {
     let present = field.map_of(object);
     let mut map = Map::new();
@@ -156,7 +157,7 @@ fn patch(object: &Object, field: MetadataMap, changes: &Changes, overwrite: bool
     Ok((!map.is_empty()).then(|| json!({"metadata": {field.name(): map}})))
 }
 
-/// The objects that the command line names or selects.
+/// The objects given by name or by selector.
 async fn choose(connection: &Connection, options: &LabelArgs, targets: &[String]) -> Result<Vec<Object>, CliError> {
     let mut objects = Vec::new();
     for chosen in targets::choose(connection, targets, &options.select, options.all).await? {

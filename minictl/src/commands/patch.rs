@@ -64,8 +64,8 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
     let patch: Value = manifest::parse_value(&text).map_err(wrong)?;
     let update = async || {
         let live = connection.get(kind, name).await?;
-        // The patched object keeps the resourceVersion that was read. The server refuses the update if another client
-        // has changed the object in between.
+        // The patched object keeps the resourceVersion that was read. The server rejects the update if another client
+        // has changed the object in the meantime.
         let patched = patched(kind, &live, options.kind, &patch).map_err(wrong)?;
         Ok((connection.client.update_object(patched, options.dry_run).await?, live))
     };

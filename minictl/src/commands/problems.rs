@@ -42,9 +42,10 @@ enum ProblemsFormat {
     Yaml,
 }
 
-/// Prints the list once, or after each change with `--watch`.
+/// Prints the list once, or after each change with `--watch`. Suggests adding an alert receiver ("alarm target") if
+/// there is none.
 pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), CliError> {
-    // The namespace of a context does not count, because it would hide problems from a user who has not asked for that.
+    // The context's namespace is ignored, because it would hide problems without the user having asked for a filter.
     let namespace = connection.scope(options.all_namespaces || !connection.has_namespace_flag);
     let list = connection.client.problems(namespace).await.map_err(explain_old_server)?;
     if options.watch {

@@ -56,10 +56,10 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     objects.iter().for_each(manifests::warn);
     for object in &objects {
-        // First a dry run checks the manifest: if it is wrong, the existing object must stay. Two errors do not mean
-        // that the manifest is wrong. "Already exists" refers to the object that is being replaced. "Not found" means
-        // that the namespace does not exist: then there is no object to lose, and the manifests may create the
-        // namespace themselves.
+        // Validate the manifest with a dry run first: if it is invalid, the existing object must be kept. Two errors do
+        // not mean that the manifest is invalid. "Already exists" refers to the object that is being replaced. "Not
+        // found" means that the namespace does not exist: then there is no object to lose, and the manifests may create
+        // the namespace themselves.
         if let Err(error) = connection.client.create_object(object.clone(), true).await
             && !error.is_already_exists()
             && !error.is_not_found()

@@ -83,8 +83,8 @@ pub async fn run(connection: &Connection, options: &ResizeArgs) -> Result<(), Cl
     let request = ResizeRequest {
         namespace: connection.namespace.clone(),
         name: name.to_owned(),
-        // The new resources were computed for this pod. With its uid, the server refuses to change another pod that has
-        // the same name by now.
+        // The new resources were computed for this pod. The UID precondition stops the server from changing a newer pod
+        // with the same name.
         uid: pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default(),
         containers,
         resources,

@@ -1,4 +1,4 @@
-//! `scale`: sets the number of pods of a workload.
+//! `minictl scale`: sets a workload's replica count.
 
 use clap::Args;
 use minipod_client::HttpRequest;
@@ -12,7 +12,7 @@ use crate::objects;
 use crate::resources::HttpResource;
 use crate::targets::OneObjectArgs;
 
-/// The kinds that have a number of replicas.
+/// The kinds that have a replica count.
 pub const SCALABLE: [Kind; 4] = [Kind::Deployment, Kind::StatefulSet, Kind::ReplicaSet, Kind::ReplicationController];
 
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ pub struct ScaleArgs {
     pub replicas: i32,
 }
 
-/// Sets the number of replicas, and does not wait for the pods.
+/// Sets the replica count, without waiting for the pods.
 pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), CliError> {
     let (kind, workload) = options.workload.get(connection, &SCALABLE).await?;
     let patch = json!({"spec": {"replicas": options.replicas}}).to_string();
@@ -35,14 +35,14 @@ pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), Cli
         let request = HttpRequest { method: "PATCH", path, media_type: "application/merge-patch+json", body: patch };
         resource.send(connection, "scale", name, &request).await?;
     } else {
-        // A role that may patch the workload need not name its subresource too.
+        // A role that allows patching the workload does not have to list the `scale` subresource too.
         connection.client.patch_object(kind, &connection.namespace, name, &patch).await?;
     }
 
     print(&format!("{} scaled\n", objects::name(&workload)))
 }
 
-/// Whether the user may patch the subresource `scale`, which the rules of roles, webhooks and policies name.
+/// Whether the user may patch the `scale` subresource, which is what RBAC, webhook and policy rules refer to.
 async fn may_use_scale(connection: &Connection, kind: Kind, name: &str) -> Result<bool, CliError> {
     let request = CanIRequest {
         verb: "patch".into(),

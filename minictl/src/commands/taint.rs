@@ -1,4 +1,4 @@
-//! `taint`: sets or removes taints of nodes.
+//! `minictl taint`: sets or removes node taints.
 
 use clap::{ArgAction, Args};
 use minipod_proto::scheduling::{NO_EXECUTE, NO_SCHEDULE, PREFER_NO_SCHEDULE};
@@ -74,7 +74,7 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
     Ok(())
 }
 
-/// Returns the word for the result, such as `tainted`.
+/// Updates one node. Returns the verb to print, such as `tainted`.
 async fn change_node(
     connection: &Connection,
     options: &TaintArgs,
@@ -124,7 +124,7 @@ fn change(word: &str) -> Result<Change, CliError> {
     Ok(Change { taint, is_removal })
 }
 
-/// Whether a change of the taint `named` applies to a node's `own` taint.
+/// Whether a change to the taint `named` applies to a node's `own` taint.
 fn means(named: &Taint, own: &Taint) -> bool {
     own.key == named.key && (named.effect.is_empty() || own.effect == named.effect)
 }

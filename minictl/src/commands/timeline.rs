@@ -1,4 +1,4 @@
-//! `timeline`: shows how long each stage of a pod's start took.
+//! `timeline`: shows how long each stage of a pod's startup took.
 
 use clap::Args;
 use minipod_client::ClientError;

@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::usage::{self, Layout, Order};
 
-/// The delay between two measurements of `--watch`. A measurement itself takes half a second.
+/// The delay between measurements with `--watch`. A measurement itself takes half a second.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(1_500);
 /// Moves a terminal's cursor to the top left corner, and erases the screen from there.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";

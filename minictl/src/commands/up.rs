@@ -64,7 +64,7 @@ pub struct UpArgs {
     pub agent_options: Vec<String>,
 }
 
-/// Checks the form of an agent's option. The agent itself checks the name and the value when it starts.
+/// Checks the syntax of a node agent flag. The agent itself validates the name and value when it starts.
 fn agent_option(text: &str) -> Result<String, String> {
     let name = text.strip_prefix("--").and_then(|rest| rest.split_once('=')).map(|(name, _)| name);
     match name {
@@ -76,8 +76,7 @@ fn agent_option(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses the name of a cluster. The name must begin with a letter, because `minictl down` also accepts the numbers of
-/// clusters.
+/// Parses a cluster name. It must begin with a letter, because `minictl down` also accepts cluster numbers.
 fn cluster_name(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let begins = text.bytes().next().is_some_and(|byte| byte.is_ascii_lowercase());
@@ -133,7 +132,8 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     };
     let images = until_interrupted(load_images(cluster.client(), &archives)).await??;
 
-    // A minictl in --bin-dir may be a different version.
+    // The "site ports" are loopback ports that forward Ingress traffic. This minictl serves them, because the one in
+    // --bin-dir may be a different version.
     let ports = cluster.open_site_ports(&bin_dir(None)?).map_err(CliError::from);
     let ports =
         ports.inspect_err(|error| print_stderr!("warning: no port leads to the gateways: {}", error.sentence()));
@@ -165,8 +165,8 @@ fn handle(cluster: &LocalCluster) -> String {
     if name.is_empty() { cluster.names().number().to_string() } else { name.clone() }
 }
 
-/// The commands with which the user can use the running cluster and stop it. They work even if minictl is not in PATH.
-/// `images` are the names of the images that the nodes have.
+/// Example commands for using and stopping the cluster. They work even if minictl is not in PATH. `images` are the
+/// names of the images that the nodes have.
 pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>) -> Result<String, CliError> {
     let Options { has_uplink, bin_dir: programs, .. } = cluster.options();
     let handle = handle(cluster);

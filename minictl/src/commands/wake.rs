@@ -87,7 +87,7 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
         let object = target.read(connection).await?;
         let mut found = sleep_workloads::behind(connection, &object).await;
 
-        // A workload that is scaled to 0 is an error only for a user who has asked for just that one.
+        // A workload that is scaled to 0 is an error only if the user specified it by name.
         found.retain(|it| it.replicas > 0 || (is_named && kind != Kind::Service));
         if found.is_empty() {
             let fact = if kind == Kind::Service { "has no workload that you can wake" } else { "does not sleep" };

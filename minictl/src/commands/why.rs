@@ -1,5 +1,6 @@
-//! `why`: explains why a pod, a workload, a Service or a Sidecar is not ready, where the data of a
-//! PersistentVolumeClaim (PVC) is, and why a URL does not work.
+//! `minictl why`: explains why a pod, workload, Service or Sidecar (which injects a container into pods) is not ready,
+//! where a PersistentVolumeClaim's (PVC's) data is, and why a URL or site does not work. Also covers workloads that
+//! *sleep*, that is, pause or scale to zero while idle.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ pub struct WhyArgs {
     pub output: Option<ExplanationFormat>,
 }
 
-/// Prints the reasons. For a pod without a node it asks the scheduler. For any other pod it checks the pod's node.
+/// Prints the reasons. For an unscheduled pod it queries the scheduler. For any other pod it checks the pod's node.
 pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
     let Ok(name) = targets::pod_name(&options.pod) else {
         if options.output == Some(ExplanationFormat::Json) {
@@ -181,7 +182,7 @@ fn joined(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{}\n", text::line(line))).collect()
 }
 
-/// A line for each problem of the network on the nodes of some pods. Leaves out nodes that the user may not read.
+/// One line per network problem on these pods' nodes. Skips nodes that the user may not read.
 async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     let names: BTreeSet<&str> = pods.iter().filter(|pod| !pod.is_terminal()).filter_map(Pod::node_name).collect();
     let mut lines = Vec::new();
@@ -202,7 +203,7 @@ async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) ->
     network::shortened(findings).iter().map(|finding| format!("{}\n", text::line(&finding.text))).collect()
 }
 
-/// Describes the problems of a pod's node, and what follows from them for the pod.
+/// Describes the problems of a pod's node, and their consequences for the pod.
 async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result<String, CliError> {
     let node = match connection.client.get::<Node>("", name).await {
         Ok(node) => Some(node),
@@ -224,8 +225,8 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
 
     let mut all = Vec::new();
     if (is_movable || node_loss::replacer(pod).is_some()) && node_loss::unreachable(&node).is_some() {
-        // The pod moves to another node only while enough nodes are reachable, so the explanation needs all nodes. A
-        // user who may not list them still gets the rest of the explanation.
+        // The pod fails over to another node only while enough nodes are reachable, so the explanation needs all nodes.
+        // A user who may not list them still gets the rest of the explanation.
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
     }
 

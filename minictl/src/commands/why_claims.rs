@@ -1,5 +1,5 @@
 //! Collects details about the data of PersistentVolumeClaims (PVCs) for `minictl why` and `describe`. Anything that the
-//! user may not read, or that no node reports, is omitted.
+//! user may not read, or that no node reports (for example because it is unreachable, or "silent"), is omitted.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::view::claim_data::{self, NodeState};
 use crate::view::why_operations;
 
-/// How long the user waits for the size, which is only one detail of the output.
+/// How long to wait for the size, which is only one detail of the output.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn node_state(connection: &Connection, claim: &PersistentVolumeClaim) -> NodeState {
@@ -23,7 +23,7 @@ async fn node_state(connection: &Connection, claim: &PersistentVolumeClaim) -> N
     }
 }
 
-/// The size of a claim's data.
+/// The size of a PVC's data.
 pub async fn measure(connection: &Connection, claim: &PersistentVolumeClaim) -> Option<Measured> {
     if claim.node().is_none() || claim.is_lost() || node_state(connection, claim).await != NodeState::Reachable {
         return None;
@@ -32,7 +32,7 @@ pub async fn measure(connection: &Connection, claim: &PersistentVolumeClaim) -> 
     tokio::time::timeout(MEASURE_TIMEOUT, measuring).await.ok()?.ok()?.pop()
 }
 
-/// The lines about one claim.
+/// The output lines for one PVC.
 pub async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
     let now = minipod_clock::now().into();
     let (state, measured, operations) =
@@ -49,7 +49,7 @@ async fn operations(connection: &Connection, claim: &PersistentVolumeClaim) -> V
     why_operations::lines(claim.name(), &all)
 }
 
-/// The lines about a pod's persistent volumes.
+/// The output lines for a pod's persistent volumes.
 pub async fn of_pod(connection: &Connection, pod: &Pod) -> Vec<String> {
     let each = claims::of_pod(pod).into_iter().map(|name| async move {
         match connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await {

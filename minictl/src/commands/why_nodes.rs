@@ -30,7 +30,7 @@ pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanat
     lines
 }
 
-/// A line for each workload with pods on a node. A user who may not list all pods gets only the command.
+/// A line for each workload with pods on a node. A user who may not list all pods gets only a suggested command.
 pub async fn affected(connection: &Connection, node: &str) -> Vec<String> {
     let selector = format!("spec.nodeName={node}");
     let more = format!("more: minictl get pods -A --field-selector {selector}");

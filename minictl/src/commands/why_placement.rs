@@ -8,8 +8,8 @@ use minipod_proto::{Kind, Resource, claims};
 use crate::connection::Connection;
 use crate::view::why_placement;
 
-/// Adds the lost claims of a pod to the `reasons` why it does not run. For a pod without a node they replace the
-/// reasons, because no node would help.
+/// Adds a pod's lost PVCs to the `reasons` why it is not running. For an unscheduled pod they replace the reasons,
+/// because no node would help.
 pub async fn with_lost_claims(connection: &Connection, pod: &Pod, reasons: Option<String>) -> Option<String> {
     let mut own = Vec::new();
     for name in &claims::all_of_pod(pod) {

@@ -1,6 +1,6 @@
-//! `minictl why` for a URL, Ingress, Gateway or route: traces the request path through the gateway. The API server
-//! knows every step but the first, the DNS lookup on this machine. minictl resolves the hostname but does not connect
-//! to it.
+//! `minictl why` for a URL, Ingress, Gateway or route: traces the request path through the gateway (the built-in
+//! ingress proxy). The API server knows every step but the first, the DNS lookup on this machine. minictl resolves the
+//! hostname but does not connect to it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ use crate::local::SitePorts;
 use crate::view::network::{self, NetworkReports, Severity};
 use crate::{sites, view};
 
-/// Time limit for the resolver of this machine.
+/// Timeout for the local DNS lookup.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of addresses in one sentence.
 const MAX_ADDRESSES: usize = 5;
@@ -94,7 +94,7 @@ async fn request_explanation(
     connection.client.explain_route(request).await.map_err(sites::call_error)
 }
 
-/// The addresses of a name; none if the resolver fails.
+/// Resolves a hostname. Empty if the lookup fails.
 async fn resolve(host: &str) -> BTreeSet<IpAddr> {
     let lookup = tokio::net::lookup_host((host.trim_matches(['[', ']']), 0));
     match tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await {
@@ -132,7 +132,7 @@ fn wrong(text: String) -> Step {
     Step { is_wrong: true, ..passes(text) }
 }
 
-/// The step for a `*.localhost` name. `ports` are those of a local cluster.
+/// The step for a `*.localhost` name. `ports` are the loopback ports that forward to a local cluster's gateways.
 fn localhost_step(destination: &Destination, ports: Option<SitePorts>) -> Step {
     let Destination { host, is_https, port } = destination;
     let Some(ports) = ports else {
@@ -147,7 +147,7 @@ fn localhost_step(destination: &Destination, ports: Option<SitePorts>) -> Step {
     }
 }
 
-/// The step for a name of a Gateway that has addresses of its own.
+/// The DNS step for a hostname whose Gateway has its own addresses.
 fn gateway_step(host: &str, found: &BTreeSet<IpAddr>, addresses: &[String]) -> Step {
     let wanted = addresses[..addresses.len().min(MAX_ADDRESSES)].join(", ");
     match found.iter().find(|address| !addresses.contains(&address.to_string())) {
@@ -159,7 +159,7 @@ fn gateway_step(host: &str, found: &BTreeSet<IpAddr>, addresses: &[String]) -> S
     }
 }
 
-/// The step for a name that has the addresses `found`.
+/// The DNS step for a hostname that resolves to `found`.
 fn name_step(destination: &Destination, found: &BTreeSet<IpAddr>, nodes: Option<&BTreeSet<IpAddr>>) -> Step {
     let host = &destination.host;
     let listed = |addresses: &mut dyn Iterator<Item = &IpAddr>| {

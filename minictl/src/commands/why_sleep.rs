@@ -11,9 +11,9 @@ use crate::connection::Connection;
 use crate::sleep_workloads;
 use crate::view::why_sleep;
 
-/// `why` asks the nodes for the clients of at most this many pods.
+/// The maximum number of pods for which `why` looks up the clients that keep them awake.
 const PODS: usize = 5;
-/// How long the user waits for the clients, which are only one part of the output.
+/// How long to wait for the client list, which is only one part of the output.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `lines` begins with the object and its state. That line counts ready pods, so it is replaced while there are none

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 
-/// Maximum size of the file, bytes. A configuration has only a few lines.
+/// Maximum file size in bytes. A configuration has only a few lines.
 const MAX_BYTES: u64 = 1 << 20;
 const API_VERSION: &str = "minipod.dev/v1";
 const KIND: &str = "Config";
@@ -23,7 +23,7 @@ pub struct ConfigFile {
     #[serde(rename = "apiVersion")]
     pub(super) api_version: String,
     pub(super) kind: String,
-    /// Name of the context in use; empty: none.
+    /// Name of the current context; empty if there is none.
     #[serde(rename = "currentContext")]
     pub current: String,
     /// All contexts.
@@ -42,7 +42,7 @@ pub struct Context {
     /// A kubeconfig file with the credentials, and with the server if `server` is empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kubeconfig: String,
-    /// The namespace for commands without `--namespace`. Empty: `default`.
+    /// The namespace for commands without `--namespace`. Empty means `default`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
 }
@@ -71,7 +71,7 @@ impl ConfigFile {
         ConfigFile::parse(&text, &path)
     }
 
-    /// Same as [`ConfigFile::load`], but fails if the file that `--config` names does not exist. Otherwise the command
+    /// Same as [`ConfigFile::load`], but fails if the file given with `--config` does not exist. Otherwise the command
     /// would miss that file's contexts, and silently talk to another cluster.
     pub fn load_for_connection(flag: Option<&Path>) -> Result<ConfigFile, CliError> {
         match flag {

@@ -10,10 +10,11 @@ use minipod_client::{
 
 use crate::error::{CliError, KUBECTL_VARIABLE};
 
-/// The current context of the files in `KUBECONFIG`; `None` if there is none. `token` replaces its credentials.
+/// The current context of the files in `KUBECONFIG`; `None` if there is none. `token` replaces its credentials (its
+/// "login").
 ///
 /// # Errors
-/// When a file is invalid, or the server is not known to be minipod after `timeout`.
+/// When a file is invalid, or the server cannot be confirmed as minipod within `timeout`.
 pub(super) fn context(token: Option<&str>, timeout: Duration) -> Result<Option<ResolvedContext>, CliError> {
     let list = std::env::var_os(KUBECTL_VARIABLE).unwrap_or_default();
     let paths: Vec<PathBuf> = std::env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()).collect();

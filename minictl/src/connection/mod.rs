@@ -1,5 +1,6 @@
-//! Connects commands to the API servers. [`open`] makes the connection of a command from its flags, the environment and
-//! the contexts of the configuration file ([`config_file`]). The last source is `KUBECONFIG` ([`kubectl`]).
+//! Connects commands to the API servers. [`open`] determines the servers and credentials (the "login") from a command's
+//! flags, the environment and the contexts in the configuration file ([`config_file`]). The final fallback is
+//! `KUBECONFIG` ([`kubectl`]).
 
 pub mod config_file;
 mod kubectl;
@@ -21,7 +22,7 @@ use crate::console::print_stderr;
 use crate::error::CliError;
 use config_file::ConfigFile;
 
-/// Timeout for checking whether the server of `KUBECONFIG` is minipod. It allows for two dead API servers.
+/// Timeout for checking whether the server in `KUBECONFIG` is minipod. It allows for two dead API servers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Options of all commands.
@@ -57,9 +58,9 @@ pub struct ConnectionArgs {
 /// The API servers and the namespace that a command uses.
 #[derive(Debug, Clone)]
 pub struct Connection {
-    /// The client of the API servers.
+    /// The API client.
     pub client: Client,
-    /// The namespace of objects that name none themselves.
+    /// The default namespace for objects that do not specify one.
     pub namespace: String,
     /// Whether the namespace comes from `--namespace`.
     pub has_namespace_flag: bool,
@@ -69,7 +70,7 @@ pub struct Connection {
 }
 
 /// Prepares the connection for a command. The network connection is opened only by the first call to an API server.
-/// With `KUBECONFIG`, this function blocks while it asks whether that server is minipod.
+/// With `KUBECONFIG`, this function blocks while it checks whether that server is minipod.
 ///
 /// # Errors
 /// When the configuration file, the kubeconfig, the authentication options or the address of a server is invalid, or
@@ -78,17 +79,18 @@ pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
     open_within(args, PROBE_TIMEOUT)
 }
 
-/// As [`open`], with another time limit for the server of `KUBECONFIG`.
+/// Like [`open`], with a custom timeout for probing the server in `KUBECONFIG`.
 pub fn open_within(args: &ConnectionArgs, timeout: Duration) -> Result<Connection, CliError> {
     open_or(args, || kubectl::context(args.bearer_token.as_deref(), timeout))
 }
 
-/// As [`open`], for a command that sends nothing and needs only the namespace. It works whatever `KUBECONFIG` names.
+/// Like [`open`], for a command that sends nothing and needs only the namespace. It works regardless of what
+/// `KUBECONFIG` points to.
 pub fn open_for_namespace(args: &ConnectionArgs) -> Result<Connection, CliError> {
     open_or(args, || Ok(kubectl::context(args.bearer_token.as_deref(), PROBE_TIMEOUT).unwrap_or_default()))
 }
 
-/// `last_source` is called only if nothing else names a server.
+/// `last_source` is called only if nothing else specifies a server.
 fn open_or(
     args: &ConnectionArgs,
     last_source: impl FnOnce() -> Result<Option<ResolvedContext>, CliError>,
@@ -131,7 +133,7 @@ fn has_limited_permissions(context: &ResolvedContext) -> bool {
 
 /// The addresses with `https://`. The plaintext port ignores credentials, and treats every caller as an administrator.
 fn with_tls(servers: &str) -> String {
-    // The client reports a wrong address.
+    // An invalid address is left for the client to report.
     let Ok(servers) = servers.parse::<minipod_client::Servers>() else { return servers.to_owned() };
     servers.to_string().replace("http://", "https://")
 }
@@ -174,8 +176,8 @@ tokio::task_local! {
     pub static WITHOUT_WARNINGS: ();
 }
 
-/// The trace context of the program that runs minictl, from the environment variable `TRACEPARENT`. An invalid value
-/// causes only a warning, because W3C Trace Context says to ignore it.
+/// The trace context of the calling process, from the environment variable `TRACEPARENT`. An invalid value causes only
+/// a warning, because W3C Trace Context says to ignore it.
 fn traceparent() -> Option<String> {
     let value = std::env::var("TRACEPARENT").ok().filter(|value| !value.trim().is_empty())?;
     let parsed = trace::parse(&value);
@@ -212,7 +214,7 @@ impl Connection {
         Some(context)
     }
 
-    /// The namespace to list. Empty: all namespaces.
+    /// The namespace to list. Empty means all namespaces.
     pub fn scope(&self, all_namespaces: bool) -> &str {
         if all_namespaces { "" } else { &self.namespace }
     }
@@ -223,7 +225,7 @@ impl Connection {
         Connection { namespace: namespace.to_owned(), ..self.clone() }
     }
 
-    /// Reads an object of the command's namespace, or of a kind without namespaces.
+    /// Reads an object in the command's namespace, or a cluster-scoped one.
     pub async fn get(&self, kind: Kind, name: &str) -> Result<Object, ClientError> {
         self.client.get_object(kind, self.scope(!kind.namespaced()), name).await
     }
@@ -237,11 +239,11 @@ impl Connection {
         Ok(Connection { client: Client::new(&options)?, options, ..self.clone() })
     }
 
-    /// A client of one other API server of the same cluster, at `HOST:PORT`. It uses the same scheme (http or https)
-    /// and the same credentials.
+    /// A client for another API server in the same cluster, at `HOST:PORT`. It uses the same scheme (http or https) and
+    /// the same credentials.
     ///
     /// # Errors
-    /// When the address is wrong.
+    /// When the address is invalid.
     pub fn client_of_server(&self, address: &str) -> Result<Client, ClientError> {
         let servers = self.client.servers();
         let scheme = servers.split("://").next().unwrap_or("http");
@@ -250,7 +252,7 @@ impl Connection {
 }
 
 impl KubeconfigContext {
-    /// `token` replaces the credentials of the file.
+    /// `token` overrides the credentials in the file.
     fn read(&self, token: Option<&str>) -> Result<ResolvedContext, CliError> {
         let file = Kubeconfig::read(&self.path).map_err(unusable)?;
         file.resolve(self.context.as_deref(), &self.path, token).map_err(unusable)
@@ -281,10 +283,10 @@ struct KubeconfigContext {
     context: Option<String>,
 }
 
-/// Finds the settings of a command. `variable` is the value of `MINIPOD_SERVER`.
+/// Resolves a command's settings. `variable` is the value of `MINIPOD_SERVER`.
 ///
-/// The first of these sources that is set gives the servers: `--server`; `--kubeconfig` or the context that `--context`
-/// names; `MINIPOD_SERVER`; the current context. The namespace comes from `--namespace`, else from the context.
+/// The first of these sources that is set determines the servers: `--server`; `--kubeconfig` or the context selected by
+/// `--context`; `MINIPOD_SERVER`; the current context. The namespace comes from `--namespace`, else from the context.
 fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile) -> Result<Settings, CliError> {
     let is_set = |servers: &String| !servers.trim().is_empty();
     let flag = args.server.clone().filter(is_set);
@@ -301,8 +303,8 @@ fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile
     };
 
     let variable = variable.filter(is_set);
-    // `--server` or `MINIPOD_SERVER` may name another cluster than the current context does. So with either of them, a
-    // context's credentials are used only if `--context` asks for them.
+    // `--server` or `MINIPOD_SERVER` may point to a different cluster than the current context. So with either of them,
+    // a context's credentials are used only if `--context` is given.
     let is_context_used = args.context.is_some() || (flag.is_none() && variable.is_none());
     let of_context = context.map(|context| context.server.clone()).filter(is_set);
     let kubeconfig = context.filter(|context| is_context_used && !context.kubeconfig.is_empty());
@@ -319,8 +321,8 @@ fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile
     Ok(Settings { servers, kubeconfig, namespace: namespace.or(of_context) })
 }
 
-/// The value of `--namespace`. An empty value does not count, because it would mean all namespaces. It is probably a
-/// variable without a value, as in `-n "$NAMESPACE"`.
+/// The value of `--namespace`. An empty value is ignored, because it would mean all namespaces. It is probably an unset
+/// shell variable, as in `-n "$NAMESPACE"`.
 fn namespace_flag(args: &ConnectionArgs) -> Option<&String> {
     args.namespace.as_ref().filter(|namespace| !namespace.is_empty())
 }

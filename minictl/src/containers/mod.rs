@@ -31,8 +31,8 @@ pub struct ContainerArgs {
     pub pod_running_timeout: Option<Duration>,
 }
 
-/// Returns the name of the container that a command uses. `pod` is the pod's namespace and name. If the user named no
-/// container and the pod has several, prints a note that names the chosen container. With `choice.pod_running_timeout`,
+/// Returns the name of the container that a command uses. `pod` is the pod's namespace and name. If the user specified
+/// no container and the pod has several, prints a note saying which one was chosen. With `choice.pod_running_timeout`,
 /// also waits until the container has started.
 pub async fn choose(connection: &Connection, pod: (&str, &str), choice: &ContainerArgs) -> Result<String, CliError> {
     let (namespace, name) = pod;

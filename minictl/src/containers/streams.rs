@@ -30,7 +30,7 @@ pub struct AttachOptions {
     pub tty: bool,
     /// Whether this command has created the container. The user then wants all output since the container's start.
     pub from_start: bool,
-    /// Whether to leave out messages of minictl.
+    /// Whether to suppress minictl's own messages.
     pub is_quiet: bool,
 }
 
@@ -45,7 +45,7 @@ pub async fn attach(
     let AttachOptions { stdin, tty, from_start, is_quiet } = options;
     let streams = streams_of(pod, container);
 
-    // The API server refuses a container that does not exist, and notes about its manifest would mislead.
+    // The API server rejects a container that does not exist, and notes about its manifest would mislead.
     let is_quiet = is_quiet || streams.is_none();
     let streams = streams.unwrap_or_default();
     let sends_input = stdin && streams.stdin;
@@ -134,12 +134,12 @@ async fn pass_size(remote: ExecTerminal) {
 }
 
 /// Passes standard input to the remote process. A separate thread reads the input, because a read from a terminal
-/// cannot be cancelled. The thread ends with minictl.
+/// cannot be cancelled. The thread exits with minictl.
 fn pass_stdin(stdin: ExecStdin) {
     let (sender, mut receiver) = mpsc::channel::<Bytes>(QUEUED_READS);
     std::thread::spawn(move || {
         let mut buffer = vec![0; READ_BYTES];
-        // After the end of the input, or a read error, the remote process sees the end of its input.
+        // On EOF or a read error, the remote process gets EOF on its stdin.
         while let Ok(length @ 1..) = std::io::stdin().read(&mut buffer) {
             if sender.blocking_send(Bytes::copy_from_slice(&buffer[..length])).is_err() {
                 return;

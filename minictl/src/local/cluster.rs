@@ -1,4 +1,6 @@
-//! A running cluster on this machine: starts its daemons in order, and restarts or stops them.
+//! A running cluster on this machine: starts its daemons in order, and restarts or stops them. Its `Slot` is a locked
+//! cluster number, from which its names, addresses and directories are derived. The optional *uplink* gives the nodes
+//! NAT access to outside networks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -205,7 +207,7 @@ impl LocalCluster {
             arguments.push(format!("--resolv-conf={}", file.display()));
         }
 
-        // The agent refuses these options if it gets them twice.
+        // The node agent rejects these flags if they are given twice.
         arguments.retain(|own| !node.flags.iter().any(|flag| option_name(flag) == option_name(own)));
         if let Some(port) = self.options.registry_port {
             let registry = format!("{}:{port}", slot.gateway());
@@ -251,7 +253,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Opens two loopback ports that forward to the nodes' gateways. `bin_dir` contains the minictl binary.
+    /// Opens two loopback ports that forward to the nodes' ingress proxies. `bin_dir` contains the minictl binary.
     ///
     /// # Errors
     /// When no port is free, or the process that serves the ports cannot be started.
@@ -259,7 +261,7 @@ impl LocalCluster {
         site_ports::open(&self.slot, self.options.nodes.len(), self.all_urls.clone(), bin_dir)
     }
 
-    /// Starts a daemon again with the same options. Kills it first if it still runs.
+    /// Restarts a daemon with the same options. Kills it first if it is still running.
     ///
     /// # Errors
     /// When there is no daemon with this name, or it cannot be started.
@@ -272,8 +274,8 @@ impl LocalCluster {
         self.slot.record_pid(pid, start_ticks)
     }
 
-    /// Does to a node what a power cut does to a machine: it kills the agent and all pods, and keeps only the data
-    /// directory. [`restart`](LocalCluster::restart) switches the node on again.
+    /// Simulates a power cut on a node: kills the agent and all pods, and keeps only the data directory.
+    /// [`restart`](LocalCluster::restart) switches the node on again.
     ///
     /// # Errors
     /// When there is no such node, or a part of it cannot be removed.
@@ -303,7 +305,8 @@ impl LocalCluster {
         }
     }
 
-    /// Without nodes, the API answers before the cluster has its built-in objects. A test must not see that moment.
+    /// The built-in objects that do not exist yet. Without nodes to wait for, the API would be usable before they are
+    /// created, and a test must not observe that state.
     async fn missing_objects(&self) -> Result<Vec<String>, ClientError> {
         let mut missing = Vec::new();
         for (kind, namespace, name) in FIRST_OBJECTS {
@@ -346,14 +349,14 @@ impl LocalCluster {
     }
 
     /// The URLs of the API servers' plaintext ports, separated by commas as in `MINIPOD_SERVER`. These ports accept
-    /// only processes of root. With [`Options::has_servers_apart`] or [`Options::is_on_loopback`] the result has the
-    /// URLs of the TLS ports instead.
+    /// only processes running as root. With [`Options::has_servers_apart`] or [`Options::is_on_loopback`] the result
+    /// has the URLs of the TLS ports instead.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server
     }
 
-    /// A client of the API servers.
+    /// A client for the API servers.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
@@ -410,7 +413,7 @@ impl LocalCluster {
         if !std::mem::take(&mut self.is_owned) {
             return Ok(());
         }
-        // The other daemons use the etcd, so the etcd gets SIGTERM last. `remove` kills daemons that ignore the signal.
+        // The other daemons use etcd, so etcd gets SIGTERM last. `remove` kills daemons that ignore the signal.
         let (stores, others): (Vec<_>, Vec<_>) = self.daemons.values_mut().partition(|daemon| daemon.is_store());
         others.into_iter().chain(stores).for_each(Daemon::terminate);
         let removed = remove(&self.slot);

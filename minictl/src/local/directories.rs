@@ -9,7 +9,7 @@ use super::error::LocalError;
 /// Root's directory for locks, PIDs and sockets. Its path is short because a socket's path has at most 108 bytes
 /// (unix(7)).
 const RUN: &str = "/run/mp";
-/// Root's directory for logs, the store, and the nodes' images and volumes.
+/// Root's directory for logs, the datastore, and the nodes' images and volumes.
 const DATA: &str = "/var/lib/minipod-local";
 
 /// A directory with one subdirectory for each of this user's clusters, named after the cluster's number.
@@ -17,7 +17,7 @@ const DATA: &str = "/var/lib/minipod-local";
 pub(super) enum BaseDir {
     /// For locks, PIDs and sockets.
     Run,
-    /// For logs, the store, and the nodes' images and volumes.
+    /// For logs, the datastore, and the nodes' images and volumes.
     Data,
 }
 
@@ -52,21 +52,21 @@ pub fn has_clusters_of_root() -> bool {
     !is_root() && !numbers_in(Path::new(RUN)).is_empty()
 }
 
-/// Makes the private directory of a user other than root.
+/// Creates a non-root user's private directory.
 ///
 /// # Errors
-/// When it cannot be made, or somebody else could write into it. That person could make `down` kill any process of this
-/// user, and read the cluster's keys.
+/// When it cannot be created, or somebody else could write into it. That person could make `down` kill any process of
+/// this user, and read the cluster's keys.
 pub(super) fn prepare() -> Result<(), LocalError> {
     private_dir().map_or(Ok(()), |dir| make_private(&dir))
 }
 
-/// It is not in the home directory, because many users of CI jobs have none.
+/// A non-root user's private directory. It is not under the home directory, because CI users often have none.
 fn private_dir() -> Option<PathBuf> {
     (!is_root()).then(|| dir_of_user(&std::env::temp_dir(), rustix::process::geteuid().as_raw()))
 }
 
-/// An empty or relative `TMPDIR` does not count, because `KUBECONFIG` and `down` must work from any directory.
+/// An empty or relative `TMPDIR` is ignored, because `KUBECONFIG` and `down` must work from any directory.
 fn dir_of_user(temporary: &Path, user: u32) -> PathBuf {
     let top = if temporary.is_absolute() { temporary } else { Path::new("/tmp") };
     top.join(format!("minipod-{user}"))

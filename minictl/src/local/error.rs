@@ -1,4 +1,4 @@
-//! The errors of starting and removing a cluster on this machine.
+//! Errors from starting or removing a local (single-machine) cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use minipod_fs::FileError;
 /// Why a cluster on this machine cannot be started or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    /// A program is not installed. The fields are the program's name and the Debian package that contains it.
+    /// A required binary is not installed. The fields are its name and the Debian package that provides it.
     #[error("{0} is not installed; install it with: apt-get install {1}")]
     NotInstalled(&'static str, &'static str),
     /// One of minipod's own binaries is missing at this path.
@@ -17,7 +17,7 @@ pub enum LocalError {
         .0.display()
     )]
     MissingBinary(PathBuf),
-    /// minictl does not run as root.
+    /// minictl is not running as root.
     #[error(
         "a cluster on this machine needs root: it makes network namespaces, mounts and cgroups; `minictl up --no-nodes` needs none"
     )]
@@ -31,12 +31,12 @@ pub enum LocalError {
     /// Another cluster has the name already.
     #[error("cluster {number} of this machine has the name {name:?} already; end it with: minictl down {name}")]
     NameTaken {
-        /// The name that the user wants.
+        /// The requested name.
         name: String,
         /// The number of the cluster that has the name.
         number: u8,
     },
-    /// The saved data of a cluster was created with other flags than the current ones.
+    /// The cluster's saved data was created with different flags.
     #[error(
         "the data of cluster {name} belongs to {shape}; give these flags again, or delete it: minictl down {name} --delete-data"
     )]
@@ -46,10 +46,10 @@ pub enum LocalError {
         /// The flags with which the cluster was created.
         shape: String,
     },
-    /// The cluster belongs to a process that still runs.
+    /// The cluster is owned by a running process.
     #[error("cluster {0} belongs to a program that still runs, a demo or a test, which ends it itself")]
     Owned(u8),
-    /// There are not enough user ids for so many nodes.
+    /// There are not enough user ids for this many nodes.
     #[error("{nodes} nodes: a cluster on one machine can have {most}, each with user ids of its own for its pods")]
     TooManyNodes {
         /// Number of nodes in the options.
@@ -81,17 +81,17 @@ pub enum LocalError {
     /// The nodes did not become ready in time.
     #[error("the cluster did not become ready in {seconds} s: {state}; logs are in {}", logs.display())]
     NotReady {
-        /// How long minictl has waited, seconds.
+        /// How long minictl waited, in seconds.
         seconds: u64,
         /// The last state that minictl has seen.
         state: String,
         /// The directory with the logs.
         logs: PathBuf,
     },
-    /// The client of the API servers could not be created.
+    /// The API client could not be created.
     #[error("reach the cluster")]
     Client(#[source] Box<minipod_client::ClientError>),
-    /// The certificates of the cluster could not be made.
+    /// The cluster's certificates could not be generated.
     #[error("make the cluster's certificates")]
     Certificates(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The cluster has no daemon with this name.
@@ -103,7 +103,7 @@ pub enum LocalError {
 }
 
 impl LocalError {
-    /// Returns a function for `map_err` that makes a [`LocalError::File`].
+    /// Returns a function for `map_err` that builds a [`LocalError::File`].
     pub(super) fn file(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> LocalError {
         let path = path.into();
         move |source| FileError { operation, path, source }.into()

@@ -5,9 +5,9 @@
 //! - [`allocation`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number,
 //!   so they are unique on this machine. [`directories`] has the directories of root and of other users.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
-//!   machines. [`site_ports`] lets a browser on this machine reach the nodes' gateways.
-//! - [`servers`] computes the flags of one or several API servers. [`pki`] makes the certificates of all daemons.
-//! - [`saved`] marks a cluster's data as saved, so that the data stays when the cluster is removed.
+//!   machines. [`site_ports`] lets a browser on this machine reach the nodes' ingress proxies.
+//! - [`servers`] computes the flags of one or several API servers. [`pki`] generates certificates for all daemons.
+//! - [`saved`] marks a cluster's data as saved, so that the data survives the cluster's removal.
 //! - [`process`] starts, stops and finds processes. [`port`] reserves their ports.
 //! - [`mod@remove`] removes the cluster. It uses only files and the kernel's state, so it also works after a crash and
 //!   from another process.

@@ -1,9 +1,9 @@
 //! The network between the nodes of a cluster on this machine. The nodes are connected by a bridge, which has its own
 //! network namespace. Each node has a network namespace too, and a veth pair from there to the bridge. Another veth
-//! pair connects this machine to the bridge.
+//! pair connects this machine to the bridge. All names and addresses are derived from the cluster's number, its `Slot`.
 //!
 //! The bridge is not in this machine's own namespace because the firewall rules there could drop its packets. Docker
-//! loads br_netfilter, which sends bridged packets through the iptables chain FORWARD, and Docker's rules there drop
+//! loads br_netfilter, which sends bridged packets through the iptables FORWARD chain, and Docker's rules there drop
 //! packets that do not belong to Docker.
 
 use std::process::Command;
@@ -16,7 +16,7 @@ use super::slot::Slot;
 const BRIDGE: &str = "switch";
 /// The name of the bridge's end of the veth pair that connects this machine.
 const HOST: &str = "host";
-/// The beginning of the name of a node's WireGuard device.
+/// The name prefix of a node's WireGuard device.
 const WIREGUARD: &str = "mpw";
 
 /// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that has its
@@ -79,7 +79,7 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
     let mut leftovers = Vec::new();
     // This deletes the links before the namespaces. Otherwise the kernel would remove the links some time after their
     // namespace, and the next cluster with this number may need the links' names before then. Links such as `mp1h0`,
-    // with a number at the end, are from clusters of earlier releases.
+    // with a number at the end, were created by earlier versions.
     let host = slot.host_link();
     let port = format!("{}h", slot.host_link());
 

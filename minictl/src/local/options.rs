@@ -36,42 +36,42 @@ pub enum Store {
 /// Options of a cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Name of the cluster on this machine. Empty: it has only a number.
+    /// The cluster's name on this machine. If empty, it is identified only by its number.
     pub name: String,
     /// The directory with minipod's binaries.
     pub bin_dir: PathBuf,
     /// The nodes to start, each with its own agent.
     pub nodes: Vec<NodeOptions>,
-    /// Number of API servers. If there are several, they share one etcd, or each is a member of the embedded store.
+    /// Number of API servers. If there are several, they share one etcd, or each is a member of the embedded datastore.
     pub apiservers: usize,
     /// Whether each API server gets its own network namespace and address, as a node does. A test can then cut an API
     /// server off from the network. Only the servers' TLS ports can be reached from this machine then.
     pub has_servers_apart: bool,
-    /// Whether the cluster lives on 127.0.0.1 alone. It then has no nodes and needs no root, and its clients need the
+    /// Whether the cluster listens only on 127.0.0.1. It then has no nodes and needs no root, and its clients need the
     /// administrator's kubeconfig.
     pub is_on_loopback: bool,
-    /// Number of schedulers. They all work at the same time.
+    /// Number of schedulers, all of them active.
     pub schedulers: usize,
-    /// The store for the cluster's objects: etcd, or the store that is embedded in the API servers.
+    /// The datastore backend: etcd, or the one embedded in the API servers.
     pub store: Store,
     /// Additional flags for every API server.
     pub apiserver_flags: Vec<String>,
     /// Environment variables of all daemons.
     pub environment: Vec<(String, String)>,
-    /// Port of a registry on this machine, if there is one. The nodes pull missing images of `minipod.local` from that
+    /// Port of a registry on this machine, if there is one. The nodes pull missing `minipod.local` images from that
     /// registry. They connect without TLS, to this machine's address in the nodes' network. The registry may start
     /// later than the cluster.
     pub registry_port: Option<u16>,
     /// Whether the nodes can reach the networks that this machine reaches, such as the internet. This changes the
     /// machine's own firewall rules.
     pub has_uplink: bool,
-    /// Whether the store, images and volumes stay on disk when the cluster is removed. The cluster needs a name for
+    /// Whether the datastore, images and volumes stay on disk when the cluster is removed. The cluster needs a name for
     /// that.
     pub keeps_data: bool,
 }
 
 impl Options {
-    /// A cluster with these nodes, one API server, one scheduler and the embedded store.
+    /// A cluster with these nodes, one API server, one scheduler and the embedded datastore.
     #[must_use]
     pub fn new(bin_dir: impl Into<PathBuf>, nodes: Vec<NodeOptions>) -> Options {
         Options {

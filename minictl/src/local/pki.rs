@@ -19,7 +19,7 @@ use minipod_store::members::Members;
 
 use super::error::LocalError;
 
-/// How long the certificates of the store's members are valid, in days.
+/// The certificate lifetime for datastore members, in days.
 const MEMBER_DAYS: u32 = 3_650;
 
 /// The cluster CA, which issues the client certificates.
@@ -31,7 +31,7 @@ pub struct LocalPki {
 }
 
 impl LocalPki {
-    /// Creates the cluster's keys and the certificates of the store's members in `dir`. `servers`: the URLs of the API
+    /// Creates the cluster's keys and the datastore members' certificates in `dir`. `servers` are the URLs of the API
     /// servers' secure ports.
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl LocalPki {
     }
 }
 
-/// Reads the credentials from a kubeconfig file.
+/// Reads the credentials (the "login") from a kubeconfig file.
 pub(super) fn credentials(path: &Path) -> Result<Credentials, LocalError> {
     let credentials = Kubeconfig::read(path).and_then(|file| file.login(None, path)).map_err(failed)?;
     Credentials::of(&credentials).map_err(failed)

@@ -8,9 +8,8 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The first port and the number of ports. These ports are below the node ports, and below the range from which the
-/// kernel picks ports by itself (`net.ipv4.ip_local_port_range`). So no other program gets one by chance while its
-/// server is down.
+/// The first port and the number of ports. These ports are below both the NodePort range and the kernel's ephemeral
+/// range (`net.ipv4.ip_local_port_range`). So no other process gets one by chance while its server is down.
 const FIRST_PORT: u16 = 20_000;
 const PORT_COUNT: u32 = 10_000;
 
@@ -20,7 +19,7 @@ pub fn reserve() -> io::Result<u16> {
     let try_next = || {
         let number = std::process::id().wrapping_mul(97).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let port = FIRST_PORT + u16::try_from(number % PORT_COUNT).unwrap_or(0);
-        // Only one socket can have this name, and the kernel frees it when the process ends.
+        // Only one socket can have this name, and the kernel frees it when the process exits.
         let reservation = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("minipod-port-{port}"))?)?;
         TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
         std::mem::forget(reservation);

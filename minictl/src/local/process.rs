@@ -1,6 +1,6 @@
-//! Starts a local cluster's daemons, each with its own log, and finds their processes again. Also finds and runs other
-//! programs, and finds free ports. A process is identified by its PID and start time together, because the kernel gives
-//! a PID to a new process some time after the old one has exited.
+//! Starts a local cluster's daemons, each with its own log, and finds their processes again. Also finds and runs
+//! external commands, and finds free ports. A process is identified by its PID and start time together, because the
+//! kernel reuses PIDs.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -92,7 +92,7 @@ impl Daemon {
         &self.launch.log
     }
 
-    /// Whether this is the etcd, which the other daemons need until they exit.
+    /// Whether this is etcd, which the other daemons need until they exit.
     pub(super) fn is_store(&self) -> bool {
         self.launch.program.file_name().is_some_and(|name| name == "etcd")
     }
@@ -185,7 +185,7 @@ pub(super) fn all() -> Vec<(u32, String)> {
     entries.filter_map(process).collect()
 }
 
-/// A TCP port of 127.0.0.1 that is free now.
+/// A currently free TCP port on 127.0.0.1.
 pub(super) fn free_port() -> Result<u16, LocalError> {
     super::port::reserve().map_err(LocalError::file("find a free port on", "127.0.0.1"))
 }
@@ -200,7 +200,7 @@ pub(crate) fn run(command: &mut Command, shown: &str) -> Result<(), LocalError> 
     Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }
 
-/// The path of a program. Also searches the usual directories that PATH may lack, such as /usr/sbin.
+/// Locates a binary. Also searches the usual directories that PATH may lack, such as /usr/sbin.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var("PATH").unwrap_or_default();
     let dirs = path.split(':').chain(["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"]);

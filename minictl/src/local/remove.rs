@@ -19,12 +19,12 @@ use super::{network, process, uplink};
 const GRACE: Duration = Duration::from_secs(5);
 /// How long to wait until killed processes have exited. The removal of each node's cgroup has the same time limit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The subdirectory of a node's data directory with the disk images and mounts of replicated PVCs (those with a standby
-/// copy).
+/// The subdirectory of a node's data directory that holds the disk images and mounts of PVCs that are replicated to
+/// another node.
 pub(crate) const CLAIM_DISKS: &str = "claim-disks";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Removes all parts of a cluster, whatever state the cluster is in. Only saved data stays.
+/// Removes all parts of a cluster, whatever state the cluster is in. Only data saved with `--keep-data` remains.
 ///
 /// # Errors
 /// [`LocalError::Leftovers`] with all parts that could not be removed.
@@ -50,8 +50,8 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
     for dir in data.into_iter().chain([slot.run()]) {
         match fs::remove_dir_all(&dir) {
-            // "Not empty" is no error: another process may have created a new lock file meanwhile, and then owns the
-            // directory.
+            // "Not empty" is not an error: another process may have created a new lock file meanwhile, and then owns
+            // the directory.
             Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
                 leftovers.push(format!("{}: {error}", dir.display()));
             }
@@ -195,7 +195,7 @@ fn remove_cgroups(roots: Vec<PathBuf>) -> Vec<String> {
     let try_remove = |dir: &Path| {
         fn remove(dir: &Path) {
             child_dirs(dir).iter().for_each(|child| remove(child));
-            // A cgroup stays busy for a moment after the end of its last process, so the removal is repeated for up to
+            // A cgroup stays busy for a moment after its last process exits, so the removal is retried for up to
             // `KILL_TIMEOUT`.
             let _ = fs::remove_dir(dir);
         }
@@ -237,7 +237,7 @@ pub(crate) fn attached_claim_disks(root: &Path) -> Vec<String> {
 
 /// The mount points at or below `roots`, the outer ones first.
 pub(crate) fn mounts_below(roots: &[PathBuf]) -> Vec<PathBuf> {
-    // The kernel lists paths without links.
+    // The kernel lists paths with symbolic links resolved.
     let roots: Vec<PathBuf> = roots.iter().filter_map(|root| root.canonicalize().ok()).collect();
     let mounts = fs::read(mountinfo::OF_PROCESS).unwrap_or_default();
     let points = mountinfo::parse(&mounts).map(|mount| mount.point());

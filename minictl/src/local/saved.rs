@@ -1,6 +1,6 @@
-//! Marks a cluster's data as saved: the data then survives the cluster's removal and a reboot. The marker is the file
-//! `saved.json` in the cluster's data directory. This file also reserves the cluster's number, because the addresses of
-//! the stored nodes and pods contain that number.
+//! Marks a local cluster's data as saved (`minictl up --keep-data`): the data then survives the cluster's removal and a
+//! reboot. The marker is the file `saved.json` in the cluster's data directory. This file also reserves the cluster's
+//! number (its slot), because the addresses of the stored nodes and pods contain that number.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ pub(super) struct SavedCluster {
     pub(super) name: String,
     /// The flags with which the cluster was created, see [`super::Options::shape`].
     pub(super) shape: String,
-    /// The API servers. The members of the store know each other by these addresses.
+    /// The API servers. The datastore members know each other by these addresses.
     pub(super) servers: Vec<ServerAddresses>,
 }
 

@@ -1,5 +1,5 @@
 //! Computes the addresses and flags of a local cluster's API servers: a single one, several with one etcd, or several
-//! as members of the embedded store. Each API server has a *plaintext* port, without TLS, and a *secure* port, with
+//! as members of the embedded datastore. Each API server has a *plaintext* port, without TLS, and a *secure* port, with
 //! TLS.
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,11 +15,11 @@ use super::process;
 pub(super) struct ServerAddresses {
     /// The daemon's name: `apiserver`, or one of `apiserver-0`, `apiserver-1`, ….
     pub(super) name: String,
-    /// The plaintext port on 127.0.0.1, which only processes of root on this machine may use.
+    /// The plaintext port on 127.0.0.1, which only root processes on this machine may use.
     local_port: u16,
     /// The address of the secure port.
     secure: SocketAddr,
-    /// The address at which the other members of the store reach this server.
+    /// The address at which the other datastore members reach this server.
     peer: SocketAddr,
 }
 
@@ -57,8 +57,7 @@ fn members(all: &[ServerAddresses]) -> String {
     all.iter().map(ServerAddresses::member).collect::<Vec<_>>().join(",")
 }
 
-/// The flags of an API server for its address and its store. `etcd`: the address of the etcd as `etcd://HOST:PORT`, if
-/// there is one.
+/// An API server's address and datastore flags. `etcd` is the `etcd://HOST:PORT` address, if etcd is used.
 pub(super) fn arguments(
     server: &ServerAddresses,
     all: &[ServerAddresses],
@@ -94,7 +93,7 @@ pub(super) fn arguments(
     arguments
 }
 
-/// The members of the embedded store that need certificates. A single API server needs none.
+/// The members of the embedded datastore that need certificates. A single API server needs none.
 pub(super) fn peers(all: &[ServerAddresses]) -> Members {
     let several = all.iter().filter(|_| all.len() > 1);
     several.map(|server| (server.name.clone(), vec![format!("https://{}", server.peer)])).collect()

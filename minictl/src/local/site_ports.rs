@@ -1,9 +1,10 @@
-//! Lets a browser on this machine reach a local cluster's ingress gateways. Browsers resolve every subdomain of
-//! `localhost` to the loopback address, but the gateways listen at the nodes' addresses. So one small process, the
-//! *forwarder*, listens at two loopback ports, and passes each connection on to port 80 or 443 of a node.
+//! Lets a browser on this machine reach a local cluster's sites (Ingress hosts) through the gateways, the nodes'
+//! ingress proxies. Browsers resolve every subdomain of `localhost` to the loopback address, but the gateways listen on
+//! the nodes' addresses. So one small process, the
+//! *forwarder*, listens on two loopback ports, and passes each connection on to port 80 or 443 of a node.
 //!
 //! The process that starts the forwarder opens both ports, and gives them to it as standard input and output. So no
-//! other program can take a port in between. The forwarder changes no firewall rule of the machine.
+//! other process can take a port in between. The forwarder needs no firewall changes.
 
 use std::ffi::OsString;
 use std::fs;
@@ -29,13 +30,13 @@ use super::slot::Slot;
 pub(crate) const FORWARDER: &str = "forward-to-gateways";
 /// The file in a cluster's run directory with its [`Record`].
 const FILE: &str = "site-ports.json";
-/// The preferred ports of the cluster with the number 0. Each cluster adds its number, so its URLs stay the same.
+/// The preferred ports for cluster 0. Each cluster adds its number (its `Slot`), so its URLs stay the same.
 const FIRST: SitePorts = SitePorts { http: 18_080, https: 18_443 };
 /// The time after which the forwarder tries the next node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a client waits for a gateway. The first request may follow the first Ingress at once.
+/// How long a client waits for a gateway. A request may arrive immediately after the first Ingress is created.
 const START_TIME: Duration = Duration::from_secs(2);
-/// The delay after a failed `accept`, which mostly means that the process has no free descriptor.
+/// The delay after a failed `accept`, which usually means that the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The loopback ports that forward to the gateways of one cluster.
@@ -55,7 +56,8 @@ struct Record {
 }
 
 impl SitePorts {
-    /// The ports of the cluster on this machine that has one of these API servers. `servers` has commas between URLs.
+    /// The ports of the cluster on this machine that has one of these API servers. `servers` is a comma-separated list
+    /// of URLs.
     #[must_use]
     pub fn of_cluster(servers: &str) -> Option<SitePorts> {
         let read = |number: u8| fs::read(BaseDir::Run.of(number).join(FILE)).ok();
@@ -89,7 +91,7 @@ pub(super) fn open(slot: &Slot, nodes: usize, servers: Vec<String>, bin_dir: &Pa
     Ok(record.ports)
 }
 
-/// The main function of the forwarder. It returns only if it has not got two listening sockets.
+/// The forwarder's main function. It returns only if it was not given two listening sockets.
 pub(crate) fn forward(nodes: &[OsString]) -> ExitCode {
     let nodes: Arc<[Ipv4Addr]> = nodes.iter().filter_map(|word| word.to_str()?.parse().ok()).collect();
     let run = || {

@@ -1,4 +1,4 @@
-//! The number of a cluster on this machine, and the names, addresses and directories derived from it.
+//! A local cluster's *slot*: its number on this machine, and the names, addresses and directories derived from it.
 //!
 //! A cluster belongs to the process that has started it. That process holds a lock on the number, and removes the
 //! cluster before it exits. `minictl up` keeps its cluster instead: a kept cluster continues to run and belongs to no
@@ -22,15 +22,14 @@ const FIRST_POD_USER_ID: u32 = 0x7000_0000;
 const LAST_POD_USER_ID: u32 = 0x7ffd_ffff;
 /// Number of user ids for each pod in a user namespace.
 const IDS_PER_POD: u32 = 65_536;
-/// The file in a cluster's run directory with the addresses of the cluster's API servers. The file exists only if the
-/// cluster is kept.
+/// The file in a cluster's run directory that lists its API server addresses. It exists only if the cluster is kept.
 const KEPT_FILE: &str = "kept";
 /// The file in a cluster's run directory with the cluster's name, if the cluster has one.
 const NAME_FILE: &str = "name";
 /// The file in a cluster's run directory with the PID and the start time of each daemon.
 const PROCESSES_FILE: &str = "processes";
 
-/// A cluster's number, and the lock on it. The lock is released when this value is dropped or the process ends.
+/// A cluster's number, and the lock on it. The lock is released when this value is dropped or the process exits.
 #[derive(Debug)]
 pub struct Slot {
     number: u8,
@@ -39,7 +38,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Locks a number. `None` if another process holds the lock, or is just removing the number's directory.
+    /// Locks a number. `None` if another process holds the lock, or is currently removing the number's directory.
     pub(super) fn lock(number: u8) -> Result<Option<Slot>, LocalError> {
         directories::prepare()?;
         let dir = BaseDir::Run.of(number);
@@ -47,7 +46,7 @@ impl Slot {
         let path = dir.join("lock");
         let open = File::options().create(true).truncate(false).write(true).open(&path);
         let file = match open {
-            // Another process is just removing the directory.
+            // Another process is currently removing the directory.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             open => open.map_err(LocalError::file("open", &path))?,
         };
@@ -73,7 +72,7 @@ impl Slot {
         BaseDir::Run.of(self.number)
     }
 
-    /// The directory for logs, the store, and the nodes' images and volumes.
+    /// The directory for logs, the datastore, and the nodes' images and volumes.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         BaseDir::Data.of(self.number)
@@ -91,7 +90,7 @@ impl Slot {
         self.data().join(format!("n{index}"))
     }
 
-    /// The common prefix of the names of all nodes' cgroups, such as `mp1n` for cluster 1.
+    /// The name prefix of the nodes' cgroups, such as `mp1n` for cluster 1.
     #[must_use]
     pub fn cgroup_prefix(&self) -> String {
         format!("mp{}n", self.number)
@@ -127,7 +126,7 @@ impl Slot {
         format!("node{index}")
     }
 
-    /// The common prefix of the names of all nodes' network namespaces, such as `mp1n` for cluster 1.
+    /// The name prefix of the nodes' network namespaces, such as `mp1n` for cluster 1.
     #[must_use]
     pub fn netns_prefix(&self) -> String {
         format!("mp{}n", self.number)
@@ -157,7 +156,7 @@ impl Slot {
         Ipv4Addr::new(172, 29, self.number, u8::try_from(10 + index).unwrap_or(u8::MAX))
     }
 
-    /// The address range of the pods.
+    /// The pod CIDR.
     #[must_use]
     pub fn cluster_cidr(&self) -> String {
         format!("10.{}.0.0/16", 100 + self.number)

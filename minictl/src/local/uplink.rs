@@ -1,7 +1,8 @@
 //! Lets the nodes of a cluster on this machine reach the hosts that the machine itself can reach, such as registries.
 //!
 //! The machine forwards the nodes' packets under its own address (masquerade), and forwards only replies back to the
-//! nodes. IP forwarding stays enabled after the cluster is removed, because other programs may rely on it by then.
+//! nodes. IP forwarding stays enabled after the cluster is removed, because other software may rely on it by then.
+//! Names and addresses are derived from the cluster's number, its `Slot`.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,7 +26,7 @@ pub(super) enum Nameservers {
     /// are on the machine's loopback interface, which the nodes do not share.
     Instead {
         address: Ipv4Addr,
-        /// The lines of the machine's `/etc/resolv.conf` that name no nameserver.
+        /// The lines of the machine's `/etc/resolv.conf` other than `nameserver` lines.
         options: String,
     },
 }
@@ -38,9 +39,9 @@ impl Nameservers {
         Nameservers::choose(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"), gateway)
     }
 
-    /// `own` is the text of `/etc/resolv.conf`. `of_resolved` is the text of the file that lists the upstream servers
-    /// of systemd-resolved. If neither names a reachable server, queries go to `gateway`, where a local DNS server may
-    /// listen too.
+    /// `own` is the contents of `/etc/resolv.conf`. `of_resolved` is the contents of the file that lists the upstream
+    /// servers of systemd-resolved. If neither lists a reachable server, queries go to `gateway`, where a local DNS
+    /// server may listen too.
     fn choose(own: &str, of_resolved: &str, gateway: Ipv4Addr) -> Nameservers {
         let address = |line: &str| line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
         let reachable = |text: &str| {
@@ -89,7 +90,7 @@ pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Re
         fs::write(IP_FORWARD, "1").map_err(LocalError::file("write", IP_FORWARD))?;
     }
 
-    // Docker and ufw drop forwarded packets by default, and a packet must pass the rules of all programs.
+    // Docker and ufw drop forwarded packets by default, and a packet must pass every tool's rules.
     if forward_chain().lines().any(|line| line == "-P FORWARD DROP") {
         accepting_rules(slot).iter().try_for_each(|rule| iptables(rule))?;
     }
@@ -128,12 +129,12 @@ fn table(slot: &Slot) -> String {
     format!("minipod_uplink_{}", slot.number())
 }
 
-/// The rules for the machine's own chain FORWARD, as `iptables -S` prints them.
+/// The rules for the machine's own FORWARD chain, as `iptables -S` prints them.
 fn accepting_rules(slot: &Slot) -> [String; 2] {
     ["-i", "-o"].map(|side| format!("-A FORWARD {side} {} -j ACCEPT", slot.host_link()))
 }
 
-/// The machine's own chain FORWARD. Empty if the machine has no iptables.
+/// The machine's own FORWARD chain. Empty if the machine has no iptables.
 fn forward_chain() -> String {
     let listed = process::find("iptables")
         .and_then(|program| Command::new(program).args(["-w", "5", "-S", "FORWARD"]).output().ok());

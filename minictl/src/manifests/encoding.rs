@@ -7,10 +7,10 @@ use minipod_proto::manifest::Problem;
 
 use crate::error::CliError;
 
-/// Returns the text of a file without its byte order mark. Manifests and compose files have the same decoder.
+/// Returns the text of a file without its byte order mark. Manifests and compose files use the same decoder.
 ///
 /// # Errors
-/// When some bytes are not text. The error names the line of the first such byte.
+/// When some bytes are not text. The error reports the line of the first such byte.
 pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
     decode_text(bytes).map_err(|DecodeTextError { line, encoding }| {
         Problem::new("", format!("line {line}: found bytes that are not {encoding}, want text"))
@@ -26,7 +26,7 @@ pub fn read(path: &Path) -> Result<String, CliError> {
     decode_named(&path.display().to_string(), &bytes)
 }
 
-/// Same as [`decode`], but the error names `source`: the file, or `standard input`.
+/// Same as [`decode`], but the error mentions `source`: the file, or `standard input`.
 ///
 /// # Errors
 /// When the bytes are not text.

@@ -257,7 +257,7 @@ fn list_manifests(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError
     Ok(files)
 }
 
-/// Reads the text of one file. `name` and `path` are for errors.
+/// Reads the text of one file. `name` and `path` are only used in error messages.
 fn read_text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
     // Reads only as much as the parser needs to notice an oversized file. That is a little more than twice the limit,
     // because UTF-16 can take twice the bytes of UTF-8.

@@ -1,5 +1,5 @@
-//! The option `--address` of `init` and `join`: the IP address at which others reach this machine. Behind 1:1 NAT the
-//! machine does not have that address, so the services only advertise it, and listen at all addresses.
+//! The `--address` flag of `minictl init` and `join`: the IP address at which others reach this machine. Behind 1:1 NAT
+//! the machine does not have that address, so the services only advertise it, and listen on all addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -21,7 +21,7 @@ const IPV6: &str = "MINIPOD_IPV6";
 /// The first byte of 240.0.0.0/4, which no network routes.
 const RESERVED: u8 = 240;
 
-/// Parses the value of `--address`. A host name is refused, because routes and firewall rules need an IP address.
+/// Parses the value of `--address`. A host name is rejected, because routes and firewall rules need an IP address.
 pub fn parse(text: &str) -> Result<IpAddr, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     let address = bare.parse::<IpAddr>().map(|address| address.to_canonical()).map_err(|_| {
@@ -39,12 +39,12 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
     Ok(address)
 }
 
-/// The address that the user has given now, or else in an earlier run.
+/// The address given on the command line, or else the one saved by an earlier run.
 pub fn chosen(given: Option<IpAddr>) -> Option<IpAddr> {
     given.or_else(own_address)
 }
 
-/// Saves the given address for later runs, and for the programs that connect to an API server of this machine.
+/// Saves the given address for later runs, and for clients that connect to this machine's API server.
 pub fn save(given: Option<IpAddr>) -> Result<(), CliError> {
     let Some(address) = given.filter(|_| given != own_address()) else { return Ok(()) };
     if !ip::is_own(address) {
@@ -57,8 +57,8 @@ pub fn save(given: Option<IpAddr>) -> Result<(), CliError> {
         .map_err(CliError::file("write", path))
 }
 
-/// Lets a new API server listen at IPv6 too, unless its options say otherwise. An older one stays as it is, because its
-/// firewall may cover only IPv4.
+/// Makes a new API server listen on IPv6 too, unless its options say otherwise. An existing one is left unchanged,
+/// because its firewall may cover only IPv4.
 pub fn open_ipv6_if_new(options: &mut OptionsFile) {
     if StoreDir::of(options).is_unused() && options.get(IPV6).is_none() {
         options.set(IPV6, "true");
@@ -77,7 +77,7 @@ pub fn advertise(options: &mut OptionsFile, address: IpAddr) {
     }
 }
 
-/// The new value of [`ADVERTISE`]. `None` if it has a host name, which must stay because users' kubeconfigs refer to
+/// The new value of [`ADVERTISE`]. `None` if it has a host name, which must be kept because users' kubeconfigs refer to
 /// it.
 fn advertised(before: Option<&str>, address: IpAddr) -> Option<SocketAddr> {
     let port = match before.filter(|before| before.contains(':')) {

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use crate::error::CliError;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Certificates allow for clocks that differ by this time.
+/// The clock skew that certificates tolerate.
 const ALLOWED_LAG: Duration = Duration::from_secs(2 * 86_400);
 
 /// Fails if the clock shows a time long before this binary was built. Packages and archives keep that time as the
@@ -14,7 +14,7 @@ const ALLOWED_LAG: Duration = Duration::from_secs(2 * 86_400);
 pub fn require_set() -> Result<(), CliError> {
     match std::env::current_exe().and_then(|program| program.metadata()?.modified()) {
         Ok(built) => check(minipod_clock::now(), built),
-        // Without the date, nothing shows that the clock is wrong.
+        // Without the build date, there is no evidence that the clock is wrong.
         Err(_) => Ok(()),
     }
 }

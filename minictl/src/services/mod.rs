@@ -1,4 +1,4 @@
-//! minipod's daemons as systemd services of this machine, for `init`, `join` and `uninstall`. The units are in
+//! Manages minipod's daemons as systemd services on this machine, for `init`, `join` and `uninstall`. The units are in
 //! `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
 
 pub mod address;
@@ -18,14 +18,14 @@ use crate::error::CliError;
 use crate::local;
 use crate::view::text;
 
-/// The default directory of all data.
+/// The default root directory for all data.
 pub const DATA_DIR: &str = "/var/lib/minipod";
-/// This directory exists while systemd is the machine's first process (sd_booted(3)).
+/// This directory exists while systemd is the machine's init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
-/// How long a service may take until it works.
+/// How long a service may take to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of lines of a service's log that an error shows.
+/// How many of a service's log lines an error shows.
 const LOG_LINES: &str = "--lines=5";
 
 /// A daemon that has a systemd unit.
@@ -70,7 +70,7 @@ impl Service {
         ))
     }
 
-    /// The file that the unit names in `MINIPOD_DATA_MARK`.
+    /// The marker file recording that the service has had data here. The unit specifies it in `MINIPOD_DATA_MARK`.
     fn data_mark(self) -> DataMarker {
         DataMarker(Path::new(options::DIR).join(format!("{}.data", self.name())))
     }
@@ -94,7 +94,7 @@ impl Service {
         systemctl(&["restart", &self.unit()])
     }
 
-    /// Stops the service, and keeps it from starting at a boot.
+    /// Stops the service, and disables it at boot.
     pub fn stop(self) -> Result<(), CliError> {
         systemctl(&["disable", "--now", &self.unit()])?;
         // `reset-failed` can return an error if the unit is not in the state "failed". That is harmless.
@@ -135,7 +135,7 @@ pub fn require_root() -> Result<(), CliError> {
     Err(CliError::usage("this command changes the machine's services, which needs root", "run it with sudo"))
 }
 
-/// Makes systemd read its units again, if it runs.
+/// Reloads systemd's units, if systemd is running.
 pub fn reload() -> Result<(), CliError> {
     if Path::new(SYSTEMD).is_dir() { systemctl(&["daemon-reload"]) } else { Ok(()) }
 }

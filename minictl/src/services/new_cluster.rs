@@ -18,12 +18,12 @@ pub fn begin() -> Result<(), CliError> {
     fs::write(path(), "`minictl init` has not finished.\n").map_err(CliError::file("write", path()))
 }
 
-/// Whether the cluster of this machine still waits for its encryption.
+/// Whether network encryption is still pending for this machine's cluster.
 pub fn is_unfinished() -> bool {
     path().exists()
 }
 
-/// Call it when the encryption is decided, and when the machine gets the store of another cluster.
+/// Call this once encryption has been decided either way, and when the machine gets another cluster's datastore.
 pub fn finish() -> Result<(), CliError> {
     match fs::remove_file(path()) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -1,4 +1,4 @@
-//! The files with the options of the services, such as `/etc/minipod/apiserver.env`. Each line sets an environment
+//! The option files for minipod's systemd services, such as `/etc/minipod/apiserver.env`. Each line sets an environment
 //! variable, in the format of systemd's `EnvironmentFile`.
 
 use std::io::ErrorKind;
@@ -8,7 +8,7 @@ use super::{DATA_DIR, Service};
 use crate::error::CliError;
 use crate::files::write_private;
 
-/// The directory of the files.
+/// The directory that contains the option files.
 pub const DIR: &str = "/etc/minipod";
 
 /// The content of a service's file.
@@ -28,8 +28,8 @@ impl OptionsFile {
         }
     }
 
-    /// The value of a variable. If several lines set the variable, the last line counts. `None` if the variable is
-    /// missing or empty.
+    /// The value of a variable. If several lines set the variable, the last one wins. `None` if the variable is missing
+    /// or empty.
     pub fn get(&self, name: &str) -> Option<String> {
         let joined = self.text.replace("\r\n", "\n").replace("\\\n", "");
         let value = joined.lines().rev().find_map(|line| value_in(line, name))?;
@@ -66,7 +66,7 @@ impl OptionsFile {
         self.text = others.flat_map(|line| [line, "\n"]).collect();
     }
 
-    /// Whether the API server with these options has the store in its own process.
+    /// Whether an API server with these options uses the embedded datastore.
     pub fn has_embedded_store(&self) -> bool {
         self.get("MINIPOD_STORE").is_none_or(|store| store == "embedded")
     }

@@ -1,4 +1,4 @@
-//! The data directory of this machine's API server.
+//! The data directory of this machine's API server, which holds the embedded datastore and the cluster's keys.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -23,13 +23,13 @@ const STORE: [&str; 6] = ["wal", "snap", "member.json", "others.json", "stands-f
 #[derive(Debug)]
 pub struct StoreDir(pub PathBuf);
 
-/// The record of an API server that has joined others, or that others have joined.
+/// The datastore membership record of an API server that has joined others, or that others have joined.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemberRecord {
     /// The URL at which the other members reach it.
     pub url: String,
-    /// The members that it asks to add it. Empty once it votes.
+    /// The members to which it sends its join request. Empty once it is a voting member.
     pub join_at: Vec<String>,
 }
 
@@ -50,17 +50,17 @@ impl StoreDir {
         self.0.join(KEYS).join("join.conf")
     }
 
-    /// Whether no API server has had a cluster here.
+    /// Whether no API server has ever stored a cluster here.
     pub fn is_unused(&self) -> bool {
         STORE.into_iter().chain([KEYS]).all(|name| !self.0.join(name).exists())
     }
 
-    /// The directory with the files of `backup recover`.
+    /// The working directory for `minictl backup recover`.
     pub fn recovery(&self) -> PathBuf {
         self.0.join("recovery")
     }
 
-    /// The member's record. `None` if the server has always been alone.
+    /// The member's record. `None` if the server has always been the only member.
     pub fn member(&self) -> Option<MemberRecord> {
         self.read("member.json")
     }
@@ -74,7 +74,7 @@ impl StoreDir {
         serde_json::from_slice(&fs::read(self.0.join(name)).ok()?).ok()
     }
 
-    /// Takes the lock that a running store holds, until the file is closed.
+    /// Acquires the lock that a running datastore holds, until the file is closed.
     pub fn lock(&self) -> Result<File, CliError> {
         let path = self.0.join("lock");
         let file = File::options().create(true).append(true).open(&path).map_err(CliError::file("open", &path))?;
@@ -89,8 +89,8 @@ impl StoreDir {
         }
     }
 
-    /// Moves the store into a new directory within this one, which may be a mount point. `with_keys` moves the keys and
-    /// the kubeconfigs too. Tells the user where they are. The server must be stopped.
+    /// Moves the datastore into a new directory within this one, which may be a mount point. `with_keys` moves the keys
+    /// and the kubeconfigs too. Tells the user where they are. The server must be stopped.
     pub fn set_aside(&self, with_keys: bool) -> Result<(), CliError> {
         let names = STORE.into_iter().chain(with_keys.then_some(KEYS));
         let names: Vec<&str> = names.filter(|name| self.0.join(name).exists()).collect();
@@ -110,7 +110,7 @@ impl StoreDir {
         Ok(())
     }
 
-    /// Sets the store and the keys aside, but keeps the machine's id, so that the server may use its token again.
+    /// Sets the datastore and the keys aside, but keeps the machine's id, so that the server may use its token again.
     pub fn set_aside_to_join_again(&self) -> Result<(), CliError> {
         let keys = self.0.join(KEYS);
         let id_file = self.join_kubeconfig().with_extension("machine");

@@ -4,7 +4,7 @@ use minipod_api_types::Service;
 use minipod_compose::AccessPoint;
 use minipod_compose_file::PortProtocol;
 
-/// The ports of well-known servers that speak no HTTP: FTP, SSH, mail, DNS, LDAP, MQTT, databases and queues.
+/// The ports of well-known servers that do not speak HTTP: FTP, SSH, mail, DNS, LDAP, MQTT, databases and queues.
 const NOT_HTTP: [u16; 17] = [21, 22, 25, 53, 143, 389, 465, 587, 993, 1433, 1883, 3306, 5432, 5672, 6379, 9092, 27017];
 
 /// The address of a published port. `service` is its Service, and `node` the address of any node.
@@ -27,7 +27,7 @@ pub fn published(access_point: &AccessPoint, service: &Service, node: &str) -> O
     })
 }
 
-/// Makes a URL of a TCP address, unless the container's port `target` suggests another protocol.
+/// Turns a TCP address into an HTTP URL, unless the container's port `target` suggests another protocol.
 pub fn url_if_http(address: String, target: u16) -> String {
     match target {
         _ if NOT_HTTP.contains(&target) => address,
@@ -36,7 +36,7 @@ pub fn url_if_http(address: String, target: u16) -> String {
     }
 }
 
-/// Why a Service lacks a port, and whether it has each port on some node all the same.
+/// Why a Service could not get a port, and whether every port is nevertheless available on some node.
 pub fn port_conflict(service: &Service) -> Option<(&str, bool)> {
     let conflict = service.status.conditions.iter().find(|condition| condition.r#type == "PortConflict")?;
     Some((&conflict.message, conflict.reason == "PortTakenOnSomeNodes"))

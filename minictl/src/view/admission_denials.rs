@@ -10,7 +10,7 @@ use super::columns;
 /// Controllers retry denied writes, so an older event means that the denial has stopped.
 const RECENT_MS: i64 = 5 * 60 * 1000;
 
-/// A sentence for each object whose newest event is a recent refusal.
+/// One message for each object whose newest event is a recent denial.
 pub fn lines<'a>(events: impl IntoIterator<Item = &'a Event>, now_ms: i64) -> Vec<String> {
     let seen_ms = |event: &Event| columns::last_seen(event).map_or(0, |time| time.unix_ms());
     let mut newest: BTreeMap<String, &Event> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The tables and messages of `minictl backup`.
+//! The tables and messages of `minictl backup`. A *destination* is a node directory or S3 bucket, with one *repository*
+//! of backups per namespace and one for the cluster. The API calls its maintenance (verifying and pruning) `care`.
 
 pub use minipod_proto::data_kinds::scope_option;
 use minipod_proto::data_kinds::{BackupDestination, PlanSpec};
@@ -7,7 +8,7 @@ use minipod_proto::v1::{BackupSummary, ObjectMeta, Time, VerifiedBackups, destin
 use super::table::Table;
 use super::{age, text};
 
-/// A row for each backup. A backup of the cluster has namespaces, whose own backups have the claims and the objects.
+/// One row per backup. A cluster backup lists namespaces, whose own backups contain the PVCs and objects.
 pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now: Time) -> Table {
     let mut titles = vec!["NAME", "AGE"];
     titles.extend(if is_of_cluster { ["NAMESPACES", "CLAIMS", "SIZE"] } else { ["CLAIMS", "SIZE", "OBJECTS"] });
@@ -22,7 +23,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
         let mut cells = vec![backup.name.clone(), age::since((backup.time_ms != 0).then_some(time), now)];
         if is_of_cluster {
             cells.push(backup.namespaces.len().to_string());
-            // Earlier releases have recorded no totals.
+            // Earlier versions did not record totals.
             let totals = [backup.total_claims.to_string(), text::size(backup.total_bytes)];
             cells.extend(totals.map(|total| if backup.total_claims == 0 { "-".to_owned() } else { total }));
         } else {
@@ -107,7 +108,7 @@ pub fn damage(backup: &BackupSummary) -> Vec<String> {
         .collect()
 }
 
-/// The result of the check of one repository.
+/// The verification result for one repository.
 pub fn verified(found: &VerifiedBackups) -> String {
     let [read, stored] = [found.read_bytes, found.stored_bytes].map(text::size);
     let result = match (found.backups.iter().filter(|backup| backup.is_damaged()).count(), found.damaged_files) {

@@ -10,10 +10,10 @@ use super::table::Table;
 use super::{age, columns, text, why_placement};
 
 const NONE: &str = "<none>";
-/// A time that is further in the future comes from a wrong clock.
+/// A timestamp further in the future than this indicates a wrong clock.
 const CLOCK_SLACK_SECONDS: i64 = 60;
 
-/// The state of the node that has a claim's data.
+/// The state of the node that has a PVC's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
     /// The node sends heartbeats, or its state is unknown.
@@ -79,7 +79,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
 pub struct Layout {
     /// Whether the first column is the namespace.
     pub has_namespaces: bool,
-    /// Whether the table has the class and the spare copies.
+    /// Whether the table has the StorageClass and the spare copies.
     pub is_wide: bool,
 }
 
@@ -130,7 +130,7 @@ fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
     }
 }
 
-/// The size and the copies of a claim's directory, each with its title. Empty for any other claim.
+/// Labelled details on the size and copies of a PVC's node-local directory. Empty for any other kind of PVC.
 pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Time) -> Vec<(&'static str, String)> {
     if !claim.is_directory() {
         return Vec::new();
@@ -168,7 +168,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     facts
 }
 
-/// The lines of `minictl why` about a claim.
+/// The `minictl why` lines for a PVC.
 pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: NodeState, now: Time) -> Vec<String> {
     let location = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
@@ -238,7 +238,8 @@ fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time)
     lines
 }
 
-/// The names of the pods that use a PVC. The placeholder pods of a sleeping workload appear under the workload's name.
+/// The names of the pods that use a PVC. The placeholder pods that represent a scaled-to-zero workload appear under the
+/// workload's name.
 pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
     let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
     let name = |pod: &Pod| match templates::workload_of(pod) {

@@ -7,16 +7,16 @@ use super::{age, text};
 /// With a shorter sample, the estimated time remaining would be erratic.
 const MIN_MEASUREMENT: Duration = Duration::from_secs(1);
 
-/// The bytes that were copied within some time.
+/// A measured transfer rate.
 #[derive(Debug, Clone, Copy)]
 pub struct Speed {
-    /// The bytes.
+    /// The number of bytes copied.
     pub bytes: u64,
-    /// The time.
+    /// The time that this took.
     pub time: Duration,
 }
 
-/// A text such as `1.0GiB of 4.0GiB (25%), about 30s left`.
+/// A progress line such as `1.0GiB of 4.0GiB (25%), about 30s left`.
 pub fn line(done_bytes: u64, total_bytes: u64, speed: Speed) -> String {
     // The data may grow during the copy.
     let total_bytes = total_bytes.max(done_bytes);

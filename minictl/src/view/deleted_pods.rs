@@ -7,9 +7,9 @@ use super::table::Table;
 
 /// The length of the uid prefix that distinguishes pods with the same name.
 const UID_CHARS: usize = 8;
-/// A warning names at most this many nodes.
+/// A warning lists at most this many nodes.
 const NAMED_NODES: usize = 5;
-/// A hint names at most this many uids.
+/// A hint lists at most this many uids.
 const NAMED_UIDS: usize = 10;
 
 fn short_uid(pod: &GonePod) -> String {
@@ -20,7 +20,7 @@ fn ended(pod: &GonePod, now: Time) -> String {
     age::human(now.unix_ms().saturating_sub(pod.ended_ms()).max(0) / 1000)
 }
 
-/// The pods, in their order.
+/// A table of the pods, in the given order.
 pub fn table(pods: &[GonePod], now: Time) -> Table {
     let mut table = Table::new(&["POD", "UID", "WORKLOAD", "NODE", "ENDED", "FAILED", "RESULT"]);
     for pod in pods {
@@ -47,7 +47,7 @@ pub fn termination(pod: &GonePod, now: Time) -> String {
     format!("pod {name} is gone. It ended {ago} ago ({at}) on node {node}: {}{message}", pod.ending())
 }
 
-/// The flags that print a failed run, if the run that the user has read has not failed.
+/// The flags that would show a failed container run, if the run that the user just viewed did not fail.
 pub fn flags_for_failure(pod: &GonePod, container: &str, previous: bool) -> Option<String> {
     if pod.container(container)?.run(previous)?.has_failed {
         return None;
@@ -58,7 +58,7 @@ pub fn flags_for_failure(pod: &GonePod, container: &str, previous: bool) -> Opti
     Some(format!("-c {}{}", failed.name, if previous { " -p" } else { "" }))
 }
 
-/// The nodes that did not respond to a search, with the first one's reason.
+/// The ("silent") nodes that did not respond to a search, with the first one's reason.
 pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
     let (first, reason) = list.silent_nodes.first_key_value()?;
     let names: Vec<&str> = list.silent_nodes.keys().take(NAMED_NODES).map(String::as_str).collect();
@@ -71,8 +71,8 @@ pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
     })
 }
 
-/// The sentence and the hint for a search without a result. `others` are the pods that `--uid` or `--since` has left
-/// out. `scope` names the target and the namespace.
+/// The message and hint for a search with no results. `others` are the pods that `--uid` or `--since` filtered out.
+/// `scope` describes the target and the namespace.
 pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -> (String, String) {
     let (kept, hint) = if others.is_empty() {
         (format!("logs of gone pods{scope}"), limits(list))
@@ -88,7 +88,7 @@ pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str
 
     let unknown = format!("it is unknown whether a node keeps {kept}");
     match list.silent_nodes.len() {
-        // The lists of the nodes lack their oldest pods, and one of those may have the uid.
+        // The nodes omitted their oldest pods from the lists, and one of those may have the UID.
         0 if list.omitted > 0 && !uid.is_empty() => {
             (format!("{unknown}: {} older pods are left out", list.omitted), format!("name the pod; {hint}"))
         }

@@ -1,5 +1,6 @@
 //! Predicts for `minictl why` whether and when a pod will be evicted or moved to another node. That can happen if its
-//! node has a NoExecute taint, shuts down, or is unreachable.
+//! node has a NoExecute taint, shuts down, or is unreachable. A movable pod's *lease* is how long it may keep running
+//! without contact to an API server.
 
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
 use minipod_proto::v1::{Node, Pod, Taint, Time};

@@ -12,7 +12,7 @@ use super::table::Table;
 
 /// Up to this number of nodes, each node gets its own line. If there are more nodes, they are grouped by reason.
 const MAX_LISTED_NODES: usize = 8;
-/// Maximum number of nodes that are named as examples of a group.
+/// Maximum number of nodes that are listed as examples of a group.
 const MAX_EXAMPLES: usize = 3;
 /// The maximum number of pods listed as having to be evicted for the pod to fit.
 const MAX_LISTED_PODS: usize = 4;

@@ -5,7 +5,7 @@ use minipod_routing::control::AccessLogEntry;
 
 use super::text;
 
-/// One line for each step, and a last line that names the first failing step.
+/// One line for each step, and a last line that identifies the first failing step.
 pub fn steps(steps: &[Step]) -> String {
     let mut lines = String::new();
     for step in steps {

@@ -1,5 +1,5 @@
-//! Describes a guarded rollout: a Deployment update that observes each new pod and rolls back on failure. Its *sources*
-//! are the ConfigMaps and Secrets that are versioned with the pod template.
+//! Describes a guarded rollout (a "release" in the API): a Deployment update that observes each new pod and rolls back
+//! on failure. Its *sources* are the ConfigMaps and Secrets that are versioned with the pod template.
 
 use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
@@ -18,8 +18,8 @@ pub fn seen_sources(deployment: &Object) -> SourceTable {
     settled.map(|settled| SourceTable::parse(&settled.message)).unwrap_or_default()
 }
 
-/// Whether the controller of a Deployment has seen this state of a ConfigMap or a Secret, or a later one. It is true
-/// for an object that is no part of the Deployment's revisions.
+/// Whether the Deployment controller has seen this version of a ConfigMap or a Secret, or a later one. Always true for
+/// an object that is not part of the Deployment's revisions.
 pub fn has_seen(deployment: &Object, source: &Object) -> bool {
     let Some(kind) = source.kind_of() else { return true };
     let name = SourceName { kind, name: source.meta().name.clone() };
@@ -27,7 +27,8 @@ pub fn has_seen(deployment: &Object, source: &Object) -> bool {
     seen_sources(deployment).0.get(&name).is_none_or(|seen| number(seen) >= number(&source.meta().resource_version))
 }
 
-/// Whether the controller waits for further changes. The rest of the status is then about the previous rollout.
+/// Whether the controller is waiting for more changes before it starts a rollout. The rest of the status is then about
+/// the previous rollout.
 pub fn awaits_changes(deployment: &Object) -> bool {
     condition(deployment, rollout_sources::CONDITION).is_some_and(|settled| settled.status == "False")
 }
@@ -44,7 +45,7 @@ pub fn is_undecided(deployment: &ObjectMeta) -> bool {
         && ReleaseVerdict::of(deployment).is_none_or(|verdict| verdict.phase == ReleasePhase::Watching)
 }
 
-/// The sources that two ReplicaSets have with different contents, each with the name of the copy in `old`.
+/// The sources whose contents differ between two ReplicaSets, each with the name of its per-revision copy in `old`.
 pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, String)> {
     let later = SourceTable::copies_of(new).0;
     let mut changed = Vec::new();
@@ -57,7 +58,7 @@ pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, S
     changed
 }
 
-/// The loaded images that two ReplicaSets have in different versions, each with a sentence that says so.
+/// The images from `minictl image load` whose versions differ between two ReplicaSets, each with a message.
 pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str, String)> {
     let mut changed = Vec::new();
     for (image, earlier) in rollout_sources::pinned_images(old) {

@@ -19,8 +19,8 @@ pub fn short_digest(digest: &str) -> String {
     digest.strip_prefix("sha256:").unwrap_or(digest).chars().take(12).collect()
 }
 
-/// A row for each version. With `nodes`, only for the versions that one of them keeps. The copies on the nodes in
-/// `unready_nodes` do not count.
+/// One row per version. With `nodes`, only the versions with a replica on one of them. Replicas on `unready_nodes` do
+/// not count.
 pub fn copies(images: &[ClusterImage], nodes: &[String], unready_nodes: &[String]) -> Table {
     let mut table = Table::new(&["IMAGE", "DIGEST", "VERSION", "ARCH", "SIZE", "COPIES", "NODES"]);
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
@@ -44,13 +44,13 @@ pub fn copies(images: &[ClusterImage], nodes: &[String], unready_nodes: &[String
     table
 }
 
-/// Whether nodes can fetch a version. The condition does not say which version it means, so it counts for all.
+/// Whether nodes can fetch a version. The image's status condition does not identify a version, so it applies to all.
 pub fn has_copy(image: &ClusterImage, version: &ImageVersion) -> bool {
     let is_about_another = image.status.versions.iter().any(|other| other.nodes.is_empty());
     !version.nodes.is_empty() && (image.false_condition(AVAILABLE).is_none() || is_about_another)
 }
 
-/// Whether a pod's reference stands for an image of the cluster that has a copy.
+/// Whether a pod's image reference resolves to a cluster image that has a replica.
 pub fn is_kept(images: &[ClusterImage], reference: &str) -> bool {
     images.iter().any(|image| image.named_by(reference).iter().any(|version| has_copy(image, version)))
 }
@@ -71,7 +71,7 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
     ))
 }
 
-/// The images that a pod's node has failed to get, each with its pull policy.
+/// The images that a pod's node has failed to pull, each with its pull policy.
 pub fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
     let failed =
@@ -80,7 +80,7 @@ pub fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
     containers.map(|container| (&*container.image, &*container.image_pull_policy)).collect()
 }
 
-/// A sentence for each image of the cluster that a pod waits for.
+/// One message for each cluster image that a pod is waiting for.
 pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<String> {
     let explain = |(reference, policy): (&str, &str)| {
         let image = images.iter().find(|image| !image.named_by(reference).is_empty())?;
@@ -100,7 +100,7 @@ pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<Str
     failed_pulls(pod).into_iter().filter_map(explain).collect()
 }
 
-/// A sentence about the images that have a copy on the `leaving` nodes, and on no other node that is ready.
+/// A message about the images that have a replica on the `leaving` nodes, but on no other ready node.
 pub fn last_copies(images: &[ClusterImage], leaving: &[String], nodes: &[Node]) -> Option<String> {
     let ready = BTreeSet::from_iter(nodes.iter().filter(|node| node.is_ready()).map(Resource::name));
     let is_last = |version: &ImageVersion| {
@@ -141,7 +141,7 @@ mod tests {
         image
     }
 
-    /// The node `old` has an earlier release, and `off` is not ready.
+    /// The node `old` runs an earlier version, and `off` is not ready.
     fn node(name: &str) -> Node {
         let mut node = Node::default();
         node.meta_mut().name = name.into();

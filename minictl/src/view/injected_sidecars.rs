@@ -19,7 +19,7 @@ pub fn origin(sidecar: &PodHelper) -> String {
     format!("{}, revision {}", sidecar.source.to_ascii_lowercase(), sidecar.revision)
 }
 
-/// Names a version in a message.
+/// A version's display name for messages.
 pub fn title(sidecar: &PodHelper) -> String {
     format!("helper {} ({})", sidecar.name(), origin(sidecar))
 }

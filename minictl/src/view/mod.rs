@@ -1,4 +1,4 @@
-//! Formats objects for the user. Pure functions of objects and the time, without I/O.
+//! Formats objects for minictl's output. These are pure functions of the objects and the current time, without I/O.
 
 pub mod access_points;
 pub mod admission_denials;

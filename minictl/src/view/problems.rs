@@ -1,4 +1,5 @@
-//! Formats the output of `minictl problems`, in human-readable and machine-readable form.
+//! Formats the output of `minictl problems` (persistent failures that the cluster has diagnosed), in human-readable and
+//! machine-readable form.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub fn is_all_clear(list: &ProblemList) -> bool {
 
 /// The list for a terminal. `namespace` is that of the request, or empty.
 pub fn render(list: &ProblemList, namespace: &str) -> String {
-    // The caveats come first, because `--watch` cuts the text at the end of the screen.
+    // The caveats (`doubts`) come first, because `--watch` truncates the output to fit the screen.
     let doubts = list.doubts.iter().map(|doubt| wrap(&format!("This list may be old or incomplete: {doubt}."), ""));
     let now = list.now.unwrap_or_default();
     let mut blocks: Vec<String> = doubts.chain(list.problems.iter().map(|problem| block(problem, now))).collect();
@@ -65,7 +66,7 @@ fn wrap(sentence: &str, indent: &str) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-/// The form of `-o json` and `-o yaml`.
+/// The output schema for `-o json` and `-o yaml`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PrintedList<'a> {

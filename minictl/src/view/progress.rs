@@ -1,4 +1,5 @@
-//! Describes the progress of an update of a Deployment, a StatefulSet or a DaemonSet.
+//! Describes the rollout progress of a Deployment, StatefulSet or DaemonSet. Accounts for guarded rollouts (which roll
+//! back automatically on failure) and for sleeping workloads (paused or scaled to zero while idle).
 
 use minipod_api_types::{DaemonSet, Deployment, DeploymentCondition, StatefulSet, UpdateStrategyType};
 use minipod_proto::Kind;
@@ -18,11 +19,11 @@ pub enum UpdateProgress {
     Stuck(String),
 }
 
-/// The facts about an update that Deployments, StatefulSets and DaemonSets have in different fields.
+/// The rollout state that Deployments, StatefulSets and DaemonSets each store in different fields.
 #[derive(Default)]
 struct UpdateFacts {
     observed_generation: i64,
-    /// The numbers of the wanted, the existing, the updated and the available pods.
+    /// The desired, existing, updated and available pod counts.
     pods: [i64; 4],
     partition: i64,
     strategy: UpdateStrategyType,
@@ -63,7 +64,7 @@ impl UpdateFacts {
     }
 }
 
-/// The state of the update of a Deployment, a StatefulSet or a DaemonSet.
+/// The rollout state of a Deployment, StatefulSet or DaemonSet.
 pub fn of(workload: &Object) -> UpdateProgress {
     let facts = match workload.kind_of() {
         Some(Kind::DaemonSet) => UpdateFacts::of_daemon_set(DaemonSet::of(workload)),

@@ -1,16 +1,16 @@
-//! Makes control characters in names, messages and logs visible. On the user's terminal they could move the cursor, set
-//! the title, or make the terminal enter text as if the user had typed it.
+//! Escapes control characters in names, messages and logs. On the user's terminal they could move the cursor, set the
+//! title, or make the terminal enter text as if the user had typed it.
 
 use std::borrow::Cow;
 
 pub use minipod_columns::size;
 
-/// Cleans text for a line or a table cell: makes every control character visible.
+/// Escapes every control character, for a single line or a table cell.
 pub fn line(text: &str) -> Cow<'_, str> {
     clean(text, false)
 }
 
-/// Cleans text of several lines: same as [`line()`], but keeps line breaks and tabs.
+/// Like [`line()`], but for multi-line text: keeps line breaks and tabs.
 pub fn block(text: &str) -> Cow<'_, str> {
     clean(text, true)
 }
@@ -45,7 +45,7 @@ fn is_dangerous(c: char) -> bool {
 const MAX_PARAMETERS: usize = 32;
 
 /// Filters a log for a terminal. Colours (SGR, `ESC [ … m`), line breaks, tabs and carriage returns pass, and all other
-/// control characters become visible. The log may arrive in chunks of any size. Invalid UTF-8 passes unchanged.
+/// control characters are escaped. The log may arrive in chunks of any size. Invalid UTF-8 passes unchanged.
 #[derive(Debug, Default)]
 pub struct LogFilter {
     /// The beginning of a sequence that the next chunk may complete.

@@ -1,4 +1,4 @@
-//! The stages of a pod's start, for `minictl timeline`.
+//! The stages of a pod's startup, for `minictl timeline`.
 //!
 //! The first stages come from the pod and the API server. The stages on the node come from the node's record. If the
 //! node has no record, the pod's status provides the end times of most of these stages.
@@ -14,7 +14,7 @@ use super::table::Table;
 use super::text;
 use crate::container_states::{status_of, waiting_state};
 
-/// A stage of a pod's start.
+/// A stage of a pod's startup.
 #[derive(Debug, Clone, Default)]
 pub struct Row {
     name: &'static str,
@@ -44,7 +44,8 @@ pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     for (kind, container) in node_stages(pod) {
         let row = match recorded.stages.iter().find(|stage| stage.kind() == kind && stage.container == container) {
             Some(stage) => recorded_row(stage),
-            // This sidecar version was injected after the pod's creation, so it is not part of the startup.
+            // This version of a sidecar (a "helper" in the API) was injected after the pod's creation, so it is not
+            // part of the startup.
             None if pod.spec().helper(container).is_some_and(|sidecar| sidecar.run_name != container) => continue,
             None if !recorded.stages.is_empty() => Row::default(),
             None => row_of_status(pod, kind, container),

@@ -1,4 +1,4 @@
-//! The tables of `top`. Titles and units are those of kubectl.
+//! The tables of `minictl top`. Column titles and units match kubectl's.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub enum Layout {
 }
 
 /// The cells of a line, and the resource usage by which the line is sorted. The usage is `None` for a node that has not
-/// answered.
+/// responded.
 type Line = (Vec<String>, Option<Amounts>);
 
 /// The table of a report.

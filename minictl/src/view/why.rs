@@ -1,4 +1,5 @@
-//! `minictl why`: explains why a pod is pending or not ready.
+//! `minictl why`: explains why a pod is pending or not ready. Also covers its injected sidecars (`PodHelper`), an
+//! unreachable ("silent") node, and a pod that sleeps (is paused) while idle.
 
 use std::fmt::Write as _;
 
@@ -67,7 +68,7 @@ pub fn first_problem(pod: &Pod) -> Option<String> {
     let reason = of_container.or(of_pod).unwrap_or_else(|| [summary(pod).status, status.message.clone()].join(" "));
     match pod.phase() {
         Phase::Succeeded => None,
-        // Most programs exit with an error on the termination signal.
+        // Most processes exit with an error on the termination signal.
         _ if pod.is_terminating() => Some("is ending".to_owned()),
         Phase::Failed => Some(format!("has failed: {reason}")),
         _ if pod.condition_true("Ready") => None,
@@ -117,7 +118,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
     out
 }
 
-/// The reasons why the pods of a node do not reach those of other nodes. Such pods can be ready all the same.
+/// Why a node's pods cannot reach pods on other nodes. Such pods can still be ready.
 pub fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(range) = node.meta().annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE) {
@@ -168,7 +169,7 @@ fn scheduling(out: &mut String, pod: &Pod, reasons: Option<&str>, now: Time) {
     }
 }
 
-/// Adds the containers that wait, have failed or are not ready.
+/// Adds the containers that are waiting, have failed or are not ready.
 fn containers(out: &mut String, pod: &Pod) {
     let status = pod.status();
     for (what, container) in (status.init_container_statuses.iter().map(|container| ("init container", container)))
@@ -194,7 +195,7 @@ fn containers(out: &mut String, pod: &Pod) {
     }
 }
 
-/// Adds the limit and the remedy if the container's last run was killed for lack of memory.
+/// Adds the limit and the remedy if the container's last run was OOM-killed.
 fn out_of_memory(out: &mut String, pod: &Pod, container: &ContainerStatus) {
     let end = [&container.state, &container.last_state].into_iter().find_map(|it| it.as_ref()?.terminated.as_ref());
     let Some(spec) = pod.spec().container(&container.name) else { return };

@@ -11,7 +11,7 @@ use crate::fields;
 
 /// The kinds whose deletion waits for other objects.
 pub const PARENT_KINDS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefinition];
-/// The reason of the warning about writes that a controller holds back.
+/// The reason on the warning event about throttled controller writes.
 const HELD_BACK: &str = "WritesHeldBack";
 
 /// Explains a namespace or a CustomResourceDefinition.
@@ -55,7 +55,8 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
     lines
 }
 
-/// Says what a deleted claim waits for. `pods` are those of its namespace. Empty if the claim is not deleted.
+/// Says what a terminating PVC is waiting for. `pods` are those in its namespace. Empty if the PVC is not being
+/// deleted.
 pub fn claim_deletion(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
     let Some(since) = claim.meta().deletion_timestamp else { return Vec::new() };
     let mut lines = vec![format!("  it is being deleted since {since}")];
@@ -68,7 +69,7 @@ pub fn claim_deletion(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String
     lines
 }
 
-/// Adds the reasons that hold a workload up to its explanation, before the line that begins with `more:`.
+/// Adds a workload's blockers to its explanation, before the line that begins with `more:`.
 pub fn add_to(lines: &mut Vec<String>, object: &Object, pods: &[Pod], events: &[Event]) {
     let held_back = held_back(events).filter(|message| !lines.iter().any(|line| line.contains(message)));
     let mut more: Vec<String> = held_back.map(|message| format!("  {HELD_BACK}: {message}")).into_iter().collect();
@@ -79,8 +80,8 @@ pub fn add_to(lines: &mut Vec<String>, object: &Object, pods: &[Pod], events: &[
     lines.splice(end..end, more);
 }
 
-/// The warning about throttled writes, unless the controller has succeeded since. Events have whole seconds, so the
-/// warning may be as old as the event of the last attempt.
+/// The warning about throttled writes, unless the controller has succeeded since. Event times have one-second
+/// resolution, so the warning may have the same timestamp as the last attempt's event.
 fn held_back(events: &[Event]) -> Option<&str> {
     let seen = |event: &Event| columns::last_seen(event).map(|time| time.seconds);
     let warning = events.iter().filter(|event| event.reason == HELD_BACK).max_by_key(|event| seen(event))?;
@@ -88,7 +89,7 @@ fn held_back(events: &[Event]) -> Option<&str> {
     (!is_outdated).then_some(&warning.message)
 }
 
-/// Names the remedy for an outdated pod that is not ready. An ordered StatefulSet does not replace such a pod.
+/// Suggests the fix for an outdated pod that is not ready. An ordered StatefulSet does not replace such a pod.
 fn stuck_pod(StatefulSet { spec, status, .. }: StatefulSet, pods: &[Pod]) -> Option<String> {
     let is_ordered = spec.pod_management_policy != PodManagementPolicy::Parallel;
     if status.update_revision.is_empty() || spec.update_strategy.r#type == UpdateStrategyType::OnDelete || !is_ordered {

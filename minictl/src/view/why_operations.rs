@@ -10,7 +10,7 @@ use super::text;
 pub const KINDS: [Kind; 3] = [Kind::VolumeMove, Kind::VolumeRestore, Kind::BackupPlan];
 const MAX_LINES: usize = 6;
 
-/// One line for each state, because many requests may wait for the same thing.
+/// One line for each state, because many operations may wait for the same thing.
 pub fn lines(claim: &str, operations: &[Object]) -> Vec<String> {
     let mut states: Vec<(String, &Object, usize)> = Vec::new();
     for (state, object) in operations.iter().filter_map(|object| Some((state_of(object, claim)?, object))) {

@@ -5,7 +5,7 @@ use minipod_proto::claims::{self, Directory};
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, scheduling};
 
-/// Explains the lost claims of a pod, with the two recovery options. Empty if no claim is lost. `all` has claims of the
+/// Explains a pod's lost PVCs, with the two recovery options. Empty if none is lost. `all` contains the PVCs in the
 /// pod's namespace.
 pub fn lost_claims(pod: &Pod, all: &[PersistentVolumeClaim]) -> String {
     let own = claims::all_of_pod(pod);
@@ -19,7 +19,7 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
     let delete = format!("minictl delete -n {} pvc/{} pod/{}", claim.namespace(), claim.name(), pod.name());
     let data = claim.data();
 
-    // The deletion of the claim would delete its standby copy too.
+    // Deleting the PVC would also delete its standby copy (its replica on another node).
     let otherwise = if data.standby.is_some() || data.backup.is_some() {
         "if not, go on with its standby copy or its backup; the commands are below\n".to_owned()
     } else {
@@ -37,7 +37,7 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
     .join("\n")
 }
 
-/// The path of a bound claim's directory. Until the node has reported it, the path begins with `DATA-DIR`.
+/// The path of a bound PVC's directory. Until the node has reported it, the path begins with `DATA-DIR`.
 pub fn directory(claim: &PersistentVolumeClaim) -> String {
     match claim.directory() {
         Directory::At(path) => path.to_owned(),
@@ -46,7 +46,7 @@ pub fn directory(claim: &PersistentVolumeClaim) -> String {
 }
 
 /// The node of these replicas, if there are several, all on one node. Terminated and terminating pods do not count.
-/// `None` also for pods that share a volume claim, because they must be together.
+/// `None` also for pods that share a PVC, because they must be together.
 pub fn only_node<'a>(pods: &[&'a Pod]) -> Option<&'a str> {
     let live = live(pods);
     let [first, second, ..] = live[..] else { return None };
@@ -59,7 +59,7 @@ fn live<'a>(pods: &[&'a Pod]) -> Vec<&'a Pod> {
     pods.iter().copied().filter(|pod| !pod.is_terminal() && !pod.is_terminating()).collect()
 }
 
-/// Says that all these replicas run on one node, if they do although another of the `nodes` admits them.
+/// A warning if all these replicas run on one node, although another of the `nodes` would accept them.
 pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
     let name = only_node(pods)?;
     let live = live(pods);

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::age;
 
-/// The facts in the status of a workload. The first is its state, as the end of a sentence about it.
+/// The sleep details from a workload's status. The first entry is its state, phrased to follow the workload's name.
 pub fn of_workload(status: &Json, now: Time) -> Vec<String> {
     let Some(sleeping) = Sleeping::of(status) else { return Vec::new() };
     let mut facts = match CannotWake::of(status) {

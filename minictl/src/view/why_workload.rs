@@ -1,4 +1,5 @@
-//! `minictl why` for a workload, an autoscaler or a Service: its state in one line, and what holds it up.
+//! `minictl why` for a workload, an autoscaler or a Service: its state in one line, and what is blocking it. A workload
+//! may also be *sleeping*: paused or scaled to zero while idle.
 
 use minipod_api_types::{
     CronJob, DaemonSet, DecodedObject, HorizontalPodAutoscaler, IntOrString, Job, JobStatus, ParsedContent, Service,
@@ -63,7 +64,7 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
     lines
 }
 
-/// Says whether the server of an APIService answers, and why not.
+/// Says whether an APIService's backend responds, and if not, why.
 pub fn api_service(object: &Object) -> String {
     let state = match fields::conditions(object).into_iter().find(|condition| condition.r#type == "Available") {
         None => "has not been checked yet".to_owned(),
@@ -145,7 +146,7 @@ fn service(object: &Object, pods: &[Pod], ready: usize) -> String {
     }
 }
 
-/// The first name of a target port that no container of these pods has.
+/// The first named target port that no container in these pods declares.
 fn unknown_target_port<'a>(spec: &'a ServiceSpec, pods: &[Pod]) -> Option<&'a String> {
     let declared = || pods.iter().flat_map(|pod| pod.spec().all_containers()).flat_map(|container| &container.ports);
     spec.ports.iter().find_map(|port| match port.target_port() {
@@ -163,7 +164,7 @@ fn lack_of_address(Service { spec, status, .. }: Service) -> Option<String> {
     })
 }
 
-/// Whether the nodes drop the packets of all clients of a LoadBalancer, because no source range is an IPv4 range.
+/// Whether the nodes drop all client traffic to a LoadBalancer, because no source range is an IPv4 range.
 fn allows_no_client(service: &Object) -> bool {
     let meta = service.meta();
     let content = ParsedContent::<Service>::of(service);

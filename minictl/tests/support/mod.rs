@@ -1,6 +1,6 @@
 //! Test helpers that run the real minictl binary against a fake API server.
 
-// Each test program uses only some of these functions. The compiler would warn about the others.
+// Each test binary uses only some of these functions. The compiler would warn about the others.
 #![allow(dead_code)]
 
 use std::io::Write;
@@ -38,7 +38,7 @@ pub async fn fake_pod(fake: &Fake, name: &str) -> Pod {
     client.get("default", name).await.expect("it is there")
 }
 
-/// Runs minictl. Does not block the runtime, in which the fake API server answers.
+/// Runs minictl. Does not block the runtime, which also runs the fake API server.
 pub async fn minictl(fake: &Fake, arguments: &[&str]) -> CommandOutput {
     minictl_with_input(fake, arguments, b"").await
 }
@@ -52,7 +52,7 @@ pub async fn minictl_with_input(fake: &Fake, arguments: &[&str], input: &[u8]) -
     let words = arguments.join(" ");
     let pid = child.id();
     let waited = tokio::task::spawn_blocking(move || {
-        // minictl may end without reading its input.
+        // minictl may exit without reading its input.
         let _ = stdin.write_all(&input);
         drop(stdin);
         child.wait_with_output().expect("it can be waited for")
@@ -102,7 +102,7 @@ pub fn file(dir: &Path, name: &str, content: &str) -> String {
     path.display().to_string()
 }
 
-/// Kills the child process when the test ends, also after a failure.
+/// Kills the child process when the test ends, even after a failure.
 pub struct Running(pub std::process::Child);
 
 impl Drop for Running {

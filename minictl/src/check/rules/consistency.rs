@@ -39,9 +39,9 @@ fn gap(source: Source, text: String, is_transient: bool) -> CoverageGap {
     CoverageGap { invariants: &[Durable], source, text, is_transient }
 }
 
-/// Compares an API server's list with the store. The list was made after the store was read, so it may have newer
-/// revisions and new objects. It may also lack an object that was deleted in between. The next pass clears that
-/// finding, because the store then lacks the object too.
+/// Compares an API server's list with the datastore. The list was fetched after the datastore was read, so it may have
+/// newer revisions and new objects. It may also lack an object that was deleted in between. The next pass clears that
+/// finding, because by then the object is missing from the datastore too.
 fn check_list(store: &StoreSnapshot, server: &str, listed: &ListedRevisions, out: &mut Vec<Finding>) {
     let nodes = store.nodes.values().map(|node| ((Kind::Node, node.key()), node.revision()));
     let stored: ListedRevisions =

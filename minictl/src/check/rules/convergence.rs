@@ -1,5 +1,5 @@
-//! A rule of `minictl check`: finds work that the cluster should have done by now, and nodes that are unreachable, not
-//! ready or under pressure. A pod that fits on no node, keeps failing or has finished is not a finding.
+//! A rule of `minictl check`: finds work that the cluster should have done by now, and nodes that are unreachable
+//! ("silent"), not ready or under pressure. A pod that fits on no node, keeps failing or has finished is not a finding.
 
 use minipod_proto::helpers::Role;
 use minipod_proto::node_loss::is_marked_silent;
@@ -27,7 +27,8 @@ pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Vec<Finding>) {
 fn check_node(node: &Node, out: &mut Vec<Finding>) {
     let name = node.name();
     if is_marked_silent(node) {
-        // Two passes are enough, because the API server has already waited for the node's grace period.
+        // Seeing the node unreachable in two passes is enough, because the API server has already waited for the node's
+        // grace period.
         out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
         return;
     }
@@ -76,7 +77,8 @@ fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
     }
 }
 
-/// A sidecar's previous version may run indefinitely, because it serves until the new one works.
+/// Checks one version of an injected sidecar (`PodHelper`). The previous version may run indefinitely, because it
+/// serves until the new one works.
 fn sidecar_problem(pod: &Pod, sidecar: &PodHelper, now_ms: i64) -> Option<String> {
     let title = || format!("container {} ({})", sidecar.name(), origin(sidecar));
     if pod.status().of_helper(sidecar).is_none() {

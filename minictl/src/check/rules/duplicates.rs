@@ -31,8 +31,8 @@ pub(super) fn evaluate(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut
     }
 }
 
-/// Finds pods that run more than once. A moved pod keeps its name and gets a new uid, so movable pods are compared by
-/// name, and other pods by uid.
+/// Finds pods that run more than once. A pod that is rescheduled to another node keeps its name but gets a new UID, so
+/// pods that can be rescheduled are compared by name, and others by UID.
 fn instances(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let stored = cluster_state.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
     let on_nodes = all_pod_resources(cluster_state)
@@ -61,8 +61,8 @@ fn instances(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Findi
     }
 }
 
-/// Finds injected sidecars that run alongside their previous version without `Overlap`. Resources are reserved for only
-/// one.
+/// Finds injected sidecars (`helpers` in the API) that run alongside their previous version without the `Overlap`
+/// update strategy. Resources are reserved for only one version.
 fn injected_sidecars(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for (node, remains) in all_pod_resources(cluster_state) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
@@ -104,7 +104,7 @@ fn addresses(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Findi
     }
 }
 
-/// The pod's `namespace/name`, from the store or else from the node's files.
+/// The pod's `namespace/name`, from the datastore or else from `remains`, the pod's state as found on the node.
 fn name_of(remains: &PodRemains, pods: &ByUid<'_>) -> String {
     pods.get(remains.uid.as_str()).map_or_else(|| remains.key.clone(), |pod| pod.key())
 }

@@ -1,5 +1,6 @@
 //! A rule of `minictl check`: warns about inactive legacy objects. An earlier version stored them without acting on
-//! them, and they take effect only when a client writes them again.
+//! them, and they take effect only when a client writes them again. One example is a Deployment that requests guarded
+//! rollouts (automatic rollback; "guarded releases" in the API).
 
 use minipod_api_types::inactive::InactiveFeature;
 use minipod_identity::rbac::{ClusterRole, policy::impersonation};
@@ -20,7 +21,7 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
 
-    // The name of a request may have characters that a shell would interpret.
+    // A CertificateSigningRequest's name may contain shell metacharacters.
     let name = if names::dns_subdomain(&meta.name).is_ok() { &meta.name } else { "NAME" };
     let words = format!("{} {name}{namespace}", kind.plural());
     let remedy = match patch {

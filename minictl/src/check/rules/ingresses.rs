@@ -1,4 +1,4 @@
-//! A rule of `minictl check`: finds the Ingresses with annotations that an earlier version has stored without effect.
+//! A rule of `minictl check`: finds Ingresses with annotations that an earlier version stored without acting on them.
 
 use minipod_apiserver_ingress::ingress::{self, Ingress};
 use minipod_apiserver_ingress::note::AWAITS_WRITE;

@@ -1,5 +1,5 @@
-//! A rule of `minictl check`: verifies the order of init containers, in the pods' statuses and in the kernel. A sidecar
-//! may restart at any time, so only its first run has to follow the order.
+//! A rule of `minictl check`: verifies the order of init containers, in the pods' statuses and among the processes on
+//! the nodes (`PodRemains`). A sidecar may restart at any time, so only its first run has to follow the order.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerStatus, Pod, PodRemains};
@@ -35,8 +35,8 @@ fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
     all.filter(move |(earlier, later)| is_ordered(pod, earlier) && is_ordered(pod, later))
 }
 
-/// Whether the start order applies to a container. It applies to an injected sidecar only if the app waited for this
-/// exact version.
+/// Whether the start order applies to a container. It applies to an injected sidecar (`helpers` in the API) only if the
+/// app waited for this exact version.
 fn is_ordered(pod: &Pod, container: &Container) -> bool {
     let mut versions = pod.spec().helpers.iter().filter(|sidecar| sidecar.name() == container.name);
     versions.all(|sidecar| {

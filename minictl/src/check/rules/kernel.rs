@@ -1,5 +1,5 @@
-//! A rule of `minictl check`: compares the processes, mounts and files on each node (`PodRemains`) with the pods in the
-//! datastore. Also checks the agents' memory and file descriptor usage.
+//! A rule of `minictl check`: compares the container processes, pod supervisors (shims), mounts and files on each node
+//! (`PodRemains`) with the pods in the datastore. Also checks the agents' memory and file descriptor usage.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,12 +14,12 @@ use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Alive, Bounded, Converged, Orphans};
 use crate::container_states::{is_running, statuses, terminated_state};
 
-/// An agent may have this many open file descriptors, plus [`DESCRIPTORS_PER_POD`] for each pod. At their maximum
-/// number, the streams of users (such as `exec` and logs) need about half of this.
+/// A node agent may have this many open file descriptors, plus [`DESCRIPTORS_PER_POD`] for each pod. The maximum number
+/// of user streams (such as `exec` and logs) needs about half of this.
 const DESCRIPTORS: u64 = 4_096;
 const DESCRIPTORS_PER_POD: u64 = 16;
-/// An agent may use this much memory, plus [`MEMORY_BYTES_PER_POD`] for each pod. At their maximum number, the streams
-/// of users can need half of this.
+/// A node agent may use this much memory, plus [`MEMORY_BYTES_PER_POD`] for each pod. The maximum number of user
+/// streams can need half of this.
 const MEMORY_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES_PER_POD: u64 = 1 << 20;
 
@@ -120,16 +120,16 @@ fn check_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
     }
 }
 
-/// The state of a run according to the pod's status.
+/// The state of a run (one execution of a container) according to the pod's status.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reported {
     Running,
     Ended,
-    /// The run may have a process or not.
+    /// The run may or may not have a process.
     Open,
 }
 
-/// The runs in a pod's status, by the container's name on the node and the number of the run.
+/// The runs in a pod's status, keyed by the container's name on the node and the run number.
 fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
     let state = |runs, has_ended| match (runs, has_ended) {
         (true, _) => Reported::Running,
@@ -139,7 +139,8 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
 
     let mut runs = BTreeMap::new();
     for status in statuses(pod) {
-        // Each version of an injected sidecar has its own name on the node, and counts its runs from 0.
+        // Each version of an injected sidecar (`helpers` in the API) has its own name on the node, and counts its runs
+        // from 0.
         let is_injected_sidecar = pod.spec().helpers.iter().any(|sidecar| sidecar.name() == status.name);
         let run =
             if is_injected_sidecar { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };

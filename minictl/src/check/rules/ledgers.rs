@@ -58,7 +58,7 @@ fn amounts(ledger: &StoredLedger, node: Option<&Node>, pods: &[&Pod]) -> Vec<Str
         })
         .collect();
 
-    // The ledger of a deleted node stays until the node's last pod is gone.
+    // A deleted node's ledger is kept until its last pod is deleted.
     let Some(allocatable) = node.and_then(|node| node_allocatable(node).ok()) else { return problems };
     let stated: Amounts = allocatable.iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
     problems.extend(differences(&ledger.allocatable, &stated).map(|(resource, noted, stated)| {

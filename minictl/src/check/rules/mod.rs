@@ -38,7 +38,7 @@ const NEED_KERNELS: &[Invariant] = &[
     Invariant::Resources,
 ];
 
-/// The stored pods by their uids.
+/// The stored pods, keyed by UID.
 type ByUid<'a> = HashMap<&'a str, &'a Pod>;
 
 /// Applies all rules.
@@ -94,7 +94,7 @@ fn all_pod_resources(cluster_state: &ClusterState) -> impl Iterator<Item = (&str
     answered.flat_map(|(node, kernel)| kernel.pods.iter().map(move |remains| (node, remains)))
 }
 
-/// A run of a container that has a process.
+/// One execution of a container that currently has a process.
 struct LiveRun<'a> {
     container: &'a str,
     attempt: i32,
@@ -111,7 +111,7 @@ fn live_runs(remains: &PodRemains) -> impl Iterator<Item = LiveRun<'_>> {
     remains.cgroups.iter().filter_map(of)
 }
 
-/// Names a process by its PID and its start time, because the kernel reuses PIDs.
+/// Identifies a process by its PID and its start time, because the kernel reuses PIDs.
 fn describe_process(process: &Process) -> String {
     format!("process {} since tick {}", process.pid, process.start_ticks)
 }

@@ -9,7 +9,7 @@ use crate::check::cluster_state::ClusterState;
 use crate::check::finding::Evaluation;
 use crate::view::backups::resume_command;
 
-/// The clocks of healthy machines differ by less.
+/// The maximum clock skew expected between healthy machines.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;
 
 pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
@@ -32,7 +32,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
 
 fn of_plan(plan: &BackupPlan, cluster_state: &ClusterState) -> Option<String> {
     if plan.spec.suspend && !plan.spec.schedule.is_empty() {
-        // The API server lists a plan that stays suspended.
+        // The API server itself reports a plan that stays suspended as a problem.
         let command = resume_command(&plan.metadata);
         let mut listed = cluster_state.problems.iter().flatten().flat_map(|list| &list.problems);
         let is_listed = listed.any(|problem| problem.command == command);
@@ -92,7 +92,8 @@ mod tests {
         claim
     }
 
-    /// An empty `want` stands for no warning. `listed` is the command of the API server's only problem.
+    /// An empty `want` means no warning. `listed` is the suggested command of the only problem that the API server
+    /// reports.
     #[track_caller]
     fn assert_warns(objects: Vec<Object>, listed: &str, want: &str) {
         let problems = vec![Problem { command: listed.to_owned(), ..Problem::default() }];

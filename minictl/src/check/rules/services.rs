@@ -37,7 +37,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     }
 }
 
-/// The cluster's own range of Services, and those of the usable ServiceCIDRs. `None` if one of them is unknown.
+/// The cluster's default Service CIDR and the ranges of all usable ServiceCIDRs. `None` if any is unknown.
 fn ranges(cluster_state: &ClusterState) -> Option<Vec<Ipv4Net>> {
     let mut all = vec![range_of_setting(cluster_state, "--service-cidr=")?];
     let pods = range_of_setting(cluster_state, "--cluster-cidr=")?;
@@ -88,7 +88,7 @@ mod tests {
             ("10.44.0.0/24", "10.44.0.5", 0),
             ("10.44.0.0/24", "10.45.0.5", 1),
             ("10.44.0.0/24", "None", 0),
-            // This ServiceCIDR is unusable, because it overlaps the range of pods.
+            // This ServiceCIDR is unusable, because it overlaps the pod CIDR.
             ("10.42.7.0/24", "10.42.7.5", 1),
         ] {
             let range = json!({"kind": "ServiceCIDR", "metadata": meta, "spec": {"cidrs": [further]}});

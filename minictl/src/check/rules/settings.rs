@@ -83,7 +83,7 @@ fn check_pod_cidrs(store: &StoreSnapshot, out: &mut Evaluation) {
 }
 
 fn check_reachability(store: &StoreSnapshot, out: &mut Evaluation) {
-    // A powered-off machine would explain this, and the rule for unreachable nodes already reports it.
+    // A powered-off machine would explain this, and the rule for unreachable ("silent") nodes already reports it.
     if store.nodes.values().any(is_marked_silent) {
         return;
     }
@@ -113,7 +113,7 @@ mod tests {
         }
     }
 
-    /// All results, a line for each. A finding begins with its invariant's letter, and a warning with `w`.
+    /// All results, one per line. A finding begins with its invariant's letter, and a warning with `w`.
     fn said(store: &StoreSnapshot) -> Vec<String> {
         let mut out = Evaluation::default();
         evaluate(store, &mut out);

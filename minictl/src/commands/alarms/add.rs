@@ -20,7 +20,7 @@ use crate::operations::{find_system_secret, named};
 
 /// Size limit for a URL, token or certificate file.
 const MAX_FILE_BYTES: u64 = 512 << 10;
-/// The longest name of a cluster that the API server accepts.
+/// The maximum cluster name length that the API server accepts.
 const CLUSTER_NAME_CHARS: usize = 63;
 
 #[derive(Debug, Args)]
@@ -135,7 +135,7 @@ fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliEr
 }
 
 impl AddTargetArgs {
-    /// The data of the Secret.
+    /// The Secret's data.
     fn secret(&self) -> Result<BTreeMap<String, String>, CliError> {
         let url = match self.url.as_deref() {
             Some(url) if url != "-" => url.to_owned(),
@@ -148,7 +148,7 @@ impl AddTargetArgs {
         Ok(data)
     }
 
-    /// The spec without the name of the cluster.
+    /// The spec, without the cluster name.
     fn spec(&self, url: &str) -> Result<AlarmTargetSpec, CliError> {
         let format = format_of(url, self.format.or(self.every.map(|_| FormatName::Heartbeat)))?;
         let min_severity = if self.min_severity == "critical" { MinSeverity::Critical } else { MinSeverity::Warning };

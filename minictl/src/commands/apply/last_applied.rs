@@ -1,9 +1,9 @@
-//! The annotation in which `apply` keeps the manifest that it applied last.
+//! The annotation in which `minictl apply` records the last applied manifest.
 //!
-//! The next `apply` compares this manifest with the new one, and removes the fields that only the old one has. It needs
-//! the names of the fields for that, but not their values. So if the whole manifest would exceed the size limit for
-//! annotations, as a large ConfigMap does, the annotation keeps a shortened manifest, with empty strings in place of
-//! data and long values. kubectl can read this manifest too.
+//! The next `apply` compares this manifest with the new one, and removes the fields that only the old one has. That
+//! requires the field names, but not their values. So if the whole manifest would exceed the annotation size limit, as
+//! a large ConfigMap does, the annotation holds a shortened manifest, with empty strings in place of data and long
+//! values. kubectl can read this manifest too.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 /// Fields whose value is a map of data. A shortened manifest keeps only the keys of these maps: they are enough for
 /// minictl and kubectl to find removed entries.
 const DATA_FIELDS: [&str; 4] = ["data", "binaryData", "stringData", "annotations"];
-/// Maximum length of strings outside of [`DATA_FIELDS`] in a shortened manifest, bytes. Longer ones become empty. Names must
-/// stay, because kubectl finds the elements of lists by them, and a name has at most 317 bytes.
+/// Maximum length in bytes of strings outside [`DATA_FIELDS`] in a shortened manifest. Longer ones are emptied. Names
+/// must be preserved, because kubectl uses them as merge keys for lists, and a name is at most 317 bytes long.
 const MAX_STRING_BYTES: usize = 320;
 
 /// Returns the value of the annotation for a manifest. `others` are the object's other annotations. They matter because
@@ -49,7 +49,7 @@ pub fn exceeds_size_limit(object: &Object) -> bool {
         && value(&objects::json(object), &object.meta().annotations).len() > MAX_ANNOTATION_BYTES
 }
 
-/// Whether the annotation was made from this manifest, whole or shortened. `last` is the parsed value of the
+/// Whether the annotation was generated from this manifest, whole or shortened. `last` is the parsed value of the
 /// annotation.
 pub fn is_made_from(last: &Value, manifest_json: &Value) -> bool {
     last == manifest_json || *last == shortened(manifest_json)

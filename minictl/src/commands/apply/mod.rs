@@ -31,7 +31,7 @@ use crate::{manifests, objects};
 use prepared::PreparedManifest;
 use transport::{Api, Transport};
 
-/// How often `apply` retries after a conflict with another client's concurrent write.
+/// How many times `apply` retries after a conflict with another client's concurrent write.
 const CONFLICT_RETRIES: usize = 3;
 const FIELD_MANAGER: &str = "minictl";
 
@@ -89,7 +89,7 @@ impl Applied {
 #[derive(Clone, Copy)]
 pub struct ApplyOptions {
     pub dry_run: bool,
-    /// Whether an existing workload keeps its number of replicas, whatever the manifest says.
+    /// Whether an existing workload keeps its replica count, whatever the manifest says.
     pub keeps_replicas: bool,
 }
 
@@ -172,8 +172,7 @@ fn service_account_keys(objects: &[Object]) -> HashSet<String> {
     objects.iter().filter(|object| object.kind_of() == Some(Kind::ServiceAccount)).map(Object::key).collect()
 }
 
-/// Whether the new pods of a creation group can be created in a single request. Only pods form groups of several
-/// objects.
+/// Whether the new pods in `group` can be created in a single request. Only pods form groups of several objects.
 ///
 /// A dry run cannot use this shortcut, because a dry-run create may succeed for a pod that already exists. Neither can
 /// `-o`, because the batch request returns only names.

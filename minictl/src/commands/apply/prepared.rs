@@ -22,7 +22,7 @@ const SERVER_METADATA_FIELDS: [&str; 7] = [
     "managedFields",
 ];
 
-/// A manifest, prepared for the comparison with the object on the server.
+/// A manifest, prepared for comparison with the live object.
 pub struct PreparedManifest {
     object: Object,
     /// The schema of the object's kind; `None` for a custom resource.
@@ -38,7 +38,7 @@ impl PreparedManifest {
         PreparedManifest { object: object.clone(), message, user_json: user_fields(objects::json(object), message) }
     }
 
-    /// The object that is ready to be created: it has the annotation for the next `apply`.
+    /// The object to create, including the last-applied annotation.
     pub fn annotated(&self) -> Object {
         let mut object = self.object.clone();
         if let Some(meta) = object.meta_mut() {
@@ -97,7 +97,7 @@ impl PreparedManifest {
         manifest
     }
 
-    /// The fields of the last server-side apply. minictl 0.1.1 applied most kinds in that way, without the annotation.
+    /// The fields set by the last server-side apply. minictl 0.1.1 applied most kinds that way, without the annotation.
     fn applied_server_side(&self, live: &Value, field_manager: &str) -> Option<Value> {
         let owners = ManagedFields::parse(&live["metadata"]["managedFields"].to_string())?;
         owners.applied_by(field_manager, self.message.map_or(Schema::Any, Schema::Message), live)

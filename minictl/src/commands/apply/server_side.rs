@@ -23,11 +23,12 @@ pub(super) async fn apply(
     let name = &object.meta().name;
     let before = if_found(resource.get(connection, &namespace, name).await)?;
 
-    // An object that was exported from another cluster has the uid that it had there.
+    // An object exported from another cluster still carries its UID from there.
     let mut manifest = objects::json(object);
     remove_field(&mut manifest, &["metadata", "uid"]);
 
-    // For a manifest that is too large for the annotation, the apply is forced: it overrides other clients.
+    // If the manifest is only applied server-side because it is too large for the last-applied annotation, conflicts
+    // with other field managers are overridden.
     let force = if options.force_conflicts || !options.server_side { "true" } else { "" };
     let parameters = [
         ("fieldManager", options.field_manager.as_str()),

@@ -60,8 +60,8 @@ impl Transport<'_> {
         };
 
         match live {
-            // `Invalid` means that the name is invalid. The creation fails too then, but its error lists all problems
-            // of the object, not only the name.
+            // `Invalid` means that the name is invalid. Creation then fails too, but its error lists all validation
+            // failures, not only the name.
             Err(CliError::Client(error)) if error.is_not_found() || matches!(error, ClientError::Invalid { .. }) => {
                 Ok(None)
             }
@@ -85,7 +85,7 @@ impl Transport<'_> {
         self.send(resource, "create", &request).await
     }
 
-    /// Sends the patch that `manifest` has made for `live`.
+    /// Sends the patch that `manifest` computed for `live`.
     pub async fn patch(
         &self,
         manifest: &PreparedManifest,
@@ -119,7 +119,7 @@ impl Transport<'_> {
         }
 
         let client = &self.connection.client;
-        // A server before version 0.1.2 ignores the dry run of a patch, but not that of an update.
+        // Servers before version 0.1.2 ignore the dry-run option on a patch, but honour it on an update.
         let updated = if self.dry_run {
             client.update_object(object, true).await?
         } else {

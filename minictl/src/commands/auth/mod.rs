@@ -1,4 +1,4 @@
-//! `auth`: shows which user you are and what you may do, and reconciles roles and bindings.
+//! `minictl auth`: shows the current user and their permissions, and reconciles RBAC roles and bindings.
 
 mod reconcile;
 

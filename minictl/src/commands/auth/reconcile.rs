@@ -1,5 +1,5 @@
-//! `auth reconcile`: creates the roles and bindings of manifests, or adds their missing rules and subjects. Unlike
-//! `apply`, it keeps the rules and subjects that others have added, and it can give a binding another role.
+//! `auth reconcile`: creates the roles and bindings in manifests, or adds their missing rules and subjects. Unlike
+//! `apply`, it keeps the rules and subjects that others have added, and it can change a binding's role.
 
 use clap::{ArgAction, Args};
 use minipod_client::{Client, DeleteOptions};
@@ -15,7 +15,7 @@ use crate::console::{self, print, print_warning};
 use crate::error::{CliError, if_found};
 use crate::{manifests, objects};
 
-/// The kinds, in the order of processing. Roles come first, because most users may bind only a role that exists.
+/// The kinds, in processing order. Roles come first, because most users may bind only a role that exists.
 const KINDS: [Kind; 4] = [Kind::ClusterRole, Kind::Role, Kind::ClusterRoleBinding, Kind::RoleBinding];
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub struct ReconcileArgs {
 enum Step {
     Keep,
     Update(Box<Object>),
-    /// The role of a binding cannot change, so the binding is deleted and created again.
+    /// A binding's `roleRef` is immutable, so the binding is deleted and recreated.
     Replace,
 }
 
@@ -90,7 +90,7 @@ async fn reconcile(
         Step::Keep => Ok("unchanged"),
         Step::Update(object) => Ok(client.update_object(*object, options.dry_run).await.map(|_| "reconciled")?),
         Step::Replace => {
-            // Tries the creation as a dry run first, because the old binding must stay if the server refuses the new
+            // Tries the creation as a dry run first, because the old binding must be kept if the server rejects the new
             // one.
             if let Err(error) = client.create_object(desired.clone(), true).await
                 && !error.is_already_exists()

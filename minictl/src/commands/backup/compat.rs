@@ -2,7 +2,8 @@
 
 use crate::error::CliError;
 
-/// Whole phrases, because the name or the path of a destination may contain the word "password" too.
+/// Whole phrases, because the name or path of a backup destination (a directory or bucket) may contain the word
+/// "password" too.
 const PASSWORD_PHRASES: [&str; 6] = [
     "the password is wrong",
     "their password is missing",

@@ -1,5 +1,6 @@
-//! After `minictl backup destination` has saved a destination: finds out which existing backups the cluster can read
-//! there, and suggests the next commands.
+//! Runs after `minictl backup destination` has saved a destination (a directory or bucket for backups): finds out which
+//! existing backups the cluster can read there, and suggests the next commands. A destination has one encrypted
+//! repository per namespace and one for the cluster.
 
 use minipod_proto::v1::BackupName;
 
@@ -73,9 +74,9 @@ async fn with_new_cluster_password(
         return Ok(contents);
     }
 
-    // An API server of an earlier release cannot list the repositories.
+    // Older API servers cannot list the repositories.
     let stored = connection.client.backup_usage(of_cluster).await.unwrap_or_default();
-    // A partial copy of a destination may lack the cluster's repository, which would have refused a wrong password.
+    // A partial copy of a destination may lack the cluster's repository, which would have rejected a wrong password.
     let mut is_verified = stored.iter().any(|usage| usage.namespace.is_empty() && usage.used_bytes > 0);
     let mut failure = None;
     for usage in stored.into_iter().filter(|usage| !usage.namespace.is_empty()) {

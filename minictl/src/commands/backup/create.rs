@@ -95,7 +95,7 @@ impl CreateArgs {
     }
 }
 
-/// A plan that the command line asks for.
+/// The plan as specified on the command line.
 struct RequestedPlan {
     kind: Kind,
     meta: ObjectMeta,
@@ -145,7 +145,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     Ok(())
 }
 
-/// Creates or changes a plan.
+/// Creates or updates a scheduled plan.
 async fn save_schedule(
     connection: &Connection,
     options: &CreateArgs,
@@ -219,7 +219,7 @@ async fn run_once(
     let PlanStatus { last_backup: name, warnings, .. } = BackupPlan::read(&ended).unwrap_or_default().status;
     warnings.iter().for_each(|warning| print_warning!("{warning}"));
 
-    // The backup is saved all the same, and the API server deletes the plan a day later.
+    // The backup is saved regardless, and the API server deletes the plan a day later.
     if let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
         print_warning!("{error}");
     }
@@ -235,7 +235,7 @@ async fn run_once(
     Ok((name, sentence))
 }
 
-/// `None` if there is no such backup, or the user cannot list the backups now.
+/// `None` if there is no such backup, or the user cannot currently list backups.
 async fn summary(connection: &Connection, repository: &BackupName, name: &str) -> Option<BackupSummary> {
     if name.is_empty() {
         return None;

@@ -69,14 +69,14 @@ fn limit(text: &str) -> Result<String, &'static str> {
 }
 
 impl DestinationArgs {
-    /// The stored spec with the changes that the options ask for.
+    /// The stored spec with the flags applied.
     fn applied_to(&self, mut spec: DestinationSpec) -> Result<DestinationSpec, CliError> {
         if self.directory.is_some() {
             (spec.directory, spec.s3) = (self.directory.clone(), None);
         }
 
         if let Some(bucket) = self.s3.clone() {
-            // The region and the style of requests belong to the endpoint.
+            // The region and the addressing style are specific to the endpoint.
             let known = spec.s3.filter(|old| old.endpoint == bucket.endpoint).map(|old| (old.region, old.host_style));
             let (region, host_style) = known.unwrap_or_else(|| (DEFAULT_REGION.to_owned(), false));
             spec.s3 = Some(S3Spec { region, host_style, secret_name: keys_secret(&self.name), ..bucket });
@@ -109,7 +109,7 @@ fn keys_secret(destination: &str) -> String {
     format!("backup-s3-{destination}")
 }
 
-/// An object that the command writes, and its state before.
+/// An object that the command writes, and its previous state.
 struct Change {
     kind: Kind,
     meta: ObjectMeta,
@@ -118,14 +118,14 @@ struct Change {
     after: Option<Object>,
 }
 
-/// Creates or changes the destination.
+/// Creates or updates the destination.
 pub async fn run(connection: &Connection, options: &DestinationArgs) -> Result<(), CliError> {
     let password = options.password_file.as_deref().map(location::read_password).transpose()?;
     let saved = save(connection, options, password).await?;
     saved.contents.print(&options.name, saved.verb)
 }
 
-/// Gives a destination the directory or the bucket of `location`, and keeps its other settings.
+/// Points a destination at the directory or bucket in `location`, keeping its other settings.
 pub async fn define(
     connection: &Connection,
     name: &str,
@@ -189,7 +189,7 @@ async fn save_with(
     let stored = before.as_ref().and_then(BackupDestination::read).unwrap_or_default().spec;
     let spec = options.applied_to(stored.clone())?;
     if stored.verify.is_none() && spec.verify.is_some() {
-        // An undo without the field would keep the new value.
+        // Set the field explicitly, because a rollback that omits it would keep the new value.
         let stored = DestinationSpec { verify: Some(false), ..stored };
         before = before.map(|object| new_object(Kind::BackupDestination, object.meta(), &stored));
     }
@@ -250,7 +250,7 @@ async fn keys_change(connection: &Connection, name: &str, credentials: S3Credent
     Ok(Change { kind: Kind::Secret, meta, before, after: Some(secret.into()) })
 }
 
-/// The change of the Secret with the passwords; `None` if it exists and stays as it is.
+/// The change to the password Secret; `None` if it exists and needs no change.
 async fn password_change(
     connection: &Connection,
     destination: &str,

@@ -1,5 +1,5 @@
-//! `minictl backup destinations`: lists backup destinations. Administrators see the total usage, and namespace-scoped
-//! users see their own.
+//! `minictl backup destinations`: lists the node directories and S3 buckets that store backups. Administrators see the
+//! total usage, and namespace-scoped users see their own.
 
 use clap::Args;
 use futures_util::future::join_all;

@@ -110,7 +110,7 @@ impl BackupSourceArgs {
         self.s3.clone().map(|bucket| S3Spec { region: self.region.clone(), host_style: self.host_style, ..bucket })
     }
 
-    /// Fails with the commands for a restore if the password opens only backups of namespaces. All other problems are
+    /// If the password decrypts only namespace backups, fails with the commands that restore them. All other errors are
     /// left to [`BackupSourceArgs::fetch`].
     pub async fn refuse_namespace_backups(&self) -> Result<(), CliError> {
         let source = self.clone();
@@ -126,7 +126,7 @@ impl BackupSourceArgs {
         NamespaceBackups::find(&minipod_backup::read_only(self.storage().ok()?), &password)
     }
 
-    /// The options of `backup destination` for the same location and password file.
+    /// The `backup destination` flags for the same location and password file.
     fn destination_options(&self) -> String {
         let location = if let Some(bucket) = self.bucket() {
             let url = format!("{}/{}/{}", bucket.endpoint, bucket.bucket, bucket.prefix);
@@ -140,7 +140,7 @@ impl BackupSourceArgs {
         format!("{location} --password-file {}", shell_quote(&self.password_file.to_string_lossy()))
     }
 
-    /// Writes the datastore snapshot to `file`, and the keys beside it. Returns the backup from which they come.
+    /// Writes the datastore snapshot to `file`, and the keys beside it. Returns the backup that they came from.
     pub async fn fetch(&self, choice: BackupSelector, file: &Path) -> Result<Manifest, CliError> {
         let source = self.clone();
         let file = file.to_owned();
@@ -219,7 +219,7 @@ fn fetch_files(repository: &Repository, backup: &str, file: &Path) -> Result<(),
 
 /// Writes one file of a backup into a file that only its owner can read.
 fn download(repository: &Repository, backup: &str, name: &str, path: &Path) -> Result<(), CliError> {
-    // An interrupted run may have left the file.
+    // An interrupted run may have left the file behind.
     let _ = fs::remove_file(path);
     let file = File::options().write(true).create_new(true).mode(0o600).open(path);
     let mut writer = BufWriter::new(file.map_err(CliError::file("create", path))?);

@@ -9,7 +9,7 @@ use minipod_proto::data_kinds::{DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec};
 
 use crate::error::CliError;
 
-/// A shorter password could be guessed by somebody who has the backups.
+/// A shorter password could be brute-forced by anyone who has the backups.
 const MIN_PASSWORD_CHARS: usize = 32;
 /// The environment variable from which the AWS tools read the path of a CA bundle.
 const CA_ENV_VAR: &str = "AWS_CA_BUNDLE";
@@ -22,7 +22,7 @@ pub fn node_directory(text: &str) -> Result<DirectorySpec, String> {
     Ok(DirectorySpec { node: node.to_owned(), path: path.to_owned() })
 }
 
-/// Parses `https://HOST/BUCKET[/PREFIX]`. The region and the Secret of the result are empty.
+/// Parses `https://HOST/BUCKET[/PREFIX]`. Leaves the region and the Secret name empty.
 pub fn bucket(url: &str) -> Result<S3Spec, String> {
     let wrong =
         || "want https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, without keys and without a query".to_owned();

@@ -1,5 +1,5 @@
-//! `minictl backup verify` and `backup prune`. A backup destination has one repository per namespace and one for the
-//! cluster; `--cluster` covers all of them.
+//! `minictl backup verify` and `backup prune`. A backup destination (a node directory or S3 bucket) has one repository
+//! per namespace and one for the cluster; `--cluster` covers all of them.
 
 use clap::Args;
 use minipod_proto::v1::BackupName;
@@ -64,7 +64,7 @@ async fn verify_one(connection: &Connection, repository: &BackupName, percent: u
     Err(CliError::failed(format!("backups of {location} are damaged"), hint))
 }
 
-/// Prints the freed space of each repository.
+/// Prunes each repository and prints the space freed.
 pub async fn prune(connection: &Connection, options: &RepositoryArgs) -> Result<(), CliError> {
     let all = repositories(connection, options).await?;
     let mut errors = Vec::new();

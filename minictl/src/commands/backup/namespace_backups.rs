@@ -8,11 +8,11 @@ use minipod_proto::Kind;
 
 use crate::error::CliError;
 
-/// Placeholder for the destination in suggested commands. Restored schedules need its original name, which is unknown
-/// here.
+/// Placeholder for the name of the backup destination (the directory or bucket) in suggested commands. Restored
+/// schedules need its original name, which is unknown here.
 const DESTINATION: &str = "NAME";
 
-/// The backups that a password opens, if none of them is a cluster backup.
+/// The backups that a password decrypts, if none of them is a cluster backup.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NamespaceBackups {
     namespaces: Vec<String>,
@@ -20,7 +20,8 @@ pub struct NamespaceBackups {
 }
 
 impl NamespaceBackups {
-    /// `None` if the password opens a cluster backup or no backup at all, or if the storage cannot be read. Blocking.
+    /// `None` if the password decrypts a cluster backup or no backup at all, or if the storage cannot be read.
+    /// Blocking.
     pub fn find(storage: &SharedStorage, password: &str) -> Option<NamespaceBackups> {
         match has_backups(storage, CLUSTER_REPOSITORY, password) {
             Ok(true) => return None,

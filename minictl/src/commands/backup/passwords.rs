@@ -1,24 +1,26 @@
-//! Decides how `backup destination` changes the Secret with a destination's passwords. No I/O.
+//! Decides how `minictl backup destination` updates the Secret that holds the encryption passwords for a destination (a
+//! backup directory or bucket). No I/O.
 //!
-//! A password file may have the cluster's password or that of one namespace. They look the same, so the command tries
-//! both interpretations. No stored password is ever replaced, because its backups could never be read again.
+//! A password file may contain the cluster password or a single namespace's password. They look the same, so the
+//! command tries both interpretations. No stored password is ever replaced, because its backups could never be read
+//! again.
 
 use minipod_proto::data_kinds::{NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, SECRETS_NAMESPACE, password_secret};
 use minipod_proto::v1::Secret;
 
 use crate::error::CliError;
 
-/// A change of the Secret.
+/// A change to the Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PasswordChange {
-    /// The cluster's password stays. If there is no Secret, the API server generates one.
+    /// Keep the cluster password. If there is no Secret, the API server generates one.
     KeepCluster,
     /// The destination stays read-only.
     KeepNamespaces,
     AddCluster(String),
     AddNamespace(String),
     /// The stored password turns out to be a namespace password. On empty storage, such as a share that is not mounted
-    /// yet, any password is taken for the cluster password.
+    /// yet, any password is assumed to be the cluster password.
     MoveToNamespaces(String),
 }
 
@@ -54,8 +56,8 @@ pub struct PasswordPlan {
     pub fallback: Option<PasswordChange>,
 }
 
-/// `given` is the content of `--password-file`. `for_new_location` is a generated password, if the command gives the
-/// destination another directory or bucket.
+/// `given` is the content of `--password-file`. `for_new_location` is a generated password, if the command points the
+/// destination at a different directory or bucket.
 pub fn plan(
     destination: &str,
     stored: &Secret,

@@ -1,5 +1,5 @@
-//! Resolves the flags of `minictl backup` to a repository and a backup. A backup destination has one *repository* for
-//! each namespace, and one for the cluster.
+//! Resolves the flags of `minictl backup` to a repository and a backup. A backup destination (a node directory or S3
+//! bucket) has one *repository* for each namespace, and one for the cluster.
 
 use clap::Args;
 use minipod_client::{ClientError, Query};
@@ -35,7 +35,7 @@ impl RepositoryArgs {
     }
 }
 
-/// Checks the name of a destination, or chooses one.
+/// Validates the given destination name, or picks the default.
 pub async fn destination(connection: &Connection, given: Option<&str>) -> Result<String, CliError> {
     let wanted = given.unwrap_or(DEFAULT);
     let client = &connection.client;
@@ -64,7 +64,7 @@ pub async fn destination(connection: &Connection, given: Option<&str>) -> Result
     }
 }
 
-/// The backup of this name.
+/// Finds a backup by name.
 pub fn find<'a>(all: &'a [BackupSummary], name: &str) -> Result<&'a BackupSummary, CliError> {
     all.iter().find(|backup| backup.name == name).ok_or_else(|| {
         let newest_first: Vec<&str> = all.iter().rev().map(|backup| backup.name.as_str()).collect();
@@ -90,12 +90,12 @@ pub fn options(repository: &BackupName) -> String {
     format!("--from {} {}", repository.destination, scope_option(&repository.namespace))
 }
 
-/// The command that prints the one password that opens all backups in a destination.
+/// The command that prints the cluster password, which decrypts all backups in a destination.
 pub fn password_command(destination: &str) -> String {
     format!("minictl backup password --from {destination} --cluster")
 }
 
-/// Tells the user to keep the cluster's password. A namespace's password would not recover a lost cluster.
+/// Reminds the user to save the cluster password. A namespace password is not enough to recover a lost cluster.
 pub fn remind_of_password(destination: &str) {
     print_note!(
         "keep the password outside of the cluster, because nobody can read the backups without it. An administrator \

@@ -1,4 +1,4 @@
-//! `backup suspend` and `backup resume`.
+//! `minictl backup suspend` and `backup resume`: pause and resume a backup plan's schedule.
 
 use clap::Args;
 use minipod_proto::Kind;
@@ -47,7 +47,8 @@ pub async fn suspend(connection: &Connection, options: &PlanArgs) -> Result<(), 
     print_escaped(&format!("{} suspended\n", objects::name(&saved)))
 }
 
-/// Resumes a plan. The user becomes its author, so a tenant's hooks must not silently gain administrator permissions.
+/// Resumes a plan. It then runs with this user's permissions, so a tenant's hooks must not silently gain administrator
+/// permissions.
 pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(), CliError> {
     let target = &options.target;
     let stored = connection.client.get_object(target.kind(), connection.scope(target.cluster), &target.plan).await?;

@@ -1,5 +1,5 @@
-//! The last step of `minictl compose up`: checks that the project really got its published ports, and prints the
-//! address of each service.
+//! The last step of `minictl compose up`: checks that the project really got its published ports, and prints each
+//! service's address, including the URLs of its Ingress hosts ("sites").
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub fn checked_address(
     }
 }
 
-/// Whether a stored LoadBalancer gets a port that it lacked.
+/// Whether the planned object adds a port to an existing LoadBalancer Service.
 pub fn gains_port(stored: &[Object], planned: &Object) -> bool {
     let Some(old) = find_same(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else { return false };
     let old = Service::of(old);
@@ -93,7 +93,7 @@ pub async fn print_all(
         }
     }
 
-    // The ports of a Service share its condition.
+    // All ports of a Service share one status condition, so their messages repeat.
     warnings.dedup();
     failures.dedup();
     for warning in warnings {

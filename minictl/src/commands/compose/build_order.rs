@@ -1,4 +1,4 @@
-//! Orders the builds of `compose up`, because the image of one service can be a context of another. No I/O.
+//! Orders the builds of `compose up`, because one service's image can be another's build context. No I/O.
 
 use std::collections::BTreeSet;
 

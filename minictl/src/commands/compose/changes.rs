@@ -16,12 +16,12 @@ use crate::fields;
 /// The Compose services that a command applies to.
 pub struct ServiceSelection {
     names: BTreeSet<String>,
-    /// Whether the command line names no service.
+    /// Whether the command line specifies no services.
     is_whole_project: bool,
 }
 
 impl ServiceSelection {
-    /// The named services, and those that share their pods. No name means all services.
+    /// The named services, and those that share their pods. An empty list means all services.
     pub fn new(plan: &ComposePlan, named: &[String], with_dependencies: bool) -> ServiceSelection {
         let is_named = |service: &&PlannedService| named.is_empty() || named.contains(&service.name);
         let mut workloads: BTreeSet<&str> =
@@ -44,7 +44,7 @@ impl ServiceSelection {
         users.is_empty() || users.iter().any(|user| self.names.contains(user))
     }
 
-    /// Whether the service with this label value is selected. It may have been removed from the files.
+    /// Whether the service with this label value is selected. It may have been removed from the Compose files.
     fn includes(&self, service: &str) -> bool {
         self.is_whole_project || self.names.iter().any(|name| object_name(name) == service)
     }
@@ -91,25 +91,25 @@ pub struct AwaitedGroup {
 /// Everything that one `up` does, in field order.
 #[derive(Default)]
 pub struct ProjectChanges<'a> {
-    /// The ports and routes that the files no longer have.
+    /// The ports and routes that were removed from the Compose files.
     pub closings: Vec<PortClosing<'a>>,
-    /// Stored workloads that must be gone before a planned one starts.
+    /// Existing workloads that must be deleted before a planned one starts.
     pub conflicting: Vec<&'a Object>,
-    /// The objects of the whole project, without the namespace.
+    /// The project-wide objects, except the namespace.
     pub first: Vec<&'a Object>,
     pub groups: Vec<ServiceGroup<'a>>,
     /// The BackupPlan.
     pub last: Vec<&'a Object>,
-    /// Stored objects to remove after all services work. Old pods may need them until then.
+    /// Existing objects to delete once all services are up. Old pods may need them until then.
     pub obsolete: Vec<&'a Object>,
     /// PVCs that were removed from the file. They are kept.
     pub unused_claims: Vec<&'a Object>,
-    /// A backup schedule that the files lack, and that may come from other files. It stays.
+    /// A backup schedule that is not in these Compose files, but may come from others. It is kept.
     pub kept_schedule: Option<&'a Object>,
 }
 
 impl<'a> ProjectChanges<'a> {
-    /// With `is_forced`, complete Jobs run again.
+    /// With `is_forced`, completed Jobs run again.
     pub fn decide(plan: &'a ComposePlan, choice: &ServiceSelection, scope: &ProjectScope<'a>, is_forced: bool) -> Self {
         let mut changes = ProjectChanges { groups: groups(plan, choice), ..ProjectChanges::default() };
         for planned in plan.objects.iter().filter(|planned| choice.needs(&planned.services)) {
@@ -159,7 +159,8 @@ impl<'a> ProjectChanges<'a> {
         self.closings.extend(closing);
     }
 
-    /// Handles an unplanned object of no single service. Orphans and inactive services, `untouched`, may still need it.
+    /// Handles an object that is absent from the plan and belongs to no single service. `untouched` lists the orphaned
+    /// and inactive services, which may still need it.
     fn drop_shared(&mut self, stored: &'a Object, scope: &ProjectScope, untouched: &[&Object]) {
         if stored.kind_of() == Some(Kind::PersistentVolumeClaim) {
             let is_external = scope.claims.get(&stored.meta().name) == Some(&DeclaredClaim::External);
@@ -248,7 +249,7 @@ pub fn job_failure(job: &Object) -> Option<String> {
     holding.find(|condition| ["Failed", "FailureTarget"].contains(&condition.r#type.as_str())).map(|end| end.message)
 }
 
-/// Whether a Service gets or loses its cluster IP. No patch can do that.
+/// Whether a Service gains or loses its cluster IP. No patch can do that.
 pub fn needs_new_service(stored: &Object, planned: &Object) -> bool {
     let is_headless = |service: &Object| Service::of(service).spec.is_headless();
     planned.kind_of() == Some(Kind::Service) && is_headless(stored) != is_headless(planned)

@@ -1,5 +1,5 @@
-//! Decides how `compose up` closes the ports and routes that the files no longer have. That is its first change, so
-//! that no failing service can leave them open. No I/O.
+//! Decides how `compose up` closes the ports and routes that were removed from the Compose files. That is its first
+//! change, so that no failing service can leave them open. No I/O.
 
 use minipod_api_types::{Ingress, IngressRule, JsonField, NetworkPolicy, Service, ServicePort, ServiceType};
 use minipod_proto::v1::Object;
@@ -33,7 +33,8 @@ impl<'a> PortClosing<'a> {
             return Some(PortClosing { stored, patch: None });
         }
 
-        // A service's own policy opens its published ports to all pods. The rest of it must outlive the old pods.
+        // A service's own NetworkPolicy opens its published ports to all pods. The rest of it must outlive the old
+        // pods.
         let is_own_policy = stored.kind_of() == Some(Kind::NetworkPolicy) && service_of(stored.meta()).is_some();
         let opens_ports = is_own_policy && !NetworkPolicy::of(stored).spec.ingress.is_empty();
         opens_ports.then(|| PortClosing { stored, patch: Some(json!({"spec": {"ingress": null}})) })

@@ -1,4 +1,4 @@
-//! `compose config`: prints the objects of a project.
+//! `minictl compose config`: prints the Kubernetes objects generated for a Compose project.
 
 use clap::Args;
 use minipod_compose_file::ComposeOptions;

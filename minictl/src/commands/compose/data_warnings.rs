@@ -12,7 +12,7 @@ use super::changes::{ServiceSelection, find_same, is_workload};
 use super::origin::ClaimContent;
 use super::scope::ProjectScope;
 
-/// Warns of each `VOLUME` that no mount covers. `image_volumes` has the paths for the images of this machine.
+/// Warns about each `VOLUME` that no mount covers. `image_volumes` lists those paths for the images on this machine.
 pub fn of_image_volumes(
     plan: &ComposePlan,
     choice: &ServiceSelection,
@@ -37,8 +37,8 @@ pub fn of_image_volumes(
     warnings
 }
 
-/// Warns of claims that start empty although the data exists elsewhere, and of claims that hold other data than the
-/// files say. `engine_volumes` lists Docker's volumes, and is called only if there is a new named volume.
+/// Warns about PVCs that start empty although the data exists elsewhere, and about PVCs whose data is not what the
+/// Compose files specify. `engine_volumes` lists Docker's volumes, and is called only if there is a new named volume.
 pub fn of_claims(
     project: &ComposeProject,
     plan: &ComposePlan,
@@ -105,7 +105,7 @@ fn predecessor(plan: &ComposePlan, choice: &ServiceSelection, scope: &ProjectSco
         .map(|old| old.meta().name.clone())
 }
 
-/// The mounts of a service's container. The mount of a claim has the claim's name.
+/// The mounts of a service's container. A PVC's mount is named after the PVC.
 fn mounts_of<'a>(service: &PlannedService, mut objects: impl Iterator<Item = &'a Object>) -> Vec<VolumeMount> {
     let workload = objects.find(|object| is_workload(object) && object.meta().name == service.workload);
     let Some(pod) = workload.and_then(templates::pod_of) else { return Vec::new() };

@@ -84,7 +84,8 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     Ok(())
 }
 
-/// Fails if the files are unreadable and no stored service is known to come from them, so that all would stay.
+/// Fails if the Compose files are unreadable and no deployed service is known to come from them, because nothing would
+/// be removed.
 fn check_services_are_known(
     project: &ComposeProject,
     scope: &ProjectScope,
@@ -167,7 +168,7 @@ async fn list_users(connection: &Connection, kind: Kind, namespace: &str) -> Res
     }
 }
 
-/// A schedule backs up its whole namespace, so claims without the project's label count too.
+/// A backup schedule backs up its whole namespace, so PVCs without the project's label count too.
 async fn delete_needless_schedules(
     connection: &Connection,
     found: &[Object],

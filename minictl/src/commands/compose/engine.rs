@@ -13,7 +13,7 @@ use serde::Deserialize;
 use crate::commands::image::{self, ArchiveSource, LoadedImages};
 use crate::error::CliError;
 
-/// podman puts this before the name of an image that it has built.
+/// podman adds this prefix to the names of images that it builds.
 const PODMAN_PREFIX: &str = "localhost/";
 
 /// An image as `image inspect` prints it.
@@ -69,14 +69,14 @@ fn repository(reference: &str) -> String {
     images::key(name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository))
 }
 
-/// An image of the engine.
+/// An image in the engine's local store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineImage {
     /// Its name in the engine, and in the cluster after a load.
     pub name: String,
     /// `sha256:` and the engine's id.
     pub digest: String,
-    /// Whether the engine has pulled it under this name, or pushed it.
+    /// Whether the engine has pulled or pushed it under this name.
     pub is_in_registry: bool,
     /// Such as `amd64`.
     pub architecture: Option<String>,
@@ -98,14 +98,14 @@ impl ImageEngine {
         ["docker", "podman"].into_iter().find_map(in_path).map(ImageEngine)
     }
 
-    /// The image for each name. An engine that does not respond has none.
+    /// Looks up the image for each name. Finds none if the engine does not respond.
     pub fn inspect(&self, names: &[&str]) -> Vec<Option<EngineImage>> {
         // The command fails if one image is missing, and still prints the others.
         let output = Command::new(&self.0).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
         find_inspected(&output.map(|output| output.stdout).unwrap_or_default(), names)
     }
 
-    /// The names of the engine's volumes. An engine that does not respond has none.
+    /// The names of the engine's volumes; empty if the engine does not respond.
     pub fn volumes(&self) -> BTreeSet<String> {
         let output = Command::new(&self.0).args(["volume", "ls", "--quiet"]).stdin(Stdio::null()).output();
         let names = output.map(|output| output.stdout).unwrap_or_default();
@@ -123,7 +123,7 @@ impl ImageEngine {
             .stdout(std::io::stderr());
 
         let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
-        // The exit status tells if the engine has not read its input.
+        // If the engine did not read its input, its exit status reports the failure.
         let _ = child.stdin.take().map(|mut input| input.write_all(call.input.as_bytes()));
         let status = child.wait().map_err(CliError::file("wait for", &self.0))?;
         if status.success() {
@@ -178,7 +178,7 @@ pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>>
 pub struct BuildCall {
     pub arguments: Vec<String>,
     pub variables: Vec<(String, String)>,
-    /// The text for standard input.
+    /// The data to write to stdin.
     pub input: String,
 }
 

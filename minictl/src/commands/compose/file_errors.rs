@@ -4,8 +4,8 @@ use minipod_compose_file::{ComposeProblems, ComposeProject};
 
 /// Top-level keys that have no effect on volumes.
 const HARMLESS_SECTIONS: &[&str] = &["configs", "networks", "secrets"];
-/// Keys of a service that often need variables or other files, and have no effect on volumes. An unknown key is never
-/// harmless: it may be a misspelled `profiles`.
+/// Service keys that often depend on environment variables or other files, and have no effect on volumes. An unknown
+/// key is never harmless: it may be a misspelled `profiles`.
 const HARMLESS_SERVICE_KEYS: &[&str] = &[
     "build",
     "command",
@@ -40,14 +40,14 @@ pub fn are_volumes_certain(project: &ComposeProject, problems: &ComposeProblems)
     !project.services.is_empty() && problems.0.iter().all(|problem| is_harmless(project, &problem.key))
 }
 
-/// `path` has keys with dots between them. An extension that a service uses has its error in that service too.
+/// `path` is a dot-separated key path. An error in an extension is also reported in each service that uses it.
 fn is_harmless(project: &ComposeProject, path: &str) -> bool {
     let (section, below) = path.split_once('.').unwrap_or((path, ""));
     if section != "services" {
         return section.starts_with("x-") || HARMLESS_SECTIONS.contains(&section);
     }
 
-    // A service's name can have dots, so the path may fit several services.
+    // A service name can contain dots, so the path may match several services.
     let names = project.services.keys().chain(&project.inactive_services);
     let keys: Vec<&str> = names.filter_map(|name| key_of_service(below, name)).collect();
 

@@ -29,7 +29,7 @@ use crate::view::{guarded_rollout, text};
 use crate::waiting::{self, WatchedObjects};
 use crate::{objects, rollouts};
 
-/// The number of lines of a failed container's log that `up` shows.
+/// How many log lines `up` shows for a failed container.
 const LAST_LINES: i64 = 20;
 /// The maximum interval between checks of the groups. A deadline can pass without any object changing.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,7 +79,8 @@ impl ProjectWriter<'_> {
         Ok(())
     }
 
-    /// Whether an apply has changed more than metadata. A changed origin annotation starts no rollout.
+    /// Whether an apply has changed more than metadata. Changing the annotation that records the source Compose files
+    /// starts no rollout.
     fn has_new_content(&self, applied: &Applied) -> bool {
         let new = &applied.object;
         applied.has_changed() && find_same(self.stored, new).is_none_or(|old| content(old) != content(new))
@@ -112,7 +113,7 @@ impl ProjectWriter<'_> {
         Ok(AppliedGroup { workload, needs })
     }
 
-    /// Starts all groups. The result has the last stage of each, and the state of the project at that time.
+    /// Starts all groups. Returns the final stage of each, and the state of the project at that time.
     pub async fn start(&self, groups: &[ServiceGroup<'_>]) -> Result<(Vec<GroupStage>, WatchedProject), CliError> {
         let (sender, receiver) = watch::channel(WatchedProject::default());
         let watch_events = async {
@@ -247,7 +248,7 @@ impl ProjectWriter<'_> {
         (position, sent.map(drop).map_err(|error| format!("has not got {}: {}", directory.display(), error.sentence())))
     }
 
-    /// The last log lines of the container that has made a group fail. Empty if there are none.
+    /// The last log lines of the container that caused a group to fail. Empty if there are none.
     pub async fn last_lines(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Vec<String> {
         let watched = project.workloads(group.workload.kind_of());
         let Some(workload) = watched.by_name.get(&group.workload.meta().name) else { return Vec::new() };
@@ -290,14 +291,14 @@ struct StageDisplay<'a> {
 
 impl StageDisplay<'_> {
     fn set(&mut self, position: usize, stage: GroupStage) {
-        // The error of the command has the cause of a failure.
+        // The cause of a failure is left to the command's final error.
         let state = match (&self.stages[position], &stage) {
             (GroupStage::Waiting(_), GroupStage::Failed(_)) => "is left as it was",
             (_, GroupStage::Failed(_)) => "has failed",
             _ => stage.text(),
         };
 
-        // An unchanged service passes these stages too.
+        // An unchanged service passes through these stages too.
         let is_passing = state == GroupStage::Due.text()
             || (matches!(stage, GroupStage::Waiting(_)) && self.began.elapsed() < MAX_CHECK_INTERVAL);
         if state != self.printed[position] && !is_passing && (stage.is_final() || !ProgressLine::has_terminal()) {

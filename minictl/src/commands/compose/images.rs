@@ -1,5 +1,5 @@
-//! Decides where each image of `compose up` comes from, builds it, and loads it if the cluster lacks it. A pod
-//! references a loaded image by its id, so a new build triggers a rollout.
+//! Decides where each image of `compose up` comes from, builds it, and loads (uploads) it into the cluster if the
+//! cluster lacks it. A pod references a loaded image by its id, so a new build triggers a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -61,7 +61,8 @@ pub struct ImageOriginInputs {
     pub architectures: BTreeSet<String>,
     /// Only administrators may load images.
     pub may_load: bool,
-    /// The reference of the version that the cluster has. For other users, that of the stored workload.
+    /// The image reference of the version in the cluster. For non-administrators, it is taken from the deployed
+    /// workload.
     pub loaded: Option<String>,
 }
 
@@ -79,7 +80,7 @@ pub enum ImageOrigin {
 
 impl ImageOriginInputs {
     pub fn origin(self) -> ImageOrigin {
-        // Without an engine or permission to load, the version of the last `up` is good enough.
+        // Without an engine or permission to load, the version from the last `up` is good enough.
         let is_missing = self.loaded.is_none() || (self.has_engine && self.may_load);
         let fits = |local: &EngineImage| {
             other_architectures(local, &self.architectures).len() < self.architectures.len().max(1)
@@ -101,7 +102,7 @@ impl ImageOriginInputs {
     }
 }
 
-/// Those of `architectures` that cannot run an image.
+/// The entries of `architectures` that cannot run the image.
 fn other_architectures<'a>(image: &EngineImage, architectures: &'a BTreeSet<String>) -> Vec<&'a str> {
     let is_other = |name: &&str| image.architecture.as_deref().is_some_and(|own| own != *name);
     architectures.iter().map(String::as_str).filter(is_other).collect()
@@ -110,10 +111,10 @@ fn other_architectures<'a>(image: &EngineImage, architectures: &'a BTreeSet<Stri
 /// The images of a project after the builds. The cluster has not changed yet.
 pub struct PreparedImages {
     engine: Option<ImageEngine>,
-    /// The name in the file, and the engine's image.
+    /// Each image name from the Compose file, with the matching docker or podman image.
     of_engine: Vec<(String, EngineImage)>,
     pinned: PinnedImages,
-    /// The `VOLUME` paths of the images that this machine has, by the name in the file.
+    /// The `VOLUME` paths of the local images, keyed by image name as written in the Compose file.
     pub volumes: BTreeMap<String, Vec<String>>,
 }
 
@@ -205,7 +206,7 @@ pub async fn prepare(
         for service in build_order::of(&builds, &plan.services, &needs_build)? {
             let architectures = architectures_for(service, plan, &nodes);
             let built = build(engine, project, service, &architectures, &plan.services)?;
-            // The cluster does not need an image that is only a context.
+            // The cluster does not need an image that is only used as a build context.
             if builds.iter().any(|wanted| wanted.image == service.image) {
                 warn_of_other_nodes(service, &built, &architectures);
                 prepared.volumes.insert(service.image.clone(), built.volumes.clone());
@@ -251,20 +252,20 @@ async fn loaded_version(
     match connection.client.get_object(Kind::ClusterImage, "", &minipod_cluster_images::object_name(name)).await {
         Ok(object) => {
             let image = ClusterImage::read(&object).unwrap_or_default();
-            // Versions of different loads have no id that nodes of all architectures understand.
+            // Versions that were loaded separately have no common id that is valid on all node architectures.
             let current = image.named_by(name);
             let first = current.first().filter(|first| current.iter().all(|version| version.load == first.load));
             Ok((true, first.map(|version| format!("{name}@{}", version.id))))
         }
         Err(ClientError::NotFound { .. }) => Ok((true, None)),
-        // An API server of an earlier release does not know the kind.
+        // Older API servers do not know the kind.
         Err(ClientError::Invalid { .. }) => Ok((true, stored_reference(name, stored))),
         Err(ClientError::Denied { .. }) => Ok((false, stored_reference(name, stored))),
         Err(error) => Err(error.into()),
     }
 }
 
-/// The reference with an id that an earlier `up` has given this image.
+/// The reference, pinned by id, that an earlier `up` used for this image.
 fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
     let containers = stored.iter().filter_map(templates::pod_of).flat_map(|pod| pod.spec().containers.clone());
     containers.map(|container| container.image).find(|reference| {
@@ -273,7 +274,7 @@ fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
     })
 }
 
-/// The architectures of the nodes that the selector of a service allows.
+/// The architectures of the nodes that match a service's node selector.
 pub fn architectures_for(service: &PlannedService, plan: &ComposePlan, nodes: &[Node]) -> BTreeSet<String> {
     let mut objects = plan.objects.iter().map(|planned| &planned.object);
     let workload = objects.find(|object| is_workload(object) && object.meta().name == service.workload);

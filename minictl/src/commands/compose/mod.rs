@@ -2,8 +2,8 @@
 //! result to a cluster.
 //!
 //! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
-//! perform these decisions. [`removal`] decides for [`down`]. Both commands ask [`scope`] which objects belong to the
-//! given files.
+//! carry out these decisions. [`removal`] decides what [`down`] removes. Both commands use [`scope`] to determine which
+//! objects belong to the given files.
 
 mod addresses;
 mod build_order;

@@ -1,6 +1,6 @@
 //! The origin record that `minictl compose up` leaves on each object: which project and which files it came from. It is
-//! an annotation of the object and not of its pod template, so writing it restarts nothing. Objects of release 0.1.2
-//! have none.
+//! an annotation on the object, not on its pod template, so writing it restarts nothing. Objects created by version
+//! 0.1.2 have none.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ pub const ORIGIN_ANNOTATION: &str = "compose.minipod.dev/origin";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectOrigin {
-    /// The exact name. `my_app` and `my-app` share a namespace and a label.
+    /// The exact project name, because `my_app` and `my-app` map to the same namespace and label.
     pub project: String,
     /// The project directory on the machine that ran `up`.
     pub directory: String,
@@ -24,7 +24,7 @@ pub struct ObjectOrigin {
     /// For a PVC: what it was created for, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<ClaimContent>,
-    /// For a workload: those of its claims that the files declared as their own volumes.
+    /// For a workload: the PVCs it uses that the Compose files declared as their own volumes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub volumes: BTreeSet<String>,
 }
@@ -84,7 +84,7 @@ impl ClaimContent {
         }
     }
 
-    /// What a stored claim holds. Without a record, a claim with the name of a bind mount counts as one.
+    /// What an existing PVC contains. Without an origin record, a PVC named like a bind mount is assumed to be one.
     pub fn stored_in(claim: &Object) -> Option<ClaimContent> {
         let recorded = ObjectOrigin::read(claim).and_then(|origin| origin.content);
         recorded.or_else(|| is_bind_mount_name(&claim.meta().name).then_some(ClaimContent::Directory))

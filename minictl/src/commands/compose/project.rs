@@ -132,12 +132,12 @@ pub fn translate(project: &ComposeProject, images: &PinnedImages) -> Result<Comp
     minipod_compose::translate(project, &ThisMachine, images).map_err(invalid_project_error)
 }
 
-/// Reads a project whose files may have problems, or may be missing.
+/// Reads a project whose files may be invalid or missing.
 pub fn read_partially(options: &ComposeOptions) -> Result<(ComposeProject, Option<ComposeProblems>), CliError> {
     minipod_compose_file::load_partial_project(options, &CachedInputs::default()).map_err(invalid_project_error)
 }
 
-/// False only if this machine certainly lacks the file.
+/// False only if the file definitely does not exist on this machine.
 pub fn may_exist(file: &Path) -> bool {
     file.try_exists().unwrap_or(true)
 }

@@ -13,12 +13,12 @@ use super::scope::ProjectScope;
 use super::stored::service_of;
 use crate::objects;
 
-/// The objects without data that `down` removes.
+/// The stateless objects that `down` removes.
 #[derive(Default)]
 pub struct ServiceRemoval<'a> {
     /// The objects that accept external traffic, and then the workloads.
     pub at_once: Vec<&'a Object>,
-    /// A terminating pod still needs its policies and its files.
+    /// Removed only after the pods, because a terminating pod still needs its NetworkPolicies and mounted files.
     pub after_pods: Vec<&'a Object>,
     /// The workloads that are not removed.
     pub staying: Vec<&'a Object>,
@@ -59,7 +59,7 @@ pub fn is_chosen(scope: &ProjectScope, named: &[String], object: &Object) -> boo
     !scope.is_kept_orphan(object) && (named.is_empty() || named.iter().any(|name| object_name(name) == service))
 }
 
-/// Why `down --volumes` keeps a claim.
+/// Why `down --volumes` keeps a PVC.
 #[derive(Debug, PartialEq, Eq)]
 pub enum KeepReason {
     Directory,
@@ -85,7 +85,7 @@ impl fmt::Display for KeepReason {
     }
 }
 
-/// `None` if `down --volumes` deletes the claim. `remaining` are the pods and workloads that are left in the namespace.
+/// `None` if `down --volumes` deletes the PVC. `remaining` are the pods and workloads that are left in the namespace.
 pub fn reason_to_keep(scope: &ProjectScope, claim: &Object, remaining: &[Object]) -> Option<KeepReason> {
     let name = &claim.meta().name;
     let content = ClaimContent::stored_in(claim);
@@ -108,8 +108,8 @@ fn was_declared_at_last_up(scope: &ProjectScope, claim: &str) -> bool {
     scope.stored.iter().filter_map(ObjectOrigin::read).any(|origin| origin.volumes.contains(claim))
 }
 
-/// A hyphen in a name may stand for an underscore. A PVC without an origin record then needs a declared service as
-/// evidence of ownership.
+/// A hyphen in a name may stand for an underscore. A PVC without the annotation that records its source project then
+/// needs a declared service as evidence of ownership.
 fn is_ambiguous(scope: &ProjectScope, claim: &Object) -> bool {
     let meta = claim.meta();
     let mut declared = scope.stored.iter().filter(|object| scope.declares_service_of(object));

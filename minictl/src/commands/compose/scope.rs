@@ -25,8 +25,8 @@ pub enum OrphanPolicy {
 }
 
 impl OrphanPolicy {
-    /// The flag `--remove-orphans` wins over the environment variables. If those contradict each other, nothing is
-    /// removed.
+    /// The `--remove-orphans` flag takes precedence over the environment variables. If those contradict each other,
+    /// nothing is removed.
     pub fn new(project: &ComposeProject, has_flag: bool) -> OrphanPolicy {
         match (has_flag, project.removes_orphans, project.ignores_orphans) {
             (true, _, _) | (false, true, false) => OrphanPolicy::Remove,
@@ -50,7 +50,7 @@ pub struct ProjectScope<'a> {
 }
 
 impl<'a> ProjectScope<'a> {
-    /// `exists` tells whether this machine has a file. Fails if another project occupies the namespace.
+    /// `exists` reports whether a file exists on this machine. Fails if another project occupies the namespace.
     pub fn new(
         project: &ComposeProject,
         stored: &'a [Object],
@@ -174,7 +174,7 @@ impl<'a> ProjectScope<'a> {
         Ok(())
     }
 
-    /// What a planned object that replaces `old` would do to an object of an orphan, and how to avoid that.
+    /// How replacing `old` with the planned object would harm an orphan's object, and how to avoid that.
     fn harm(&self, planned: &Object, old: Option<&Object>, orphan: &Object) -> Option<(&'static str, &'static str)> {
         match old {
             Some(old) if std::ptr::eq(old, orphan) => Some(("would replace an object of", "choose another name")),
@@ -194,7 +194,7 @@ impl<'a> ProjectScope<'a> {
             && ObjectOrigin::read(orphan).is_none_or(|origin| !origin.files.is_disjoint(&self.origin.files))
     }
 
-    /// Adds the origin annotation to each planned object.
+    /// Adds the origin annotation (the source project and files) to each planned object.
     pub fn record_origins(&self, plan: &mut ComposePlan) {
         for planned in &mut plan.objects {
             if let Some(origin) = self.origin_for(&planned.object) {
@@ -210,14 +210,15 @@ impl<'a> ProjectScope<'a> {
         match planned.kind_of()? {
             Kind::Namespace => return None,
             Kind::PersistentVolumeClaim => {
-                // A claim keeps the purpose of its data, and one that has ever held a directory stays protected.
+                // A PVC keeps its recorded content type, and one that has ever backed a bind-mounted directory stays
+                // protected.
                 origin.content = self.declared_content(&planned.meta().name);
                 if origin.content != Some(ClaimContent::Directory) {
                     origin.content = old.and_then(ClaimContent::stored_in).or(origin.content);
                 }
             }
             Kind::BackupPlan => {
-                // A second file can change the schedule, but must not become entitled to remove it.
+                // A second file can change the backup schedule, but must not become entitled to remove it.
                 let first = old.filter(|old| !self.is_source_of(old)).and_then(ObjectOrigin::read);
                 origin = first.unwrap_or(origin);
             }
@@ -237,7 +238,8 @@ impl<'a> ProjectScope<'a> {
         self.stored.iter().filter(|object| object.kind_of() == Some(Kind::PersistentVolumeClaim))
     }
 
-    /// Whether the files declare this claim as their own volume, and no stored claim says that it holds something else.
+    /// Whether the files declare this PVC as their own volume, and no existing PVC of that name is recorded as holding
+    /// something else.
     pub fn declares_as_stored(&self, claim: &str) -> bool {
         let stored = self.stored_claims().find(|stored| stored.meta().name == claim).and_then(ClaimContent::stored_in);
 
@@ -248,7 +250,8 @@ impl<'a> ProjectScope<'a> {
     }
 }
 
-/// A record with the name of another namespace comes from a restore. The user has handed that object over.
+/// Fails if the objects belong to a different project. An origin annotation whose project maps to another namespace
+/// does not count: that object came from a restore, and the user has reassigned it.
 fn check_project_name(name: &str, stored: &[Object]) -> Result<(), CliError> {
     let namespace = object_name(name);
     let mut recorded = stored.iter().filter_map(ObjectOrigin::read).map(|origin| origin.project);

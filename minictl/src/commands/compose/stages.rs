@@ -1,7 +1,7 @@
 //! Derives the progress of each service of `minictl compose up` from the watched objects. No I/O.
 //!
-//! A *group* is the set of services that share one workload. Deployments use guarded rollouts: the controller observes
-//! new pods for a while, and rolls back if they fail.
+//! A *group* is the set of services that share one workload. Deployments use guarded rollouts ("releases" in the API):
+//! the controller observes new pods for a while, and rolls back if they fail.
 
 use std::time::Duration;
 
@@ -116,7 +116,7 @@ impl WatchedProject {
         })
     }
 
-    /// A pod that has outlived its workload, and that has the name or a claim of this group.
+    /// A pod that has outlived its workload, and shares its name or a PVC with this group.
     fn predecessor_of(&self, group: &ServiceGroup) -> Option<&Pod> {
         self.all_pods().filter(|pod| !pod.is_terminal()).find(|pod| {
             let (Some(owner), Some(service)) = (pod.meta().controller(), service_of(pod.meta())) else { return false };
@@ -133,7 +133,7 @@ impl WatchedProject {
     }
 }
 
-/// The objects of a group as the API server has returned them.
+/// A group's objects as returned by the API server.
 pub struct AppliedGroup {
     pub workload: Object,
     pub needs: Vec<Object>,

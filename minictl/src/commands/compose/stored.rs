@@ -23,8 +23,8 @@ pub fn service_of(meta: &ObjectMeta) -> Option<&str> {
     meta.labels.get(SERVICE_LABEL).map(String::as_str)
 }
 
-/// Lists the project's objects in the order of their removal: PVCs come last. The user needs permission to list each
-/// kind for which `is_needed` is true.
+/// Lists the project's objects in deletion order: PVCs come last. The user needs permission to list each kind for which
+/// `is_needed` is true.
 pub async fn list(
     connection: &Connection,
     namespace: &str,
@@ -45,7 +45,7 @@ pub fn hand_over_command(names: &[String], namespace: &str) -> String {
     format!("minictl label {} -n {namespace} --overwrite {PROJECT_LABEL}={namespace}", names.join(" "))
 }
 
-/// Tells the user that an object stays, why, and how to delete it.
+/// Tells the user that an object is kept, why, and how to delete it.
 pub fn report_kept(object: &Object, reason: impl std::fmt::Display) {
     let name = objects::name(object);
     print_note!("kept {name}: {reason}. To delete it: minictl delete {name} -n {}", object.meta().namespace);
@@ -69,7 +69,7 @@ async fn list_by(
     Ok(all.filter(|object| object.meta().owner_references.is_empty()).collect())
 }
 
-/// Deletes objects in their order, and waits until they are gone. A newer object of the same name stays.
+/// Deletes the objects in order, and waits until they are gone. A newer object with the same name is left alone.
 pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Duration) -> Result<(), CliError> {
     let mut ending = Vec::new();
     for object in stored {

@@ -1,4 +1,5 @@
-//! Table-driven tests of the decisions of `minictl compose up`.
+//! Table-driven tests of the decision logic in `minictl compose up`. Its Deployments use guarded rollouts ("releases"
+//! in the API), which observe new pods for a while and roll back if they fail.
 
 mod faults;
 mod look_alikes;
@@ -59,7 +60,7 @@ fn scope<'a>(services: &[&str], stored: &'a [Object]) -> ProjectScope<'a> {
     ProjectScope::new(&project(services), stored, OrphanPolicy::Warn, |_| true).expect("the same project")
 }
 
-/// The scope of a project that is not stored yet.
+/// The scope of a project that has not been deployed yet.
 fn first_up() -> ProjectScope<'static> {
     scope(&[DB], &[])
 }
@@ -76,7 +77,7 @@ fn named(objects: &[Object], name: &str) -> Object {
     objects.iter().find(|object| objects::name(object) == name).unwrap_or_else(|| panic!("no {name}")).clone()
 }
 
-/// The sorted names, without the policies.
+/// The sorted names, without NetworkPolicies.
 fn names(objects: &[&Object]) -> String {
     let mut names: Vec<String> = objects.iter().map(|object| objects::name(object)).collect();
     names.retain(|name| !name.starts_with("networkpolicy/"));
@@ -229,7 +230,7 @@ fn a_deployment_has_the_stage_of_its_rollout() {
     let stopped = json!([{"type": "Sleeping", "status": "True", "reason": "Stopped", "lastTransitionTime": "2026-01-01T00:00:00Z", "message": ""}]);
     let none = json!([]);
 
-    // The observed generation, and the numbers of all, the ready and the available pods.
+    // The observed generation, and the total, ready and available pod counts.
     for (phase, [seen, all, ready, available], conditions, (set, state), expected) in [
         ("Released", [1, 1, 1, 1], &none, ("db-2", &running), "Starting"),
         ("Watching", [2, 1, 0, 0], &none, ("db-1", &running), "Starting"),

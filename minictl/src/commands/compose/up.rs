@@ -73,7 +73,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let is_forced = options.force_recreate;
     let writer = ProjectWriter { connection, namespace, stored: &stored, autoscaled, is_forced, timeout };
 
-    // The ports do not depend on the images, so they close before a load can fail.
+    // Closing ports does not depend on the images, so it happens before an image upload can fail.
     let closings = ProjectChanges::decide(&unpinned, &choice, &scope, is_forced).closings;
     let prepared = Box::pin(prepare(&writer, &project, &unpinned, &choice, &scope, &options.images)).await;
     let images = prepared.inspect_err(|_| warn_still_open(&closings))?;
@@ -90,10 +90,11 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         writer.apply(object).await?;
     }
     let (stages, watched) = writer.start(&changes.groups).await?;
-    // The data of the other services needs its backups also if one service has failed.
+    // Even if one service has failed, the other services' data still needs backups.
     for object in &changes.last {
         writer.apply(object).await?;
-        // A namespace-scoped user may lack permission to list the destinations.
+        // A namespace-scoped user may lack permission to list backup destinations (the directories or buckets that
+        // store backups).
         if let Ok(all) = connection.client.list_objects(Kind::BackupDestination, &Query::namespace("")).await
             && let Some(blocker) = backup_blocker(object, &all.items)
         {
@@ -166,7 +167,7 @@ fn namespaced(object: &&Object) -> bool {
     object.kind_of() != Some(Kind::Namespace)
 }
 
-/// Fails if an external object is missing, or if an object of the plan would overwrite one of somebody else.
+/// Fails if an external object is missing, or if a planned object would overwrite one that the project does not own.
 async fn check_names(
     connection: &Connection,
     plan: &ComposePlan,
@@ -232,7 +233,7 @@ async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result
     Ok(())
 }
 
-/// Lets the API server check each write. It can do that only in a namespace that exists.
+/// Validates each write with a server-side dry run, which requires the namespace to exist.
 async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Object>) -> Result<(), CliError> {
     let checks = planned.filter(namespaced).map(|object| check_write(writer, object));
     let results: Vec<_> = stream::iter(checks).buffered(CHECKS_AT_ONCE).collect().await;
@@ -255,7 +256,7 @@ async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Obje
 async fn check_write(writer: &ProjectWriter<'_>, object: &Object) -> Result<(), CliError> {
     let old = find_same(writer.stored, object);
     if old.is_some_and(|old| object.kind_of() == Some(Kind::Job) || needs_new_service(old, object)) {
-        // The stored object will be deleted first. Until then it takes the name, and a part of the quota.
+        // The stored object will be deleted first. Until then it occupies the name and part of the quota.
         return match writer.connection.client.create_object(object.clone(), true).await {
             Err(error @ ClientError::Invalid { .. }) => Err(error.into()),
             _ => Ok(()),
@@ -264,7 +265,7 @@ async fn check_write(writer: &ProjectWriter<'_>, object: &Object) -> Result<(), 
     apply::apply_built_in(writer.connection, object, writer.apply_options(object, true)).await.map(drop)
 }
 
-/// Fails with the cause and the last log lines of each failed group.
+/// Fails with the cause and the last log lines of each failed group (the services that share one workload).
 async fn check_stages(
     writer: &ProjectWriter<'_>,
     groups: &[ServiceGroup<'_>],

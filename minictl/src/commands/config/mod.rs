@@ -34,7 +34,7 @@ pub enum ConfigCommand {
     },
 }
 
-/// Runs a subcommand of `config`. None of them calls an API server.
+/// Runs a `config` subcommand. None of them calls an API server.
 pub fn run(args: &ConnectionArgs, command: &ConfigCommand) -> Result<(), CliError> {
     let path = args.config.as_deref();
     let mut config = ConfigFile::load(path)?;

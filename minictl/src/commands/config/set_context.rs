@@ -28,7 +28,7 @@ pub fn run(args: &ConnectionArgs, mut config: ConfigFile, options: &SetContextAr
     };
 
     if let Some(server) = &args.server {
-        // Validates the address now, so that the user does not get the error only from the next command.
+        // Validate the address now, so that a mistake does not surface only in the next command.
         Client::new(&Options::servers(server))?;
     }
 

@@ -98,8 +98,8 @@ async fn token(connection: &Connection, options: &TokenArgs, format: Option<Simp
     })
 }
 
-/// Reads the certificate of the cluster's CA from the namespace's ConfigMap `kube-root-ca.crt`. A new namespace gets
-/// this ConfigMap a moment after its creation, so the function waits up to 5 s.
+/// Reads the cluster's CA certificate from the namespace's `kube-root-ca.crt` ConfigMap. A new namespace gets this
+/// ConfigMap shortly after it is created, so this waits up to 5 s.
 async fn ca_certificate(connection: &Connection) -> Result<String, CliError> {
     let start = std::time::Instant::now();
     loop {
@@ -127,7 +127,7 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
         others.retain(|other| !servers.contains(other));
         servers.extend(others);
 
-        // kubectl uses only the first server. Only administrators may read this address.
+        // kubectl uses only the first server, so the API's virtual IP goes first. Only administrators may read it.
         if let Some(address) = address::read_pool(client).await.ok().and_then(|pool| pool.api) {
             let port = servers.last().and_then(|server| server.rsplit_once(':')).map_or("443", |(_, port)| port);
             let moving = format!("https://{address}:{port}");

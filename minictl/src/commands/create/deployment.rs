@@ -1,4 +1,4 @@
-//! `create deployment`: a Deployment without a manifest.
+//! `minictl create deployment`: generates a Deployment from flags.
 
 use clap::Args;
 use minipod_proto::Kind;

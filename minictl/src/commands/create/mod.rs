@@ -1,5 +1,5 @@
-//! `create`: creates the objects of manifests, or one object that the command line describes. It also prints
-//! credentials for service accounts.
+//! `minictl create`: creates objects from manifests, or a single object from flags. It also prints ServiceAccount
+//! credentials (the `Login` subcommands).
 
 mod credentials;
 mod deployment;
@@ -53,8 +53,8 @@ pub struct CreateArgs {
 }
 
 impl CreateArgs {
-    /// Whether nothing is sent. `--dry-run=client` skips the server only for an object that the command line describes.
-    /// Objects from manifests always go to the server, which checks them.
+    /// Whether nothing is sent. `--dry-run=client` skips the server only for an object generated from flags. Objects
+    /// from manifests always go to the server, which validates them.
     pub fn is_offline(&self) -> bool {
         self.new.is_some() && self.dry_run == DryRun::Client
     }

@@ -172,7 +172,7 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
     Ok(data)
 }
 
-/// A key without a value gets the value of the environment variable with this name, as in kubectl and docker.
+/// A key without a value inherits it from the environment variable of the same name, as in kubectl and docker.
 fn inherited(origin: &str, name: &str) -> (String, Bytes) {
     let value = std::env::var_os(name).map(OsString::into_vec).unwrap_or_else(|| {
         print_warning!("{origin}: {name:?} has no value, and there is no such variable here: it becomes empty");
@@ -189,8 +189,8 @@ fn split(origin: &str, pair: &str) -> Result<(String, Bytes), CliError> {
     Ok((key.to_owned(), value.to_owned().into()))
 }
 
-/// Reads the files that a value of `--from-file` names: `FILE`, `KEY=FILE` or a directory. Returns the key and the
-/// content of each file. Subdirectories are left out.
+/// Reads the files for one `--from-file` value: `FILE`, `KEY=FILE` or a directory. Returns each file's key and
+/// contents. Subdirectories are skipped.
 fn files(source: &str) -> Result<Vec<(String, Bytes)>, CliError> {
     let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let (key, path) = match source.split_once('=') {

@@ -16,9 +16,9 @@ use crate::console::print_warning;
 use crate::error::CliError;
 use crate::objects::document;
 
-/// The verbs that the API server checks for resources. Any other verb is probably a typing error, and causes a warning.
+/// The verbs that the API server checks for resources. Any other verb is probably a typo, and causes a warning.
 const VERBS: &str = "get list watch create update patch delete deletecollection bind escalate impersonate fit *";
-/// Resources of the core API group that a rule may name although they are not kinds of objects. They cause no warning.
+/// Core API group resources that are valid in a rule although they are not object kinds. They cause no warning.
 const WITHOUT_KIND: [&str; 3] = ["users", "groups", "*"];
 
 /// The `create` subcommands for RBAC.

@@ -1,4 +1,4 @@
-//! The options of `debug`.
+//! The flags of `minictl debug`.
 
 use clap::{ArgAction, Args, ValueEnum};
 

@@ -23,7 +23,7 @@ use crate::{targets, waiting};
 
 /// How long to wait for the node's report that the container has exited.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The characters of generated names. There are no vowels, so that a name cannot spell a word by accident.
+/// The alphabet for generated names. There are no vowels, so that a name cannot spell a word by accident.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Creates the debug container. With `-i` or `--attach` it also waits until the container runs, and attaches to it.
@@ -135,7 +135,7 @@ fn generated_name(prefix: &str) -> String {
     name
 }
 
-/// Waits until the container runs or has exited, and returns the pod. Meanwhile prints why the container does not run
+/// Waits until the container runs or has exited, and returns the pod. Meanwhile prints why the container is not running
 /// yet, unless `is_quiet` is true.
 async fn wait_for_start(connection: &Connection, pod: &str, container: &str, is_quiet: bool) -> Result<Pod, CliError> {
     let mut last_reason = String::new();

@@ -72,10 +72,11 @@ fn container(options: &DebugArgs, name: &str, is_on_node: bool) -> Result<Contai
     })
 }
 
-/// Makes a copy of a pod for debugging. Also returns the name of the container to debug in. This is either an existing
-/// container, perhaps with another command, or an additional container with the name `new`. Unless the options say
-/// otherwise, the copy has no labels, so that no selector matches it, and no probes, so that no probe kills its
-/// containers. The copy has no injected sidecars: the API server adds those of the Sidecars that select the copy.
+/// Creates a copy of a pod for debugging. Also returns the name of the container to debug in. This is either an
+/// existing container, perhaps with another command, or an additional container with the name `new`. Unless the options
+/// say otherwise, the copy has no labels, so that no selector matches it, and no probes, so that no probe kills its
+/// containers. The copy has no injected sidecars (`helpers` in the API): the API server injects them again for the
+/// Sidecar objects that select the copy.
 pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Pod, String), CliError> {
     let mut pod = pod.clone();
     helpers::edit(&mut pod, Vec::clear);
@@ -103,7 +104,7 @@ pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Po
     spec.node_name.clear();
     spec.ephemeral_containers.clear();
 
-    // The server computes the priority again from the priority class.
+    // The server recomputes the priority from the priority class.
     spec.priority = None;
     spec.share_process_namespace = Some(options.share_processes);
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
@@ -160,8 +161,8 @@ fn set_images(spec: &mut PodSpec, options: &DebugArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Makes a debug pod for this node. The pod tolerates all taints. The profiles `general`, `netadmin` and `sysadmin` use
-/// the node's namespaces. `general` and `sysadmin` also have the node's files below `/host`.
+/// Builds a debug pod for this node. The pod tolerates all taints. The profiles `general`, `netadmin` and `sysadmin`
+/// use the node's namespaces. `general` and `sysadmin` also mount the node's file system at `/host`.
 pub fn on_node(node: &str, namespace: &str, options: &DebugArgs, name: &str) -> Result<Pod, CliError> {
     let container_name = if options.container.is_empty() { "debugger" } else { &options.container };
     let mut container = container(options, container_name, true)?;
@@ -190,7 +191,7 @@ pub fn on_node(node: &str, namespace: &str, options: &DebugArgs, name: &str) -> 
     Ok(pod)
 }
 
-/// An affinity that allows only this node. With `nodeName` instead, the API server would refuse the pod if the node is
+/// An affinity that allows only this node. With `nodeName` instead, the API server would reject the pod if the node is
 /// full. With an affinity the pod waits for free resources.
 fn only_on(node: &str) -> Affinity {
     let requirement =

@@ -1,4 +1,4 @@
-//! The chapters of the demo. Each runs an example and proves what the example shows.
+//! The chapters of `minictl demo`, a guided tour. Each runs an example and verifies the behaviour that it demonstrates.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;

@@ -1,4 +1,4 @@
-//! A chapter of the demo: the example shop's database moves to the other node, with its data.
+//! A chapter of the `minictl demo` tour: the example shop's database moves to the other node, with its data.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{MoveSpec, Phase, new_object};
@@ -10,7 +10,7 @@ use crate::operations;
 const POD: &str = "db-0";
 const CLAIM: &str = "data-db-0";
 
-/// Needs the running shop.
+/// The shop must be running.
 pub async fn run(runner: &DemoRunner) -> Result<(), CliError> {
     let claim =
         "The database has its data in a directory of one node. A move takes the data and the pod to the other node.";

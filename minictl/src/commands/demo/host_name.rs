@@ -1,4 +1,5 @@
-//! A chapter of the demo: the shop gets a host name, and this machine reaches it as a browser would.
+//! A chapter of the `minictl demo` tour: the example shop gets a hostname, and this machine reaches it as a browser
+//! would, through the local ports that forward Ingress traffic (`SitePorts`).
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -55,7 +56,7 @@ pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> 
     Ok(())
 }
 
-/// The body of the shop's page, or else what has happened instead.
+/// Returns the body of the shop's home page, or a description of the failure.
 async fn get(port: u16) -> Result<String, String> {
     let ask = async {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;

@@ -1,4 +1,5 @@
-//! `demo`: starts a cluster of two nodes, runs the examples on it one after the other, and removes everything.
+//! `minictl demo`: starts a local two-node cluster, runs the examples on it one after the other, and removes
+//! everything.
 //!
 //! Each chapter checks what it claims about its example. A failed check is an error, so the demo is also a test.
 
@@ -54,7 +55,7 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
     print_progress!("    up after {:.1} s", start.elapsed().as_secs_f64());
     let ports = cluster.open_site_ports(&bin_dir(None)?)?;
 
-    // Dropping the cluster removes it, also after an error or Ctrl-C.
+    // Dropping the cluster removes it, even after an error or Ctrl-C.
     match until_interrupted(chapters(&cluster, options, ports)).await {
         Ok(Ok(images)) if options.keep => {
             let usage = usage(&cluster, &images, Some(ports))?;
@@ -79,7 +80,8 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
     }
 }
 
-/// Runs all examples. Returns the names of the images that it has loaded.
+/// Runs all examples, and returns the names of the images it loaded. `ports` are the local ports that forward Ingress
+/// traffic.
 async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) -> Result<Vec<String>, CliError> {
     let programs = &cluster.options().bin_dir;
     let examples = options.examples.clone().unwrap_or_else(|| built_in::examples(programs));

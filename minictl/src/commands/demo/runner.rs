@@ -16,7 +16,7 @@ use crate::view::pod_status::summary;
 use crate::view::text;
 use crate::view::why::why;
 
-/// Maximum time of a step. This is generous, because the machine may be small and may have just compiled everything.
+/// Timeout for one step. This is generous, because the machine may be small and may have just compiled everything.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A pause that gives the user time to read.
@@ -122,7 +122,7 @@ impl DemoRunner {
         pod.ok_or_else(|| CliError::usage("the example has no pod", "want one pod per example"))
     }
 
-    /// Changes an object with a merge patch, and shows the command for that.
+    /// Applies a merge patch to an object, and prints the equivalent command.
     pub async fn patch(&self, kind: Kind, name: &str, patch: &str) -> Result<(), CliError> {
         self.show_command(&format!("patch {} {name} -p '{patch}'", kind.name().to_lowercase()));
         self.client.patch_object(kind, self.namespace, name, patch).await?;

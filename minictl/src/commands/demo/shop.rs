@@ -1,4 +1,5 @@
-//! A chapter of the demo: a Deployment is updated while a customer sends requests to its Service.
+//! A chapter of the `minictl demo` tour: the example shop's Deployment is updated while a customer pod sends requests
+//! to its Service. `SitePorts` are the local ports that forward Ingress traffic.
 
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;

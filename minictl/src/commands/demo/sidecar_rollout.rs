@@ -17,10 +17,11 @@ use crate::operations;
 const NAMESPACE: &str = "blog";
 /// The two pods of the blog, and the visitor.
 const PODS: usize = 3;
-/// A checkout has this image. An installation does not, because it is larger than both other images together.
+/// This image exists in a source checkout. Installations omit it, because it is larger than the other two images
+/// combined.
 const PROXY_IMAGE: &str = "minipod.local/nginx:latest";
 
-/// `images` has the names of the images on the nodes.
+/// `images` lists the images on the nodes.
 pub async fn run(runner: &DemoRunner, images: &[String]) -> Result<(), CliError> {
     let runner = &runner.in_namespace(NAMESPACE);
     let claim = "A Sidecar gives a log collector to all pods of a namespace.\n\
@@ -69,7 +70,7 @@ async fn roll_out_proxy(runner: &DemoRunner) -> Result<(), CliError> {
     runner.until_logged("visitor", "app", &["proxy version 2"]).await.map(drop)
 }
 
-/// Waits until all pods are ready. Returns the process and the restart count of each app, by the pod's name.
+/// Waits until all pods are ready. Returns the process and the restart count of each app, keyed by pod name.
 async fn ready_apps(runner: &DemoRunner) -> Result<BTreeMap<String, (Process, i32)>, CliError> {
     let app_of = |pod: &Pod| {
         let process = processes::of_pod(pod.uid()).remove("app")?;

@@ -1,4 +1,4 @@
-//! The Ingress of `expose --host`: builds a new one, or adds rules to an existing one.
+//! Builds the Ingress for `minictl expose --host`, or adds rules to an existing one.
 
 use minipod_api_types::{HTTPIngressPath, Ingress, IngressRule, IngressSpec, IngressTLS, PathType};
 use minipod_proto::Kind;
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::error::CliError;
 use crate::{objects, sites};
 
-/// Parses the path of a rule. A gateway compares it with the normalized request path.
+/// Parses a rule's path. The built-in ingress proxy matches it against the normalized request path.
 pub fn path(text: &str) -> Result<String, String> {
     if !text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#*".contains(&byte)) {
         return Err("want a path such as /api, in ASCII, without a space, ?, # or *".to_owned());
@@ -21,7 +21,7 @@ pub fn path(text: &str) -> Result<String, String> {
     }
 }
 
-/// One path of some hosts, and the port of the Service that gets its requests.
+/// A path on one or more hosts, and the Service port that receives its requests.
 pub struct Routes<'a> {
     pub hosts: &'a [String],
     pub path: &'a str,
@@ -41,7 +41,7 @@ impl Routes<'_> {
         }))
     }
 
-    /// The Ingress with these routes too; `None` if it has them all.
+    /// The Ingress with these routes added; `None` if it already has them all.
     pub fn add_to(&self, stored: &Object) -> Result<Option<Object>, CliError> {
         let name = &stored.meta().name;
         let mut json = objects::json(stored);

@@ -1,5 +1,5 @@
-//! `expose`: creates a Service that selects the pods of a workload, or the pods with the labels of one pod. With a host
-//! name, it also writes an Ingress that routes to the Service.
+//! `expose`: creates a Service that selects the pods of a workload, or the pods with the labels of one pod. With
+//! `--host`, it also writes an Ingress that routes to the Service, and prints the resulting site's URLs.
 
 pub(super) mod ingress;
 mod service;
@@ -70,7 +70,7 @@ enum Write {
     Keep(Object),
 }
 
-/// Writes the Service, and with hosts the Ingress.
+/// Writes the Service and, with `--host`, the Ingress.
 pub async fn run(connection: &Connection, options: &ExposeArgs) -> Result<(), CliError> {
     let kinds = [&SCALABLE[..], &[Kind::DaemonSet, Kind::Pod, Kind::Service]].concat();
     let (kind, object) = options.workload.get(connection, &kinds).await?;
@@ -143,7 +143,7 @@ async fn plan_service(
     Ok(Write::Create(pods.new_service(name, options)?))
 }
 
-/// Returns the object after the write, and a word for what has happened.
+/// Returns the object after the write, and the verb to print, such as `created`.
 async fn perform(connection: &Connection, write: Write, dry_run: DryRun) -> Result<(Object, &'static str), CliError> {
     let result = match &write {
         Write::Create(object) if object.kind_of() == Some(Kind::Service) => "exposed",

@@ -1,4 +1,4 @@
-//! The Service of `expose`: builds a new one, or checks that an existing one is compatible.
+//! Builds the Service for `minictl expose`, or checks that an existing one is compatible.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ pub struct ExposedPods<'a> {
     object: &'a Object,
     /// The labels that select them; empty if the workload's selector is not a simple label match.
     selector: BTreeMap<String, String>,
-    /// The pod, or the template of the pods.
+    /// The pod, or the workload's pod template.
     template: Json,
 }
 

@@ -1,5 +1,5 @@
-//! `minictl gateway check`: a migration check. Reports for each Ingress whether minipod's built-in gateway serves it as
-//! the previous ingress controller did.
+//! `minictl gateway check`: a migration check. Reports for each Ingress whether minipod's built-in ingress proxy (the
+//! gateway) serves it as the previous ingress controller did.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,7 @@ fn of_kind(known: &ObjectCache, kind: Kind) -> impl Iterator<Item = &Object> {
     known.values().flatten().filter(move |object| object.kind_of() == Some(kind))
 }
 
-/// The Ingresses and their classes, as far as the user may read them.
+/// The Ingresses and IngressClasses that the user may read.
 async fn stored(connection: &Connection) -> Result<Vec<Object>, ClientError> {
     let client = &connection.client;
     let mut ingresses = client.list_objects(Kind::Ingress, &Query::all()).await;
@@ -165,13 +165,13 @@ async fn notes(
     }
 }
 
-/// The lines for an Ingress, and whether the gateway serves all of it.
+/// The report lines for an Ingress, and whether the gateway serves all of it.
 fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
     let mut lines = BTreeSet::new();
     for note in notes {
         let (rank, label) = match note {
             _ if preview::is_about_missing_object(note) => (3, "needs"),
-            // A grant may be in an object that the user cannot see.
+            // The permission for a cross-namespace reference may be granted in an object that the user cannot see.
             Note { is_fatal: true, .. } if !sees_all && !ingress.notes.contains(note) => (1, "perhaps"),
             Note { is_fatal: true, .. } => (0, "error"),
             Note { reason: NEEDLESS, .. } => (4, "note"),
@@ -192,7 +192,7 @@ fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
     (format!("Ingress {}: {verdict}\n{lines}", ingress.key), !matches!(worst, Some(0 | 1)))
 }
 
-/// The lines for a route in the custom resource of another controller.
+/// The report lines for a route defined in another controller's custom resource.
 fn third_party_route(object: &Object) -> Option<String> {
     let kind = &object.as_document()?.kind;
     let is_route = kind.starts_with("IngressRoute") || ["HTTPProxy", "VirtualServer"].contains(&kind.as_str());

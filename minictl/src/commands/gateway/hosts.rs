@@ -1,6 +1,6 @@
-//! The gateway's hostname ownership records, which assign each hostname to a namespace. A record's key is the host with
-//! `_` for `*`, because the key of a ConfigMap cannot have a `*`. Its value is `NAMESPACE`, `NAMESPACE used` or
-//! `NAMESPACE until TIME`.
+//! The hostname ownership records of the gateway (the built-in ingress proxy), which assign each hostname to a
+//! namespace. A record's key is the host with `_` in place of `*`, which is not allowed in a ConfigMap key. Its value
+//! is `NAMESPACE`, `NAMESPACE used` or `NAMESPACE until TIME`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub fn parse(text: &str) -> Result<String, String> {
     if text == "*" { Ok(text.to_owned()) } else { sites::host(text) }
 }
 
-/// Parses the name of a namespace.
+/// Parses a namespace name.
 pub fn namespace(text: &str) -> Result<String, String> {
     names::dns_label(text).map(|()| text.to_owned()).map_err(|_| "want the name of a namespace".to_owned())
 }
@@ -23,7 +23,7 @@ pub fn key(host: &str) -> String {
     host.replace('*', "_")
 }
 
-/// The namespace in the value of a record.
+/// Extracts the namespace from a record's value.
 pub fn owner(record: &str) -> &str {
     record.split(' ').next().unwrap_or_default()
 }

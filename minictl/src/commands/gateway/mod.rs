@@ -82,7 +82,7 @@ pub async fn run(connection: &Connection, command: &GatewayCommand) -> Result<()
 }
 
 async fn give(connection: &Connection, host: &str, owner: &str) -> Result<(), CliError> {
-    // A mistyped namespace would take a working site away from its owner.
+    // A mistyped namespace would take a working hostname away from its owner.
     connection.client.get_object(minipod_proto::Kind::Namespace, "", owner).await?;
     let key = hosts::key(host);
     let before = read(connection, HOSTS).await?.remove(&key);

@@ -1,4 +1,5 @@
-//! `gateway renew`: marks the Secret of a host's certificate, so that the API server gets a new one now.
+//! `minictl gateway renew`: marks the Secret that holds an Ingress or route host's TLS certificate, so that the API
+//! server renews it immediately.
 
 use minipod_client::Query;
 use minipod_proto::Resource;
@@ -10,7 +11,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
 
-/// Marks the host's own certificate and that of its wildcard, as far as routes need them.
+/// Marks the host's own certificate and the matching wildcard certificate, if routes use them.
 pub async fn run(connection: &Connection, host: &str) -> Result<(), CliError> {
     let query = Query::namespace(NAMESPACE).with_labels("app.kubernetes.io/managed-by=minipod-gateway");
     let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));

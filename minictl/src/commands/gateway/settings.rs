@@ -1,4 +1,5 @@
-//! The settings of `minictl gateway set`: their keys, descriptions and value formats.
+//! The settings that `minictl gateway set` accepts for the built-in ingress proxy: their keys, descriptions and value
+//! formats. A "site" is a hostname that the proxy serves.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,7 +16,7 @@ use crate::view::table::Table;
 
 /// Maximum size of a value from a file, in bytes. A ConfigMap holds 1 MiB.
 const FILE_BYTES: u64 = 512 << 10;
-/// A node cannot give itself a label of this domain, and so cannot ask for the private keys of all hosts.
+/// A node cannot set labels in this domain on itself, so it cannot opt in to receiving all hosts' private keys.
 const LABEL_DOMAIN: &str = "node-restriction.kubernetes.io";
 
 struct Setting {

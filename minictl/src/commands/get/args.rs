@@ -1,4 +1,4 @@
-//! The options of `get`.
+//! The flags of `minictl get`.
 
 use clap::Args;
 
@@ -42,7 +42,7 @@ pub struct GetArgs {
 }
 
 impl GetArgs {
-    /// Fails if the command line has `-A`, `-l` or `--field-selector`. Call it when the command line names objects.
+    /// Fails if the command line has `-A`, `-l` or `--field-selector`. Call it when objects are specified by name.
     pub fn check_names_only(&self) -> Result<(), CliError> {
         let select = &self.target.select;
         if select.all_namespaces || !select.selector.is_empty() || !select.field_selector.is_empty() {
@@ -55,7 +55,7 @@ impl GetArgs {
     }
 
     /// Whether the word `all` has kubectl's meaning: pods, Services and workloads. It has that meaning only for the
-    /// built-in tables. Elsewhere it means pods, because scripts of earlier releases rely on that.
+    /// built-in tables. Elsewhere it means pods, because scripts written for earlier versions rely on that.
     pub fn shows_all_kinds(&self) -> bool {
         let is_table = matches!(self.output, None | Some(Format::Simple(SimpleFormat::Wide)));
         let has_all = |kinds: &str| kinds.split(',').any(|kind| kind.eq_ignore_ascii_case("all"));

@@ -50,8 +50,8 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
             let query = options.target.select.query(connection, target.kind);
             match connection.client.list_objects(target.kind, &query).await {
                 Ok(list) => found.extend(list.items),
-                // A kind that only `all` has added does not make the command fail. The user may lack permission, the
-                // kind may lack the field of a selector, and a server of version 0.1.0 lacks the kind.
+                // A kind that is only included through `all` does not fail the command: the user may lack permission,
+                // the kind may not support the field selector, or the server may be version 0.1.0 and lack the kind.
                 Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) if !named.contains(target) => {
                     print_warning!("{} are left out: {error}", target.kind.plural());
                 }
@@ -98,14 +98,14 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     console::report_all(missing, all)
 }
 
-/// The kinds of kubectl's `all`, and then the other kinds of the command line.
+/// The kinds in kubectl's `all`, followed by the other kinds on the command line.
 fn with_all_kinds(named: &[Target]) -> Vec<Target> {
     let all = Kind::ALL.into_iter().filter(|kind| kind.is_in_all()).map(|kind| Target { kind, names: Vec::new() });
     all.chain(named.iter().filter(|target| !target.kind.is_in_all()).cloned()).collect()
 }
 
-/// Prints the objects in the format that `-o` asks for. `is_single` is true if the user has named exactly one object.
-/// That object is then printed by itself, not as a list.
+/// Prints the objects in the `-o` format. `is_single` is true if the user specified exactly one object. That object is
+/// then printed by itself, not as a list.
 fn show(
     connection: &Connection,
     options: &GetArgs,

@@ -1,4 +1,4 @@
-//! The order of objects with `--sort-by`.
+//! Sorts objects for `minictl get --sort-by`.
 
 use std::cmp::Ordering;
 
@@ -15,8 +15,8 @@ pub fn sort(objects: &mut Vec<Object>, by: &Path) {
     let mut keyed: Vec<(Option<Value>, Object)> = objects.drain(..).map(|object| (value(&object), object)).collect();
     let quantity = |value: &Value| value.as_str()?.parse::<Quantity>().ok();
 
-    // The values are compared as quantities only if all of them are quantities. A decision for each pair could make the
-    // order cyclic: 1k before 9x and 9x before 900 as strings, but 900 before 1k as quantities.
+    // The values are compared as quantities only if all of them are quantities. Deciding per pair could make the order
+    // cyclic: 1k before 9x and 9x before 900 as strings, but 900 before 1k as quantities.
     if keyed.iter().filter_map(|(value, _)| value.as_ref()).all(|value| quantity(value).is_some()) {
         keyed.sort_by_cached_key(|(value, _)| value.as_ref().and_then(quantity));
     } else {

@@ -1,4 +1,4 @@
-//! The tables of `get`: the built-in table of each kind, or one table with the user's own columns.
+//! Table output for `minictl get`: each kind's built-in table, or a single table with custom columns.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub fn empty(options: &GetArgs, kind: Kind) -> Table {
     }
 }
 
-/// The cells of an object for a table that `empty` has made.
+/// An object's row for a table created by `empty`.
 pub fn row(options: &GetArgs, object: &Object, now: Time) -> Vec<String> {
     match &options.output {
         Some(Format::Columns(columns)) => cells(columns, object),
@@ -31,7 +31,7 @@ pub fn row(options: &GetArgs, object: &Object, now: Time) -> Vec<String> {
     }
 }
 
-/// The cells of a row in a table with the user's own columns.
+/// An object's row in a custom-columns table.
 fn cells(columns: &[(String, Path)], object: &Object) -> Vec<String> {
     let json = objects::json(object);
     let cell = |(_, path): &(String, Path)| match path.of(&json) {
@@ -41,7 +41,7 @@ fn cells(columns: &[(String, Path)], object: &Object) -> Vec<String> {
     columns.iter().map(cell).collect()
 }
 
-/// Prints a table for each kind. With the user's own columns it is one table for all kinds.
+/// Prints one table per kind, or a single table for all kinds with custom columns.
 pub fn print_all(options: &GetArgs, targets: &[Target], found: &[Object]) -> Result<(), CliError> {
     let now = minipod_clock::now().into();
     if matches!(options.output, Some(Format::Columns(_))) {

@@ -152,7 +152,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Prints objects that have the same event.
+    /// Prints objects that have the same event type.
     fn print(&mut self, event: &str, objects: &[Object]) -> Result<(), CliError> {
         objects.iter().try_for_each(|object| self.add(event, object))?;
         let rows = self.table.take_rows();

@@ -29,7 +29,7 @@ pub enum ArchiveSource {
     Path(PathBuf),
     /// The output of a subprocess.
     Pipe {
-        /// Names the pipe in messages, such as `standard input`.
+        /// The pipe's name in messages, such as `standard input`.
         name: String,
         reader: Box<dyn Read + Send>,
     },
@@ -70,7 +70,7 @@ impl ListedArchive {
         let mut blobs = BTreeMap::new();
         let mut by_start = BTreeMap::<u64, String>::new();
         for (path, range) in ranges {
-            // Several links may lead to one large layer.
+            // Several links may point to the same large layer.
             let known = by_start.get(&range.start).cloned();
             let digest = known.map_or_else(|| digest_of(&content, &range), Ok).map_err(unreadable())?;
             by_start.insert(range.start, digest.clone());
@@ -86,7 +86,7 @@ impl ListedArchive {
         self.blobs.values().map(|range| range.end - range.start).sum()
     }
 
-    /// These blobs one after the other, and their size.
+    /// Streams these blobs in sequence. Also returns their total size.
     pub fn blobs(
         &self,
         digests: &[String],
@@ -106,7 +106,7 @@ impl ListedArchive {
     }
 }
 
-/// Returns the archive's name for messages, and a file in which minictl can seek.
+/// Returns the archive's name for messages, and a seekable file.
 fn open(source: ArchiveSource) -> Result<(String, File), CliError> {
     match source {
         ArchiveSource::Pipe { name, mut reader } => spool(&mut reader, &name).map(|file| (name, file)),
@@ -145,7 +145,7 @@ fn spool(reader: &mut dyn Read, name: &str) -> Result<File, CliError> {
     }
 }
 
-/// The content of a file that is compressed with gzip or zstd.
+/// A decompressing reader, if the file is compressed with gzip or zstd.
 fn inflater(mut file: &File) -> io::Result<Option<Box<dyn Read + '_>>> {
     let mut head = [0; 4];
     let count = file.read_at(&mut head, 0)?;
@@ -203,7 +203,7 @@ fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>
     Ok((is_layout || files.contains_key("manifest.json")).then_some(files))
 }
 
-/// A path without `.`, `..` and empty parts. It never leads out of the archive.
+/// Removes `.`, `..` and empty components. The result never escapes the archive.
 fn normalize_path(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {
@@ -278,7 +278,7 @@ mod tests {
         ListedArchive::read(ArchiveSource::Pipe { name: "it".into(), reader: Box::new(Cursor::new(bytes.to_vec())) })
     }
 
-    /// Each listed file as `PATH=CONTENT`, after a check of its digest. `whole` stands for the archive as it came.
+    /// Each listed file as `PATH=CONTENT`, after verifying its digest. `whole` means the unmodified archive.
     async fn contents(bytes: &[u8]) -> String {
         let archive = listed(bytes).expect("listed");
         let mut words = Vec::new();

@@ -24,7 +24,7 @@ pub struct ListArgs {
     copies: bool,
 }
 
-/// Scripts read the table of the nodes on standard output, so the table of the copies follows on standard error.
+/// Scripts parse the per-node table on stdout, so the replica table goes to stderr.
 pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let client = &connection.client;
     let nodes = &options.nodes;

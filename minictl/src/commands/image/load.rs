@@ -1,4 +1,5 @@
-//! `minictl image load`: uploads an image archive to the cluster, which replicates it, or only to specific nodes.
+//! `minictl image load`: uploads an image archive to the cluster, which replicates it on several nodes (`keepers` in
+//! the API), or only to specific nodes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,7 @@ pub struct LoadedImages {
 /// One image name in an archive, for one architecture.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoadedImage {
-    /// With its registry and its tag.
+    /// The full name, including registry and tag.
     pub name: String,
     /// `NAME@ID` pins the image in a pod.
     pub id: String,
@@ -53,11 +54,11 @@ struct ClusterLoad {
     /// Includes nodes that run older versions. Has no images if the cluster cannot store any.
     summary: ClusterImageLoadSummary,
     sent_bytes: u64,
-    /// The part of the archive that the cluster had already.
+    /// How much of the archive the cluster already had.
     had_bytes: u64,
 }
 
-/// Loads the archive, and prints the images that the nodes have got.
+/// Loads the archive, and prints the images that the nodes received.
 pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
     let LoadArgs { file, nodes, name, entrypoint } = options;
     let name = name.clone();
@@ -96,7 +97,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     table.print(results.len())
 }
 
-/// A hint for a node's error, if the archive has caused that error.
+/// A hint for a node's error, if the archive caused it.
 fn advice(error: &str) -> Option<&'static str> {
     let known = [
         ("but the content is", "the archive is damaged, not the node: save the image again"),
@@ -105,7 +106,7 @@ fn advice(error: &str) -> Option<&'static str> {
     known.into_iter().find(|(words, _)| error.contains(words)).map(|(_, hint)| hint)
 }
 
-/// Loads an archive for the cluster. Nodes unpack its images when a pod needs them. Fails if one node fails.
+/// Loads an archive into the cluster. Nodes unpack its images when a pod needs them. Fails if any node fails.
 pub async fn load_on_demand(client: &Client, source: ArchiveSource) -> Result<LoadedImages, CliError> {
     let start = ClusterImageLoadStart { on_demand: true, ..Default::default() };
     let ClusterLoad { summary, sent_bytes, .. } = load_for_cluster(client, source, start).await?;
@@ -130,7 +131,7 @@ fn no_node_is_ready(what: &str) -> CliError {
     CliError::usage(format!("{what} was loaded into no node: none is ready"), "see: minictl get nodes")
 }
 
-/// Sends the blobs that the cluster lacks. Nodes and API servers of earlier releases get the whole archive.
+/// Sends the blobs that the cluster lacks. Older nodes and API servers get the whole archive.
 async fn load_for_cluster(
     client: &Client,
     source: ArchiveSource,
@@ -169,8 +170,8 @@ async fn load_for_cluster(
     Ok(ClusterLoad { summary, sent_bytes, had_bytes })
 }
 
-/// Loads an archive into nodes, and leaves no copy with the cluster. If `progress` is true, shows the progress on a
-/// terminal.
+/// Loads an archive directly into nodes, without storing cluster replicas. If `progress` is true, shows the progress on
+/// a terminal.
 pub async fn load(
     client: &Client,
     file: &Path,

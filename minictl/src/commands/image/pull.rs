@@ -25,7 +25,7 @@ pub struct PullArgs {
     pub secret: Option<String>,
 }
 
-/// Pulls the image. At the end it prints the image of each node, sorted by node.
+/// Pulls the image, then prints the result for each node, sorted by node name.
 pub async fn run(connection: &Connection, options: &PullArgs) -> Result<(), CliError> {
     let PullArgs { image, nodes, secret } = options;
     let mut request = ImagePullRequest { nodes: nodes.clone(), image: image.clone(), ..Default::default() };

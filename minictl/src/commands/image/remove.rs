@@ -129,8 +129,7 @@ fn print_removed(summary: &ImageListSummary, nothing: &str) -> Result<(), CliErr
     result
 }
 
-/// A sentence with the disk space that the removal has freed. `None` if no image was removed, or if the nodes do not
-/// report it.
+/// A message stating how much disk space was freed. `None` if no image was removed, or if the nodes do not report it.
 fn freed(summary: &ImageListSummary) -> Option<String> {
     let images = summary.nodes.iter().flat_map(|node| &node.images);
     let known: Vec<i64> = images.filter_map(|image| image.freed_bytes).collect();

@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
     received
 }
 
-/// Writes a whole archive to `out`. `path` is for errors.
+/// Writes a whole archive to `out`. `path` is only used in error messages.
 async fn receive(mut archive: ImageArchive, mut out: File, path: &Path) -> Result<(), CliError> {
     while let Some(data) = archive.next().await? {
         out.write_all(&data).await.map_err(CliError::file("write", path))?;

@@ -1,4 +1,4 @@
-//! The table of images, with a row for each image of a node.
+//! The table that the `minictl image` commands print, with one row per image and node.
 
 use minipod_proto::v1::{ImageInfo, ImageListSummary};
 
@@ -9,7 +9,7 @@ use crate::view::table::Table;
 use crate::view::text;
 use crate::view::text::size;
 
-/// A table of images. Errors of nodes are printed at once, and counted for the result of the command.
+/// A table of images. Node errors are printed immediately, and counted towards the command's result.
 pub struct ImageTable {
     table: Table,
     errors: usize,
@@ -22,7 +22,7 @@ impl Default for ImageTable {
 }
 
 impl ImageTable {
-    /// Adds an image of a node.
+    /// Adds a row for an image on a node.
     pub fn add(&mut self, node: &str, image: &ImageInfo) {
         let names = if image.names.is_empty() { "<none>".to_owned() } else { image.names.join(",") };
         let digest = short_digest(&image.digest);
@@ -30,7 +30,7 @@ impl ImageTable {
         self.table.row([node.to_owned(), names, digest, image.layers.to_string(), size(bytes)]);
     }
 
-    /// Prints and counts the error of a node.
+    /// Prints and counts a node's error.
     pub fn add_error(&mut self, node: &str, error: &str) {
         self.errors += 1;
         print_stderr!("error: node {}: {}", text::line(node), text::block(error));

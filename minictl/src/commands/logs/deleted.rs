@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::view::deleted_pods;
 use crate::{sleep_workloads, targets};
 
-/// Lists or prints the logs of deleted pods, as `--gone`, `--list` and `--uid` ask.
+/// Lists or prints the logs of deleted pods, according to `--gone`, `--list` and `--uid`.
 pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOutput) -> Result<(), CliError> {
     let request = search(connection, options.pod.as_deref())?;
     let is_of_name = !request.pod.is_empty();
@@ -71,7 +71,7 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
     let is_of_workload = request.pod.is_empty();
     let may_be_gone = is_missing(&error)
         || (is_of_workload && matches!(error, CliError::Failed { .. }))
-        // A finalizer can keep the object of a pod that its node has removed.
+        // A finalizer can keep a Pod object around after its node has removed the pod.
         || error.sentence().contains("the pod is not on its node");
     if !may_be_gone {
         return error;

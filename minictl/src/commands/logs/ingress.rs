@@ -1,4 +1,5 @@
-//! `logs ingress/NAME` and `logs httproute/NAME`: prints the requests that the nodes' gateways have served.
+//! `minictl logs ingress/NAME` and `logs httproute/NAME`: prints a site's access log from the gateways, the built-in
+//! ingress proxies on the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,7 +58,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
     }
 }
 
-/// The first given option that has no meaning for an Ingress.
+/// The first specified flag that does not apply to an Ingress.
 fn option_of_pods(options: &LogsArgs) -> Option<&'static str> {
     let given = [
         ("a container", options.named.is_some() || !options.container.is_empty()),

@@ -1,9 +1,9 @@
-//! Prepares the lines of a log for standard output.
+//! Line buffering and prefixing for `minictl logs`.
 
 use bytes::Bytes;
 
-/// Maximum length of a line that stays whole while several logs are followed, bytes. A longer line is printed in parts,
-/// and lines of other logs can come between the parts.
+/// Maximum length in bytes of a line that is kept intact while following several logs. A longer line is printed in
+/// parts, which may be interleaved with other logs.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Adds the prefix to each line. Keeps lines whole when several logs are printed at the same time.
@@ -18,17 +18,17 @@ pub struct LineBuffer {
 }
 
 impl LineBuffer {
-    /// Creates a `Lines` that returns all data as it arrives, even in the middle of a line.
+    /// Creates a buffer that returns all data as it arrives, even in the middle of a line.
     pub fn new(prefix: Vec<u8>) -> Self {
         Self { prefix, keeps_whole: false, pending: Vec::new(), in_line: false }
     }
 
-    /// Creates a `Lines` that returns only whole lines. Use it to print several logs at the same time.
+    /// Creates a buffer that returns only whole lines. Use it to print several logs at the same time.
     pub fn whole(prefix: Vec<u8>) -> Self {
         Self { keeps_whole: true, ..Self::new(prefix) }
     }
 
-    /// Adds data of the log. Returns the bytes to print.
+    /// Appends a log chunk. Returns the bytes to print.
     pub fn push(&mut self, chunk: &[u8]) -> Bytes {
         if !self.keeps_whole && self.prefix.is_empty() {
             return Bytes::copy_from_slice(chunk);

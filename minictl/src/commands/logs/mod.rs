@@ -1,4 +1,5 @@
-//! `logs`: prints the log of one container, of many at the same time, of deleted pods, or of an Ingress or a route.
+//! `minictl logs`: prints the logs of one or many containers, the retained logs of deleted pods, or the access log of a
+//! site (an Ingress or route).
 
 mod deleted;
 mod ingress;
@@ -24,8 +25,8 @@ use lines::LineBuffer;
 /// has to wait for a task switch.
 const QUEUED_CHUNKS: usize = 16;
 
-/// Prints logs. On a terminal it makes control characters visible, except colours. With `--raw` or without a terminal
-/// every byte stays as it is.
+/// Prints logs. On a terminal, control characters other than colour codes are escaped. With `--raw` or without a
+/// terminal, the output is unmodified.
 pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliError> {
     if let Some(served) = options.pod.as_deref().and_then(crate::sites::RouteObject::parse) {
         return ingress::run(connection, options, served).await;

@@ -93,7 +93,7 @@ pub struct LogsArgs {
 }
 
 impl LogsArgs {
-    /// Whether the user asks for deleted pods.
+    /// Whether the user requested the logs of deleted ("gone") pods.
     pub(super) fn wants_deleted_pods(&self) -> bool {
         self.gone || self.list || self.uid.is_some()
     }

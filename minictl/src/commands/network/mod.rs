@@ -106,8 +106,8 @@ pub async fn warn_if_unencrypted(client: &Client) {
     }
 }
 
-/// All nodes of the cluster, if one of `nodes` has remarks that depend on the others. Empty if none has, or if the
-/// user may not list the nodes.
+/// All nodes in the cluster, if the network findings for any of `nodes` depend on other nodes. Empty otherwise, or if
+/// the user may not list nodes.
 pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
     if nodes.iter().all(|node| network::NetworkReports::default().findings_for(node).is_empty()) {
         return Vec::new();
@@ -115,7 +115,7 @@ pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
     client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
 }
 
-/// Prints remarks on standard error.
+/// Prints the findings to stderr.
 fn print_findings(findings: Vec<NetworkFinding>) {
     for NetworkFinding { severity, text, .. } in network::shortened(findings) {
         if severity == Severity::Note {

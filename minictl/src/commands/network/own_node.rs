@@ -13,12 +13,13 @@ use crate::console::ProgressLine;
 use crate::error::CliError;
 use crate::view::network::{NetworkReports, needs_encryption};
 
-/// How long a new node may take to probe its peers, including the search for a relay.
+/// How long a new node may take to probe its peers, including the search for a relay (a node that forwards traffic when
+/// there is no direct connection).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until the node's paths work, and prints those that are unusual. A broken path is only a warning, because the
-/// machine at its other end may be off.
+/// Waits until the node's network paths to its peers work, and prints those that are unusual. A broken path is only a
+/// warning, because the machine at its other end may be off.
 pub async fn report_paths(client: &Client, name: &str) -> Result<(), CliError> {
     let deadline = Instant::now() + PROBE_TIMEOUT;
     let mut progress = ProgressLine::default();

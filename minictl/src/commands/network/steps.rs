@@ -92,7 +92,7 @@ fn texts(findings: Vec<NetworkFinding>) -> Vec<String> {
     network::shortened(findings).into_iter().map(|finding| finding.text).collect()
 }
 
-/// The reasons not to take the next step, however long the command waits.
+/// The reasons not to take the next step that waiting cannot resolve.
 fn permanent_blockers(
     request: EncryptionRequest,
     stage: EncryptionStage,
@@ -179,7 +179,8 @@ fn encryption_blocker(stage: EncryptionStage, network_reports: &NetworkReports<'
 
 /// A node in a lower stage does not block, because `decrypt` is the fix for a node that cannot encrypt.
 fn decryption_blocker(stage: EncryptionStage, network_reports: &NetworkReports<'_>) -> Option<TransitionBlocker> {
-    // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
+    // In the final stage, the nodes' reported problems must have cleared too, or the next `encrypt` would mistake them
+    // for new ones.
     let behind = network_reports
         .names(|node| node.encryption_stage() > stage || (stage == Off && node.network_problem().is_some()));
     if behind.is_empty() {
@@ -216,7 +217,7 @@ mod tests {
         format!("{word} {:?}: {}", blocker.kind, blocker.lines.join("; "))
     }
 
-    /// Each row has the options, the cluster's stage, its nodes, and the beginning of the step.
+    /// Each row has the options, the cluster's stage, its nodes, and a prefix of the expected step.
     fn check(goal: EncryptionStage, rows: &[(&str, EncryptionStage, &str, &str)]) {
         for &(options, stage, cluster, want) in rows {
             let request =

@@ -1,4 +1,5 @@
-//! Moves the cluster through the stages of network encryption, as decided by [`super::steps`].
+//! Moves the cluster through the stages of enabling or disabling WireGuard encryption between nodes (`Off`, `Prepared`,
+//! `Sending`, `On`), as decided by [`super::steps`].
 
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use crate::error::CliError;
 use crate::view::network::{NetworkReports, listed};
 use crate::view::text;
 
-/// The default time to wait in one stage. Nodes find a relay within 30 s. The help of `--timeout` names this value.
+/// The default timeout per stage. Nodes without a direct connection find a relay node within 30 s. The `--timeout` help
+/// text repeats this value.
 pub const STAGE_TIMEOUT: Duration = Duration::from_secs(40);
-/// How long the API server may refuse a step that seems due. Its view of the nodes can differ for a moment.
+/// How long the API server may reject a step that seems due. Its view of the nodes can differ for a moment.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The base polling interval. Each poll lists all nodes, so the interval grows with the node count.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,7 +35,7 @@ pub enum EncryptOutcome {
 /// The outcome of a transition between encryption stages.
 enum TransitionOutcome {
     Completed(Vec<Node>),
-    /// With the stage in which the cluster stays.
+    /// The transition was blocked, and the cluster remains in this stage.
     Stopped(EncryptionStage, TransitionBlocker),
 }
 

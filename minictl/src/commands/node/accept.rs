@@ -1,4 +1,4 @@
-//! `node accept`: lets a node join although it still has pods of another cluster.
+//! `node accept`: lets a node join although it still has pods from another cluster.
 
 use minipod_proto::Kind;
 use minipod_proto::v1::Node;

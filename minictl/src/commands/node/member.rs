@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::members::is_responsive;
 use crate::view::text;
 
-/// The machine of a node.
+/// The machine that a node runs on.
 pub struct Machine<'a> {
     name: &'a str,
     address: Option<IpAddr>,
@@ -33,7 +33,7 @@ impl<'a> Machine<'a> {
         member.peer_urls.iter().filter_map(|url| host_and_port(url)).any(|(host, _)| self.is_at(host))
     }
 
-    /// Whether the member's machine has the node's address at all. Private addresses can repeat at different sites.
+    /// Whether the member's machine has the node's address at all. Private addresses can repeat in different networks.
     fn may_host(&self, member: &StoreMember) -> bool {
         self.hosts(member) || machine_addresses(member).iter().any(|address| self.is_at(address))
     }
@@ -75,7 +75,7 @@ fn machine_addresses(member: &StoreMember) -> &[String] {
     member.status.as_ref().map_or(&[], |status| &status.machine_addresses)
 }
 
-/// The member that leaves with the machine `name`, if it has one. `machines` are those of all nodes.
+/// The member to remove along with the machine `name`, if any. `machines` lists the machines of all nodes.
 pub fn find_member<'a>(
     name: &str,
     machines: &[Machine],
@@ -87,7 +87,7 @@ pub fn find_member<'a>(
     let rated: Vec<_> = members.iter().map(|member| (rate(member, name, own, &others), member)).collect();
     let best = rated.iter().map(|(evidence, _)| *evidence).max().unwrap_or(Evidence::Elsewhere);
 
-    // A matching address outranks all weaker evidence. A name alone counts only if no other member is in question.
+    // A matching address outranks all weaker evidence. A name alone counts only if there is no other candidate.
     let least = if best >= Evidence::Address { best } else { Evidence::Doubtful };
     let candidates: Vec<_> =
         rated.iter().filter(|(evidence, _)| *evidence >= least).map(|(_, member)| *member).collect();

@@ -1,4 +1,4 @@
-//! `node`: lists nodes, cordons and removes them, and accepts nodes of another cluster.
+//! `node`: lists nodes, cordons and removes them, and accepts nodes from another cluster.
 
 mod accept;
 mod member;

@@ -30,13 +30,13 @@ pub struct RemoveArgs {
     delete_emptydir_data: bool,
 }
 
-/// Removes the machine. After a failure, a second run continues the removal.
+/// Removes the machine. After a failure, a rerun resumes the removal.
 pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), CliError> {
     let client = &connection.client;
     let name = targets::name_of(Kind::Node, &options.node)?;
     let store = client.store_status().await?;
 
-    // The members of an etcd do not run in the API servers.
+    // The members of an external etcd do not run inside the API servers.
     let all = if store.kind == "embedded" { store.members } else { Vec::new() };
     let nodes = if all.len() > 1 { client.list::<Node>(&Query::all()).await?.items } else { Vec::new() };
     let machines: Vec<Machine> = nodes.iter().map(Machine::of).collect();

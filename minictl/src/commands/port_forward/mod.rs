@@ -55,13 +55,13 @@ pub struct ForwardArgs {
     pub pod_running_timeout: Option<Duration>,
 }
 
-/// A local connection, and the position of its pair of ports on the command line.
+/// A local connection, and the index of its port mapping on the command line.
 type Accepted = (TcpStream, usize);
 
 /// Listens on this machine and forwards every connection to the pod, until minictl exits or the pod is gone. A workload
 /// may sleep (scale to zero) between two connections, and the next one wakes it.
 pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), CliError> {
-    // If the pod does not exist or does not run, the command fails before it listens.
+    // If the pod does not exist or is not running, the command fails before it listens.
     let target = find_target(connection, options).await?;
     let (sender, accepted) = mpsc::channel(WAITING);
     let mut listeners = JoinSet::new();
@@ -75,7 +75,7 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
     }
 
     // Nothing is sent on this channel. Each connection holds a copy of `open`, so `closed.recv()` returns when the last
-    // connection has ended.
+    // connection has closed.
     let (open, mut closed) = mpsc::channel::<()>(1);
     let lost = tokio::select! {
         // Cancelling `serve` only closes the connections that have no pod yet.
@@ -83,7 +83,7 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
         never = serve(connection, options, &target, accepted, open) => match never {},
     };
 
-    // Stops accepting new connections. The open ones get some time, because the last data of the pod may still be in
+    // Stops accepting new connections. The open ones get some time, because the pod's final data may still be in
     // transit.
     listeners.shutdown().await;
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, closed.recv()).await;
@@ -136,7 +136,7 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> CliError {
     )
 }
 
-/// Forwards each connection in a task of its own. Connections that come together share one search for the pod.
+/// Forwards each connection in its own task. Connections that arrive together share one pod lookup.
 async fn serve(
     connection: &Connection,
     options: &ForwardArgs,
@@ -184,8 +184,7 @@ async fn accept(listener: TcpListener, index: usize, accepted: mpsc::Sender<Acce
             }
             Err(error) => {
                 print_stderr!("error: accept a connection: {error}");
-                // The process may have no free file descriptor for a moment. Without a pause this loop would use a
-                // whole CPU.
+                // The process may be temporarily out of file descriptors. Without a delay, this loop would spin.
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -200,7 +199,7 @@ async fn forward(client: &Client, stream: TcpStream, start: &PortStart) -> Resul
     let (local_reader, local_writer) = stream.into_split();
     tokio::select! {
         // The pod's side decides when the connection is over: `to_pod` never returns, and is dropped when `to_local`
-        // ends.
+        // finishes.
         ended = to_local(reader, local_writer) => ended,
         never = to_pod(local_reader, writer) => match never {},
     }

@@ -8,7 +8,7 @@ use minipod_proto::v1::Pod;
 
 use crate::error::CliError;
 
-/// A pair of ports: `[LOCAL:]REMOTE`.
+/// A port mapping: `[LOCAL:]REMOTE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ports {
     /// Port on this machine. 0: any free port; `None`: the same number as in the pod.
@@ -22,7 +22,7 @@ pub struct Ports {
 pub enum RemotePort {
     /// A number. The manifest need not have this port.
     Number(u16),
-    /// The name of a port in the manifest.
+    /// A named port in the manifest.
     Name(String),
 }
 

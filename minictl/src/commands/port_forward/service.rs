@@ -10,13 +10,13 @@ use crate::objects;
 /// A TCP port of a Service.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Port {
-    /// The Service's own number.
+    /// The Service port number.
     pub number: u16,
-    /// The port of its pods.
+    /// The target port on its pods.
     pub target: RemotePort,
 }
 
-/// The port of the Service that has the wanted number or name.
+/// Finds the Service port with the given number or name.
 pub fn port(service: &Object, wanted: &RemotePort) -> Result<Port, CliError> {
     let mut ports = objects::content::<Service>(service)?.spec.ports;
     ports.retain(|port| port.protocol == Protocol::TCP);

@@ -16,14 +16,14 @@ use crate::{objects, targets, waiting};
 /// A running pod with its ports.
 pub struct ForwardTarget {
     pub pod: Pod,
-    /// The local port and the pod's port, in the order of the command line.
+    /// The (local port, pod port) pairs, in command-line order.
     pub ports: Vec<(u16, u16)>,
     /// The workload or Service, if it can sleep (scale to zero) and wake with a different pod.
     pub sleep_workload: Option<Object>,
 }
 
 impl ForwardTarget {
-    /// Finds the pod of `NAME` or `KIND/NAME`, and wakes its workload if that is stopped.
+    /// Finds the pod for `NAME` or `KIND/NAME`, and wakes its workload if it is scaled to zero.
     pub async fn find(
         connection: &Connection,
         word: &str,

@@ -82,7 +82,7 @@ async fn restart(connection: &Connection, workload: &OneObjectArgs) -> Result<()
     patch_spec(connection, (kind, object), restart_patch(kind), "restarted").await
 }
 
-/// The patch of a spec that replaces all pods.
+/// The spec patch that triggers a restart of all pods.
 pub fn restart_patch(kind: Kind) -> Json {
     // The time has microseconds, so that two restarts within one second still give different templates.
     let now = MicroTime::from(Time::from(minipod_clock::now()));

@@ -1,5 +1,5 @@
-//! `rollout history` and `rollout undo`. The earlier templates of a Deployment are in its ReplicaSets, those of a
-//! Sidecar in its status, and those of the other kinds in their ControllerRevisions.
+//! `minictl rollout history` and `rollout undo`. A Deployment's earlier templates are in its ReplicaSets. A Sidecar
+//! (which injects a container into pods) keeps them in its status, and the other kinds use ControllerRevisions.
 
 use minipod_api_types::rollout_sources::pinned_images;
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
@@ -20,7 +20,7 @@ use crate::{objects, waiting};
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
-/// The annotation in which the controller records that the rollout of a ReplicaSet has failed.
+/// The annotation in which the controller records that a ReplicaSet's rollout ("release") has failed.
 const FAILED_AS: &str = "minipod.dev/release-failed-as";
 const NONE: &str = "<none>";
 
@@ -136,7 +136,7 @@ async fn workload_target(
 }
 
 /// The revision of a Sidecar to which `undo` rolls back. The Sidecar may be paused: a `resume` before the `undo` would
-/// give the unwanted revision to more pods.
+/// roll the unwanted revision out to more pods.
 fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Option<Revision> {
     let found = wanted.map_or_else(|| view::sidecar::undo_target(status), |number| status.find(number))?;
     let cause = Some(found.change_cause.clone()).filter(|cause| !cause.is_empty());
@@ -182,8 +182,8 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     print(&format!("{name} rolled back to revision {}\n", found.number))
 }
 
-/// Overwrites the fields of a spec with those of a serialized `Template`, which has the empty fields too. The other
-/// fields of the spec stay, even those that this minictl does not know.
+/// Overwrites a spec's fields with those of a serialized `Template`, which includes empty fields. All other spec fields
+/// are preserved, even those that this minictl does not know.
 fn set_sidecar_template(spec: &mut Json, template: &Json) {
     if let (Json::Object(spec), Json::Object(template)) = (spec, template) {
         spec.extend(template.clone());

@@ -1,4 +1,5 @@
-//! `minictl rollout status`: shows the progress of a rollout until it finishes.
+//! `minictl rollout status`: shows the progress of a rollout until it finishes. A *guarded* rollout (a "release" in the
+//! API) rolls back automatically if its new pods fail.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::view::progress::UpdateProgress;
 use crate::view::{sidecar, text};
 use crate::{objects, waiting};
 
-/// The width of a terminal that does not report one, characters.
+/// The assumed width, in characters, of a terminal that does not report one.
 const DEFAULT_WIDTH: usize = 80;
 
 pub async fn run(
@@ -34,7 +35,7 @@ pub async fn run(
     let is_sidecar = sidecars::KINDS.contains(&kind);
     let error = |why: &str, hint: &str| match is_sidecar || is_guarded(meta) {
         true => CliError::failed(format!("{name} {}", text::line(why)), hint),
-        // For another workload the exit code is 2, as in earlier releases.
+        // For other workloads the exit code is 2, for compatibility with earlier versions.
         false => CliError::usage(format!("{name} {}", text::line(why)), hint),
     };
     let failed = |why: &str| error(why, &hint);
@@ -82,7 +83,7 @@ fn progress_of(object: &Object, outdated: &OutdatedStatus) -> Result<UpdateProgr
     Ok(objects::sidecar(object)?.as_ref().map_or_else(|| outdated.progress(object), sidecar::progress))
 }
 
-/// Prints each new state. Ignores errors, because the wait must continue even if nobody reads.
+/// Prints each new state. Ignores errors, because the wait must continue even if the output is closed.
 struct StateLine<'a> {
     name: &'a str,
     /// Whether a state overwrites the one before it.

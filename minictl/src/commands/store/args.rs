@@ -43,7 +43,7 @@ pub struct StoreTlsArgs {
 }
 
 impl StoreTlsArgs {
-    /// Reads the files. `None` if the command line names none.
+    /// Reads the files. `None` if none were specified.
     pub fn load(&self) -> Result<Option<PeerTls>, CliError> {
         let flags = ["--store-cert", "--store-key", "--store-cacert"];
         let cert = self.store_cert.clone();

@@ -2,11 +2,11 @@
 //! encrypt Secrets, and the key that signs tokens. A datastore snapshot does not contain them, so a backup has them in
 //! a second file, `SNAPSHOT.keys`.
 //!
-//! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
+//! The file is a JSON object with the name and contents of each file that API servers share. An API server unpacks it
 //! when it finds it as `pki/backup.keys` in its data directory.
 //!
-//! If a server has its keys from flags, its automatic snapshots have `SNAPSHOT.rotated-keys` instead. That file has
-//! only the keys for Secrets that `--secrets-key` lacks, in the format of `secrets.key`.
+//! If a server gets its keys from flags, its automatic snapshots have `SNAPSHOT.rotated-keys` instead. That file has
+//! only the Secret encryption keys that `--secrets-key` lacks, in the format of `secrets.key`.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -41,7 +41,7 @@ fn contains(snapshot: &Path, text: &str) -> Result<bool, CliError> {
     Ok(!text.is_empty() && bytes.windows(text.len()).any(|window| window[0] == text[0] && window == text))
 }
 
-/// Saves the keys beside a snapshot, unless `is_wanted` is false. If the API server does not give the keys, this only
+/// Saves the keys beside a snapshot, unless `is_wanted` is false. If the API server does not return the keys, this only
 /// warns: all objects except Secrets can be read from the snapshot without them.
 pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Result<(), CliError> {
     if !contains(snapshot, CA_STORE_KEY)? {
@@ -71,7 +71,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
 
 async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliError> {
     let files = connection::open(args)?.client.export_keys().await?;
-    // Keys and snapshot must belong to the same cluster. With --endpoints the snapshot comes directly from a store,
+    // Keys and snapshot must belong to the same cluster. With --endpoints the snapshot comes directly from a datastore,
     // which may not be this API server's.
     if !contains(snapshot, files.authority_certificate.trim())? {
         return Err(CliError::usage("the API server belongs to another cluster", "name the right one with --server"));
@@ -109,7 +109,7 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Adds the keys in `file` to `secrets.key` in `dir`. Existing keys stay, because newer snapshots may need them.
+/// Adds the keys in `file` to `secrets.key` in `dir`. Existing keys are kept, because newer snapshots may need them.
 fn add_rotated_keys(file: &Path, dir: &Path) -> Result<(), CliError> {
     let saved = fs::read_to_string(file).map_err(CliError::file("read", file))?;
     let target = dir.join(SECRETS_KEYS);
@@ -128,7 +128,7 @@ fn add_rotated_keys(file: &Path, dir: &Path) -> Result<(), CliError> {
     Ok(write_private(&target, format!("{}\n", lines.join("\n")).as_bytes())?)
 }
 
-/// Whether `keys` has the key in this line, under any number.
+/// Whether `keys` already contains the key in `line`, under any key number.
 fn has_key_of(keys: &str, line: &str) -> bool {
     line.split_once(' ').is_some_and(|(_, key)| keys.contains(key))
 }

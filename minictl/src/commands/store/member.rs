@@ -59,7 +59,7 @@ pub async fn run(args: &ConnectionArgs, command: &MemberCommand) -> Result<(), C
 
 fn table(members: &[StoreMember]) -> String {
     let mut table = Table::new(&["MEMBER", "NAME", "VOTES", "ADDRESS"]);
-    // The table leaves out members without an id: only their address is known, so the user could not name them in a
+    // The table leaves out members without an id: only their address is known, so the user could not refer to them in a
     // command.
     for member in members.iter().filter(|member| member.id != 0) {
         let shown = |text: String| if text.is_empty() { "-".to_owned() } else { text };

@@ -30,7 +30,7 @@ pub struct StoreReport {
 }
 
 impl StoreReport {
-    /// A report without members, for a store of this kind.
+    /// An empty report for this kind of datastore.
     pub fn new(kind: &str) -> StoreReport {
         StoreReport { kind: kind.to_owned(), members: Vec::new() }
     }
@@ -39,7 +39,7 @@ impl StoreReport {
     pub fn add(&mut self, member: StoreMember) {
         match self.members.iter_mut().find(|known| known.id == member.id && known.id != 0) {
             Some(known) if known.status.is_none() && member.status.is_some() => {
-                // The member itself has responded, so an earlier problem in reaching it does not matter.
+                // The member itself has responded, so an earlier failure to reach it does not matter.
                 (known.status, known.problem) = (member.status, member.problem);
             }
             Some(known) if known.status.is_none() && known.problem.is_empty() => known.problem = member.problem,
@@ -174,7 +174,7 @@ impl StoreReport {
     }
 }
 
-/// Bytes as a short text for a column, rounded down to whole KiB or MiB.
+/// Formats a size for a table column, rounded down to whole KiB or MiB.
 fn size(bytes: u64) -> String {
     let rounded = match bytes {
         0..1_024 => bytes,
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(parsed["members"][1]["isLeader"], true);
         assert_eq!(parsed["members"][2]["status"], Value::Null);
 
-        // minictl also asks an API server of version 0.1.0 directly. Its response clears the problem.
+        // minictl also queries a 0.1.0 API server directly. Its response clears the problem.
         report.add(member(3, "c", Some(status(2, 7))));
         assert!(report.problems().is_empty() && !report.table().contains("unreachable"), "{}", report.table());
     }

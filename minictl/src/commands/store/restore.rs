@@ -13,8 +13,8 @@ use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 
-/// The string from which the datastore members derive the id of their cluster. It must equal the token that the API
-/// servers use.
+/// The string from which the datastore members derive their cluster id. It must equal the token that the API servers
+/// use.
 const CLUSTER_TOKEN: &str = "minipod";
 /// The member name in a single-member datastore.
 const ONLY_MEMBER: &str = "default";

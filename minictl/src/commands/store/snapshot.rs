@@ -13,8 +13,8 @@ use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::output_file;
 
-/// minictl takes the snapshot from the store at this address if no API server can give one. Version 0.1.0 always used
-/// this address.
+/// The datastore address to fall back to if no API server can provide a snapshot. Version 0.1.0 always used this
+/// address.
 const LEGACY_ENDPOINT: &str = "127.0.0.1:2379";
 
 #[derive(Debug, Args)]
@@ -55,7 +55,7 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
             saved => saved?,
         },
     };
-    // Reads the whole file again, so that the user learns now, and not at the restore, if it is unusable.
+    // Reads the whole file again, so that the user learns now, rather than at restore time, if it is unusable.
     let report = admin::verify_snapshot(file)?;
     if report.keys == 0 {
         print_warning!("there is nothing in this store: is {from} that of the cluster?");
@@ -68,8 +68,8 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
         report.keys,
         report.hash
     ))?;
-    // The keys that encrypt Secrets are saved after the snapshot. The snapshot may need a key that was made while it
-    // was being taken, and only this order puts such a key into the backup.
+    // The keys that encrypt Secrets are saved after the snapshot. The snapshot may need a key that was generated while
+    // it was being taken, and only this order puts such a key into the backup.
     super::keys::save(args, file, !no_keys).await
 }
 

@@ -35,8 +35,8 @@ pub async fn run(connection: &ConnectionArgs, options: &StatusArgs) -> Result<()
     report.result()
 }
 
-/// Asks the API server for the status of all members. An API server of version 0.1.0 does not pass the status of its
-/// member on to other API servers. The response lists such servers, and minictl asks each of them directly.
+/// Requests the status of all members from the API server. A 0.1.0 API server does not share its member's status with
+/// other API servers. The response lists such servers, and minictl queries each of them directly.
 async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
     let connection = connection::open(args)?;
     let first = connection.client.store_status().await?;

@@ -1,4 +1,4 @@
-//! `store verify`: checks a data directory or a saved snapshot.
+//! `minictl store verify`: verifies a datastore directory or snapshot.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub struct VerifyArgs {
     tls: StoreTlsArgs,
 }
 
-/// Prints the result of the check. With `--against` it also compares the hash with that of a running member.
+/// Prints the result of the check. With `--against` it also compares the hash with that of a running datastore member.
 pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
     let VerifyArgs { path, against, tls } = options;
     // Opening the path first gives a clear error if it does not exist.

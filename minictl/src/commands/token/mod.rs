@@ -1,4 +1,4 @@
-//! `token`: the tokens with which machines join the cluster.
+//! `minictl token`: manages the tokens that machines use to join the cluster.
 
 use std::time::Duration;
 

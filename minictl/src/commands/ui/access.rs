@@ -1,4 +1,4 @@
-//! Access control for the dashboard: decides which local users, origins and `Host` headers are served.
+//! Access control for the `minictl ui` dashboard: decides which local users, origins and `Host` headers are served.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -71,7 +71,7 @@ pub fn check<B>(request: &Request<B>) -> Result<(), AccessError> {
     let headers = request.headers();
     let host = only_host(headers).filter(|host| is_loopback(host) && request.uri().authority().is_none());
     let own_origin = format!("http://{}", host.ok_or(AccessError::HostName)?);
-    // The other ports of loopback are `same-site`. An address that the user has entered is `none`.
+    // Requests from other loopback ports are `same-site`. A URL that the user typed is `none`.
     let is_own_site = headers.get_all("sec-fetch-site").iter().all(|site| site == "same-origin" || site == "none");
     if !is_own_site || headers.get_all(ORIGIN).iter().any(|origin| origin != own_origin.as_str()) {
         return Err(AccessError::Site);

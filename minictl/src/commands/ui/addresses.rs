@@ -1,4 +1,5 @@
 //! For the dashboard: finds the addresses of an app (a top-level workload) from its Services, Ingresses and HTTPRoutes.
+//! `SitePorts` are the loopback ports that forward a local cluster's Ingress traffic.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,7 +28,7 @@ pub struct ServiceSummary {
     selector: BTreeMap<String, String>,
     /// The addresses for clients outside of the cluster.
     external: Vec<String>,
-    /// The addresses for pods.
+    /// The cluster-internal addresses.
     internal: Vec<String>,
 }
 
@@ -203,9 +204,9 @@ pub async fn certificate(connection: Connection, url: String) -> Result<StateTex
 
 /// Finds the Services and routes of an app without reading those of all other apps.
 pub struct AddressIndex<'a> {
-    /// The key is the namespace, and the first label of the selector with its value.
+    /// Keyed by namespace and the selector's first label and value.
     services: BTreeMap<[&'a str; 3], Vec<&'a ServiceSummary>>,
-    /// The key is the namespace and the name of the Service.
+    /// Keyed by namespace and Service name.
     routes: BTreeMap<[&'a str; 2], Vec<(&'a HostRoutes, &'a HostRoute)>>,
     ports: Option<SitePorts>,
 }
@@ -256,7 +257,7 @@ impl<'a> AddressIndex<'a> {
         all
     }
 
-    /// The addresses for pods.
+    /// The cluster-internal addresses.
     pub fn internal(&self, app: &'a AppSummary) -> Vec<AppAddress> {
         self.services_of(app).iter().flat_map(|service| service.addresses(&service.internal)).collect()
     }

@@ -1,4 +1,6 @@
-//! Collects the data for the dashboard view of one app (a top-level workload).
+//! Collects the data for the `minictl ui` dashboard view of one app (a top-level workload): its pods, deleted ("gone")
+//! pods, addresses, rollout (`release`), injected sidecars (`helpers`), PVCs and sleep setting (pausing or scaling to
+//! zero when idle).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -41,7 +43,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
 
     let apps = AppIndex::new(workloads.iter().flat_map(|(_, part)| items_of(part)));
     let is_own = |pod: &&Rc<PodSummary>| apps.app_of(pod.owner.as_ref()).is_some_and(|other| other.name == *name);
-    // The app of a pod is known only with the ReplicaSets and the Jobs.
+    // Mapping a pod to its app requires the ReplicaSets and Jobs.
     let pods = match merged(workloads.iter().map(|(_, part)| map_part(part, |_| Vec::<()>::new()))) {
         ViewPart::Shown(_) => map_part(&pods, |pods| Vec::from_iter(pods.iter().filter(is_own).cloned())),
         missing => map_part(&missing, |_| Vec::new()),

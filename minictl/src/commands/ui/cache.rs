@@ -36,7 +36,7 @@ pub struct RefreshPolicy {
 }
 
 impl RefreshPolicy {
-    /// With each refresh of a tab.
+    /// For calls that are repeated on every browser refresh.
     pub const QUICK: RefreshPolicy = RefreshPolicy { interval_ms: 1_000, limit: Duration::from_secs(6) };
     /// For results that need several requests.
     pub const SLOW: RefreshPolicy = RefreshPolicy { interval_ms: 5_000, limit: Duration::from_secs(20) };
@@ -61,7 +61,7 @@ impl From<CliError> for CallFailure {
     }
 }
 
-/// The last response of a call, and a failure that came after it. Both are `None` at first.
+/// A call's last response, and any failure since then. Both are initially `None`.
 pub struct CachedResponse<T> {
     pub value: Option<Rc<T>>,
     pub failure: Option<CallFailure>,
@@ -187,11 +187,12 @@ pub trait ObjectSummary: Sized + 'static {
     fn of(object: Object) -> Option<Self>;
 }
 
-/// The summaries of the objects of one watch, by their keys.
+/// The object summaries from one watch, by object key.
 pub type SummaryTable<T> = BTreeMap<String, Rc<T>>;
 
 impl<T: ObjectSummary> ResponseCache<SummaryTable<T>> {
-    /// The objects of a kind in a namespace, or in all for an empty name. A watch keeps them up to date.
+    /// The objects of a kind in a namespace, or in all namespaces if `namespace` is empty. A watch keeps them up to
+    /// date.
     pub async fn watch(&self, client: &Client, kind: Kind, namespace: &str) -> CachedResponse<SummaryTable<T>> {
         let client = client.clone();
         let query = Query::namespace(namespace);

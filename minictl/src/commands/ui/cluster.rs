@@ -1,4 +1,6 @@
-//! Collects the data for the dashboard's cluster overview.
+//! Collects the data for the cluster overview of the `minictl ui` dashboard: nodes, pods, problems (diagnosed failures,
+//! which can trigger alerts or "alarms"), and apps (top-level workloads, which may *sleep*, that is, pause or scale to
+//! zero when idle).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

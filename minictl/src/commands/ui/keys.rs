@@ -12,7 +12,7 @@ use crate::error::CliError;
 pub const LIFETIME_MS: u64 = 15 * 60_000;
 const SECRET_BYTES: usize = 16;
 
-/// The token of this process, and the newest key.
+/// This process's session token, and the newest key.
 pub struct AccessKeys {
     token: String,
     /// The unused key, and its expiry on the `boot_ms` clock.
@@ -31,7 +31,7 @@ impl AccessKeys {
         Ok(key)
     }
 
-    /// Gives the token for the right key. A wrong key does not use up the right one.
+    /// Exchanges the correct key for the token. A wrong key does not consume the correct one.
     pub fn exchange(&self, offered: &[u8], now_ms: u64) -> Option<&str> {
         let used = self.key.borrow_mut().take_if(|(key, end_ms)| is_equal(key, offered) && now_ms < *end_ms);
         used.map(|_| self.token.as_str())

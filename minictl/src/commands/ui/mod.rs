@@ -123,8 +123,8 @@ fn read_enters() -> mpsc::Receiver<()> {
     let (sender, enters) = mpsc::channel(1);
     std::thread::spawn(move || {
         loop {
-            // The kernel stops a background job that reads its terminal. That also holds for a read that has begun
-            // before Ctrl-Z and `bg`, so the thread never waits within a read of a terminal.
+            // The kernel stops a background job that reads its terminal. That includes a read that began before Ctrl-Z
+            // and `bg`, so the thread never blocks in a terminal read.
             while stdin().is_terminal() && (is_in_background() || rustix::io::ioctl_fionread(stdin()) == Ok(0)) {
                 std::thread::sleep(TERMINAL_INTERVAL);
             }

@@ -1,4 +1,5 @@
-//! Collects the data for the dashboard view of one pod.
+//! Collects the data for the `minictl ui` dashboard view of one pod, including its injected sidecars (`helpers` in the
+//! API). The pod may be a deleted one whose logs its node retains (`GonePod`).
 
 use std::rc::Rc;
 
@@ -26,7 +27,7 @@ use crate::view::{age, injected_sidecars, timeline};
 const LOG_LINES: i64 = 200;
 const LOG_BYTES: usize = 64 << 10;
 
-/// `deleted_uid` is empty for the newest pod of the name. `container` and `is_previous` choose the log.
+/// `deleted_uid` is empty for the newest pod with this name. `container` and `is_previous` choose the log.
 pub async fn view(
     context: &ViewContext<'_>,
     (namespace, name): (&str, &str),
@@ -199,7 +200,7 @@ async fn log_tail(logs: Result<Logs, ClientError>) -> Result<String, CliError> {
     Ok(String::from_utf8_lossy(&end).into_owned())
 }
 
-/// A deleted pod of the request's name: the one with `uid`, or the newest.
+/// A deleted pod with the requested name: the one with `uid`, or the newest.
 async fn deleted_pod(
     context: &ViewContext<'_>,
     subject: String,

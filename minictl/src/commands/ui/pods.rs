@@ -1,4 +1,5 @@
-//! The compact pod and node summaries that the dashboard caches.
+//! The compact pod and node summaries that the `minictl ui` dashboard caches. A pod's *app* is its top-level workload,
+//! and a *sleeping* pod is one that is paused while idle.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,7 +22,7 @@ const MAX_SAMPLES: usize = 900;
 
 /// A pod, in a few hundred bytes.
 pub struct PodSummary {
-    /// The app and the age are empty.
+    /// The pod's tile in the overview, with the app and age left empty.
     pub tile: PodTile,
     pub owner: Option<WorkloadName>,
     created: Option<Time>,
@@ -30,7 +31,7 @@ pub struct PodSummary {
     pub helpers: Vec<SidecarSummary>,
 }
 
-/// An injected sidecar of a running pod.
+/// An injected sidecar (a "helper" in the API) of a running pod.
 pub struct SidecarSummary {
     pub name: String,
     pub origin: String,
@@ -88,7 +89,7 @@ impl PodSummary {
     }
 }
 
-/// `word` is the column STATUS.
+/// `word` is the value of the STATUS column.
 fn pod_state(pod: &Pod, word: String) -> StateText {
     let status = pod.status();
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);

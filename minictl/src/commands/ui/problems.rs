@@ -9,7 +9,7 @@ use minipod_proto::v1::{Problem, ProblemList};
 use super::workloads::{AppIndex, WorkloadName};
 use crate::view::age;
 
-/// The rows in the order of the list. The problem of a workload or of a PVC links to its app.
+/// The rows in list order. A workload's or PVC's problem links to its app.
 pub fn rows(list: &ProblemList, apps: &AppIndex<'_>) -> Vec<ProblemRow> {
     let now = list.now.unwrap_or_default();
     let claim_users = apps.claim_users();

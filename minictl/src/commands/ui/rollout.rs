@@ -1,4 +1,6 @@
-//! Rollout details for the dashboard: the revisions that an app's pods run, and the desired revision.
+//! Rollout details for the `minictl ui` dashboard: the revisions that the pods of an app (a top-level workload) run,
+//! and the desired revision. A *guarded* rollout (a "release" in the API) rolls back automatically if its new pods
+//! fail.
 
 use minipod_api_types::ReplicaSet;
 use minipod_page::{Health, LabeledValue};
@@ -12,14 +14,14 @@ use crate::view::progress::{self, UpdateProgress};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 
-/// The template of a workload.
+/// One revision of a workload's pod template.
 pub struct RevisionSummary {
     name: String,
     /// Only Deployments and their ReplicaSets have a number.
     number: Option<u64>,
     /// The name and the image of each container.
     images: Vec<(String, String)>,
-    /// The pods of a ReplicaSet.
+    /// A ReplicaSet's pod count.
     pods: i64,
 }
 
@@ -50,7 +52,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
     let verdict = ReleaseVerdict::of(app.meta());
     let failure = verdict.as_ref().filter(|verdict| verdict.phase.has_failed());
     let progress = app.kind_of().filter(|kind| ROLLING_KINDS.contains(kind)).map(|_| progress::of(app));
-    // The good revision of a sleeping app has no pods.
+    // The last good revision of an app that is scaled to zero has no pods.
     let serves = |set: &RevisionSummary| set.pods > 0 || failure.is_some_and(|verdict| verdict.stable == set.name);
     revisions.retain(|set| set.number != newest.number && serves(set));
     revisions.sort_by_key(|set| set.number);

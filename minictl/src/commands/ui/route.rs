@@ -3,7 +3,7 @@
 use minipod_page::{AppName, PageRoute};
 use minipod_proto::{Kind, names, templates};
 
-/// The inverse of [`PageRoute::href`]. `None` for a URL that no view has. All names in the result are valid.
+/// The inverse of [`PageRoute::href`]. `None` if the URL matches no view. All names in the result are valid.
 pub fn parse(path: &str, query: &str) -> Option<PageRoute> {
     let label = |name: &str| Some(value(query, name)).filter(|text| names::dns_label(text).is_ok());
     let subdomain = |name: &str| Some(value(query, name)).filter(|text| names::dns_subdomain(text).is_ok());

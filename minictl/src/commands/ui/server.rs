@@ -39,7 +39,7 @@ const OTHER_CONNECTIONS: usize = 4;
 const CONNECTION_TIME: Duration = Duration::from_secs(20);
 /// Size limit for request headers. Browsers include the cookies of all other loopback ports.
 const HEAD_BYTES: usize = 64 << 10;
-/// The delay after a failed `accept`, which mostly means that the process has no free descriptor.
+/// The delay after a failed `accept`, which usually means that the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const HTML: &str = "text/html; charset=utf-8";

@@ -59,14 +59,14 @@ pub struct DashboardCaches {
 /// The state that outlasts a request.
 pub struct DashboardSources {
     pub connection: Connection,
-    /// The gateway ports of a local cluster.
+    /// The loopback ports that forward a local cluster's Ingress traffic.
     pub site_ports: Option<SitePorts>,
     pub caches: DashboardCaches,
     pub histories: Rc<UsageHistories>,
     first_user: String,
-    /// A footnote of every view.
+    /// A footnote shown on every view.
     flags_note: Option<String>,
-    /// The time of the API server's last response, on the clock of `boot_ms`.
+    /// The time of the API server's last response, on the `boot_ms` clock.
     answered_ms: Rc<Cell<u64>>,
     /// The namespaces in which a user without cluster-wide access has successfully read something.
     readable: RefCell<BTreeSet<String>>,
@@ -81,7 +81,7 @@ pub struct ViewContext<'a> {
     pub now: Time,
     /// The namespaces to read if the user may not read all.
     namespaces: Vec<String>,
-    /// Whether `namespaces` lacks some, because of their limit.
+    /// Whether `namespaces` was truncated to its limit.
     has_more_namespaces: bool,
     /// Messages about missing data that has no section of its own in the view.
     gaps: RefCell<BTreeSet<String>>,
@@ -216,7 +216,7 @@ impl ViewContext<'_> {
     pub fn note_gap<T>(&self, subject: &str, part: &ViewPart<T>) {
         self.gaps.borrow_mut().extend(match part {
             ViewPart::NotAllowed => Some(format!("Your login may not read {subject}.")),
-            // The warning of an outage has the reason already.
+            // The outage warning already gives the reason.
             ViewPart::Failed(reason) if self.frame.outage.is_none() => {
                 Some(format!("minictl could not read {subject}: {reason}"))
             }
@@ -224,7 +224,7 @@ impl ViewContext<'_> {
         });
     }
 
-    /// The frame with the gaps that were noted so far.
+    /// The page frame, with the missing-data messages recorded so far.
     pub fn frame_with_gaps(&self) -> PageFrame {
         let mut frame = self.frame.clone();
         frame.footnotes.splice(0..0, self.gaps.take());
@@ -241,7 +241,7 @@ impl ViewContext<'_> {
         objects
     }
 
-    /// As [`Self::objects`]. The second value has the namespaces that were read, unless the user may read all.
+    /// Like [`Self::objects`], but also returns the namespaces that were read, unless the user may read all.
     pub async fn objects_and_namespaces<T: ObjectSummary>(
         &self,
         cache: &WatchCache<T>,
@@ -253,7 +253,7 @@ impl ViewContext<'_> {
         };
 
         let everywhere = cache.watch(client, kind, "").await;
-        // An outage hides the denial, but the old objects of the namespaces are still there.
+        // An outage hides the denial, but the per-namespace objects are still cached.
         let is_limited = everywhere.is_denied() || (self.frame.outage.is_some() && everywhere.value.is_none());
         if !is_limited || !kind.namespaced() {
             return (values(everywhere), Vec::new());
@@ -277,8 +277,8 @@ impl ViewContext<'_> {
         join_all(each).await
     }
 
-    /// The deleted pods whose logs the nodes retain. An empty list counts only if all nodes have responded. A view that
-    /// needs a specific `uid` gets its own cache entry, because an earlier response may lack that pod.
+    /// The deleted ("gone") pods whose logs the nodes retain. An empty list counts only if all nodes have responded. A
+    /// view that needs a specific `uid` gets its own cache entry, because an earlier response may lack that pod.
     pub async fn deleted_pods(&self, request: FindGonePodsRequest, uid: &str) -> ViewPart<Rc<GonePodList>> {
         let key = format!("{uid} {} {} {}", request.namespace, request.pod, request.workload);
         let client = self.sources.connection.client.clone();
@@ -318,7 +318,7 @@ pub fn merged<T>(parts: impl IntoIterator<Item = ViewPart<Vec<T>>>) -> ViewPart<
     })
 }
 
-/// Converts the value of a part, or passes on why there is none.
+/// Maps the value of one part of a view, or propagates the reason why it is missing.
 pub fn map_part<T, U>(part: &ViewPart<T>, convert: impl FnOnce(&T) -> U) -> ViewPart<U> {
     match part {
         ViewPart::Shown(value) => ViewPart::Shown(convert(value)),

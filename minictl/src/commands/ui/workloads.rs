@@ -30,7 +30,7 @@ impl WorkloadName {
     /// The workload that controls an object.
     pub fn owner_of(meta: &ObjectMeta) -> Option<WorkloadName> {
         let owner = meta.controller()?;
-        // Operators have kinds with the same names in their own groups.
+        // Operators may define kinds with the same names in their own API groups.
         let kind = templates::KINDS
             .into_iter()
             .find(|kind| kind.name() == owner.kind && kind.api_version() == owner.api_version)?;
@@ -44,7 +44,7 @@ pub struct WorkloadSummary {
     owner: Option<WorkloadName>,
     /// `None` for a workload with an owner.
     pub app: Option<AppSummary>,
-    /// Only a ReplicaSet with an owner has it.
+    /// Only set for a ReplicaSet with an owner.
     revision: Option<RevisionSummary>,
 }
 
@@ -82,7 +82,7 @@ impl AppSummary {
         }
     }
 
-    /// Such as `after 15m`. Empty if the app cannot sleep.
+    /// When the app sleeps (pauses or scales to zero while idle), such as `after 15m`. Empty if it cannot sleep.
     pub fn sleep_setting(&self) -> String {
         let settings = Settings::read(&self.object.meta().annotations).ok().flatten();
         settings.map(|settings| format!("after {}", age::human(settings.after_s.into()))).unwrap_or_default()
@@ -175,7 +175,7 @@ impl<'a> AppIndex<'a> {
         self.0.values().copied().filter(is_own).filter_map(|set| set.revision.as_ref()).collect()
     }
 
-    /// The app of each claim, by the claim's namespace and name.
+    /// The app that uses each PVC, keyed by the PVC's namespace and name.
     pub fn claim_users(&self) -> BTreeMap<(&'a str, &'a str), &'a AppSummary> {
         let mut users = BTreeMap::new();
         for app in self.0.values().copied().filter_map(|workload| workload.app.as_ref()) {

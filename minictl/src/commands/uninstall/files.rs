@@ -1,4 +1,5 @@
-//! Deletes minipod's directories, but not the file systems that are mounted in them, such as a share with backups.
+//! For `minictl uninstall`: deletes minipod's directories, but not the file systems that are mounted in them, such as a
+//! network share with backups.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,13 +10,13 @@ use crate::console::print_note;
 use crate::error::CliError;
 use crate::local;
 
-/// Removes a directory if it exists. If it is a mount point itself, it is emptied and stays.
+/// Removes a directory if it exists. If it is a mount point itself, it is only emptied.
 pub(super) fn remove_dir(dir: &Path) -> Result<(), CliError> {
     if dir.is_symlink() || !dir.exists() {
         return ignore_absence(fs::remove_file(dir)).map_err(CliError::file("remove", dir));
     }
 
-    // The kernel lists mount points without symbolic links.
+    // The kernel lists mount points with symbolic links resolved.
     let resolved = dir.canonicalize().map_err(CliError::file("remove", dir))?;
     let mut mount_points = local::mounts_below(std::slice::from_ref(&resolved));
     mount_points.retain(|point| *point != resolved);
@@ -30,7 +31,7 @@ pub(super) fn remove_dir(dir: &Path) -> Result<(), CliError> {
     }
 }
 
-/// Removes a tree, except for the `kept` paths and the directories that lead to them.
+/// Removes a tree, except for the `kept` paths and their ancestors.
 fn remove_except(path: &Path, kept: &[PathBuf]) -> io::Result<()> {
     if kept.iter().any(|point| point == path) {
         return Ok(());

@@ -33,7 +33,7 @@ struct PeerUrls {
 }
 
 impl PeerUrls {
-    /// `None` if the server has always been alone.
+    /// `None` if the server has always been the only member.
     fn read(options: &OptionsFile, dir: &StoreDir) -> Option<PeerUrls> {
         let Some(list) = options.get("MINIPOD_PEERS") else {
             let record = dir.member()?;

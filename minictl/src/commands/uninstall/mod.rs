@@ -46,8 +46,8 @@ pub struct UninstallArgs {
     force: bool,
 }
 
-/// Asks for confirmation, and removes everything that the options do not keep. After a failure, a second run continues
-/// the removal.
+/// Asks for confirmation, and removes everything that the options do not keep. After a failure, a rerun resumes the
+/// removal.
 pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     services::require_root()?;
     let absence = if options.keep_data && !options.leave { MemberDeparture::Stays } else { MemberDeparture::Removed };
@@ -77,7 +77,8 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
 
-    // Unmount first, so that no removal walks into them. A pod keeps its own mount until it is killed.
+    // Unmount the PVC disk images first, so that no removal descends into them. A pod keeps its own mount until it is
+    // killed.
     let claim_disks = agent_options.agent_data_dir().join(local::CLAIM_DISKS);
     let mounts = local::unmount(std::slice::from_ref(&claim_disks));
     if !mounts.is_empty() {
@@ -154,15 +155,15 @@ fn ask(options: &UninstallArgs, member_removal: &MemberRemoval) -> Result<(), Cl
     if confirm("Go on? [y/N]") { Ok(()) } else { Err(CliError::usage("nothing was removed", "answer y to go on")) }
 }
 
-/// Removes the binaries in the way that fits their installation: with dpkg, or by the file list of the release archive.
-/// For any other installation, such as by cargo, it only prints a message.
+/// Removes the binaries according to how they were installed: with dpkg, or using the release archive's file list. For
+/// any other installation, such as by cargo, it only prints a message.
 fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     let prefix = programs.parent().unwrap_or(programs);
     let owner = services::output(Command::new("dpkg-query").arg("--search").arg(programs.join("minipod")));
     let of_cargo = fs::read_to_string(prefix.join(".crates.toml")).unwrap_or_default();
     if owner.starts_with("minipod:") {
         let action = if keeps_data { "--remove" } else { "--purge" };
-        // The environment variable tells the package's script `prerm` that its work is done.
+        // The environment variable tells the package's `prerm` script that its work is done.
         let mut dpkg = Command::new("dpkg");
         local::run(
             dpkg.args([action, "minipod"]).env("MINIPOD_IS_UNINSTALLED", "1"),
@@ -170,7 +171,7 @@ fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
         )?;
     } else if let Ok(list) = fs::read_to_string(prefix.join(FILE_LIST)) {
         for path in list.lines().map(|line| prefix.join(line)) {
-            // This fails, and the directory stays, if it still contains files of other software.
+            // This fails, and the directory stays, if it still contains files from other software.
             let _ = fs::remove_dir(&path);
             if path.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
                 fs::remove_file(&path).map_err(CliError::file("remove", &path))?;

@@ -40,7 +40,7 @@ pub struct PromoteArgs {
     timeout: Duration,
 }
 
-/// Moves a claim, and waits until its pods run again.
+/// Moves a PVC, and waits until its pods run again.
 pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(), CliError> {
     let claim = operations::directory_claim(connection, &options.claim).await?;
     let name = claim.name();
@@ -83,7 +83,7 @@ fn outcome(claim: &str, status: &Progress) -> String {
     format!("claim {claim} moved from {from_node} to {to_node}{others}{pause}\n")
 }
 
-/// Promotes a claim's standby copy, and waits until its pods run again.
+/// Promotes a PVC's standby copy, and waits until its pods run again.
 pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(), CliError> {
     let claim = operations::directory_claim(connection, &options.claim).await?;
     let name = claim.name();
@@ -95,7 +95,7 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
     let spec = MoveSpec { claim: name.to_owned(), node: String::new(), promote: true };
     let status = perform(connection, &spec, options.timeout).await?;
 
-    // The copy of an idle volume is newer than its record says.
+    // An idle volume's standby copy is more current than the time recorded on the PVC.
     if let Some(time) = status.data_time {
         standby.time = time.into();
     }

@@ -1,5 +1,5 @@
-//! `minictl volume`: lists and moves the data of PersistentVolumeClaims (PVCs), and promotes, reverts to or discards
-//! copies of it.
+//! `minictl volume`: lists and moves the data of PersistentVolumeClaims (PVCs), and manages its copies: promotes a
+//! standby copy (a replica on another node), or reverts to or discards an old copy.
 
 mod change;
 mod undo;

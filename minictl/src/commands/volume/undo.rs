@@ -49,7 +49,7 @@ async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliEr
         if !status.phase.is_finished() {
             return Ok(metadata);
         }
-        // Finished requests count against a quota for a day.
+        // Finished VolumeRestores count against a quota for a day.
         operations::delete(connection, Kind::VolumeRestore, &metadata).await?;
     }
 

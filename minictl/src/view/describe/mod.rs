@@ -26,7 +26,7 @@ use parts::{environment, environment_from, port, probe, toleration, volume};
 /// The width to which a field's label is padded, in characters, so that the values line up.
 const COLUMN: usize = 18;
 
-/// The text of a page, and the indentation of its next line.
+/// The output for one object, and the indentation of its next line.
 struct Page {
     out: String,
     depth: usize,
@@ -73,7 +73,7 @@ impl Page {
         self.depth -= 1;
     }
 
-    /// As [`Page::within`], for the items of a list. An empty list gets no title.
+    /// Like [`Page::within`], for the items of a list. An empty list gets no title.
     fn list<T>(&mut self, title: &str, items: &[T], add: impl Fn(&mut Page, &T)) {
         if !items.is_empty() {
             self.within(title, |page| items.iter().for_each(|item| add(page, item)));
@@ -99,7 +99,7 @@ impl Page {
         }
     }
 
-    /// `fields` gives the type, the status, the reason, the message and the time of a condition.
+    /// `fields` extracts a condition's type, status, reason, message and time.
     fn conditions<C>(&mut self, conditions: &[C], fields: fn(&C) -> ([&String; 4], Option<Time>), now: Time) {
         let mut table = Table::new(&["Type", "Status", "Since", "Reason", "Message"]);
         for ([kind, status, reason, message], time) in conditions.iter().map(fields) {
@@ -199,7 +199,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     page.end(events, now)
 }
 
-/// Adds the injected sidecar versions that are starting or being replaced.
+/// Adds the versions of injected sidecars (`helpers` in the API) that are in a handover: starting, or being replaced.
 fn handovers(page: &mut Page, pod: &Pod) {
     let mut lines = Vec::new();
     for sidecar in &pod.spec().helpers {
@@ -402,7 +402,7 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
     page.end(events, now)
 }
 
-/// Describes a volume claim with the pods that use it, and its events.
+/// Describes a PVC with the pods that use it, and its events.
 pub fn claim(
     claim: &PersistentVolumeClaim,
     measured: Option<&measured_claims::Claim>,

@@ -8,8 +8,8 @@ use minipod_proto::v1::Document;
 use super::Page;
 use crate::view::table::Table;
 
-/// Adds the content of a role or a role binding to the page. Returns `None` for other objects, and if the document
-/// cannot be read.
+/// Adds the content of a role or a role binding to the output. Returns `None` for other objects, and if the
+/// JSON-encoded object (`Document`) cannot be parsed.
 pub(super) fn add(page: &mut Page, document: &Document) -> Option<()> {
     match document.kind_of()? {
         Kind::Role | Kind::ClusterRole => role(page, document.read().ok()?),

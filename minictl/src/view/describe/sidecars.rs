@@ -1,4 +1,5 @@
-//! The page of `minictl describe` for a Sidecar or a ClusterSidecar.
+//! The `minictl describe` output for a Sidecar or ClusterSidecar: the container that it injects into pods (the
+//! "helper"), how one version replaces another (the "handover"), and its rollout (the "release").
 
 use minipod_proto::sidecars::{Rollout, Sidecar, Status, Template};
 use minipod_proto::v1::{Event, Time};
@@ -7,7 +8,7 @@ use super::{Page, object_condition, one_container, volume};
 use crate::view::sidecar::{counts, history, labels};
 use crate::view::table::Table;
 
-/// Describes a Sidecar or a ClusterSidecar with its events. Of its files the page shows only the sizes.
+/// Describes a Sidecar or a ClusterSidecar with its events. For its files, only the sizes are shown.
 pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
     let mut page = Page::begin(&sidecar.metadata, now);
     let spec = &sidecar.spec;

@@ -9,7 +9,7 @@ use minipod_proto::{Resource, features};
 use super::listed;
 use crate::view::text;
 
-/// The allowed source ranges, and everything that keeps them from having their effect.
+/// The allowed source ranges, and anything that prevents them from being enforced.
 pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -> String {
     let ranges: Vec<String> = allowed.ranges.iter().map(ToString::to_string).collect();
     let clients = if ranges.is_empty() {

@@ -1,14 +1,15 @@
-//! Builds nodes with their reports from a short notation, for tests.
+//! Test fixture that builds Nodes, with their reports on the node-to-node network, from a short notation.
 
 use minipod_proto::encryption::{DEFAULT_PORT, NETWORK_UNAVAILABLE};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, Time};
 use minipod_proto::{Resource, features};
 
-/// Nodes are separated by `;`. Each has its name, its encryption stage, `old` or `unreported`, and any of these words:
+/// Nodes are separated by `;`. Each has its name, its stage of enabling WireGuard encryption, `old` or `unreported`,
+/// and any of these words:
 ///
 /// - `nat`, `relay`, `ipv6`, `absent`, `unready`, `cut-off`, `no-wireguard`, `port=N`, `more=N`, `key=TEXT`
-/// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed), `b<1200` (reduced MTU)
+/// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed through node `hub`), `b<1200` (reduced MTU)
 pub fn nodes(notation: &str) -> Vec<Node> {
     notation.split(';').filter(|words| !words.trim().is_empty()).map(node).collect()
 }

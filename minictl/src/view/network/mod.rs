@@ -22,15 +22,15 @@ use minipod_proto::Resource;
 use minipod_proto::encryption::{NETWORK_UNAVAILABLE, is_absent};
 use minipod_proto::v1::{EncryptionStage, Node};
 
-/// Maximum number of nodes that a list in a sentence names.
+/// Maximum number of node names listed in one message.
 const MAX_NAMES: usize = 4;
-/// Maximum number of sentences in one output.
+/// Maximum number of messages in one output.
 const MAX_LINES: usize = 10;
 
-/// How much a [`NetworkFinding`] matters, the worst first.
+/// The severity of a [`NetworkFinding`], worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Some pods do not reach each other.
+    /// Some pods cannot reach each other.
     Fault,
     /// The user should change something.
     Risk,
@@ -38,11 +38,11 @@ pub enum Severity {
     Note,
 }
 
-/// A sentence about the network. It has text from nodes, which may have control characters.
+/// A message about the network. It includes text from nodes, which may contain control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkFinding {
     pub severity: Severity,
-    /// Stays the same while the cause lasts, also if the text names other nodes by then.
+    /// Stable for as long as the cause lasts, even if the message comes to list different nodes.
     pub id: String,
     pub text: String,
 }
@@ -53,14 +53,14 @@ impl NetworkFinding {
     }
 }
 
-/// The reports of a cluster's nodes. The default knows no node, as for a user who may not list the nodes.
+/// The reports of a cluster's nodes. The default is empty, as for a user who may not list the nodes.
 #[derive(Debug, Default)]
 pub struct NetworkReports<'a> {
     /// The reachable nodes. Reports from other nodes, and paths to them, are ignored.
     present: BTreeMap<&'a str, &'a Node>,
-    /// The number of all nodes.
+    /// The total number of nodes.
     count: usize,
-    /// The public keys that several nodes have.
+    /// The WireGuard public keys that more than one node uses.
     shared_keys: BTreeSet<&'a str>,
 }
 
@@ -111,7 +111,7 @@ impl<'a> NetworkReports<'a> {
         findings
     }
 
-    /// The nodes that cannot reach the cluster's stage. Nodes with the same problem share a sentence.
+    /// The nodes that cannot reach the cluster's stage. Nodes with the same problem share a message.
     pub fn problems(&self) -> Vec<NetworkFinding> {
         let mut groups: BTreeMap<(Severity, &str), Vec<&str>> = BTreeMap::new();
         for (name, node) in &self.present {
@@ -188,7 +188,7 @@ pub fn needs_encryption(node: &Node) -> bool {
     is_plain && !reaches_all && (is_behind_nat(node) || has_ipv6_address(node))
 }
 
-/// The sentence for nodes whose agents cannot encrypt.
+/// The message for nodes whose agents cannot encrypt.
 pub fn old_agents(names: &[&str]) -> String {
     format!("the agent of {} is too old to encrypt: upgrade minipod there", listed(names))
 }

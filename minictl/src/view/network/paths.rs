@@ -1,5 +1,5 @@
-//! Describes the paths between nodes that are not direct, or do not work. One node is often the cause for many pairs,
-//! so its paths of one kind share a sentence.
+//! Describes the network paths between nodes that are indirect or broken. One node often causes the same anomaly with
+//! many peers, so those paths share one message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,12 +11,12 @@ use minipod_proto::v1::{EncryptionStage, Node, NodePath};
 
 use super::{MAX_NAMES, NetworkFinding, NetworkReports, Severity, is_behind_nat, key_of, listed};
 
-/// The way in which a path is unusual, the worst first.
+/// How a path deviates from normal, worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PathAnomaly<'a> {
     Broken,
     Undecided,
-    /// With the name of the relay.
+    /// Traffic is forwarded by this third node, the relay.
     Relayed(&'a str),
     /// A reduced path MTU, in bytes.
     Narrow(i32),
@@ -36,13 +36,13 @@ impl PathAnomaly<'_> {
 /// The likely reason why two nodes have no direct path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
-    /// One end at least could be reached, so a firewall is in the way.
+    /// At least one end should be reachable, so a firewall must be blocking the port.
     ClosedPort,
     BothBehindNat,
     NoCommonIpVersion,
     /// The node is behind NAT, and the other end is not known.
     OwnNat,
-    /// WireGuard cannot tell one end from another node.
+    /// One end shares its public key with another node, so WireGuard cannot tell them apart.
     SharedKey,
 }
 
@@ -72,8 +72,8 @@ impl NetworkReports<'_> {
         findings
     }
 
-    /// The peer and the anomaly of each meaningful path in a node's report. Skips nodes without a working device, and
-    /// broken paths in an unencrypted network, which the NetworkUnavailable condition explains.
+    /// The peer and the anomaly of each meaningful path in a node's report. Skips nodes without a working WireGuard
+    /// device, and broken paths in an unencrypted network, which the NetworkUnavailable condition explains.
     pub(super) fn shapes<'n>(&self, node: &'n Node) -> Vec<(&'n str, PathAnomaly<'n>)> {
         let mut shapes = Vec::new();
         for path in node.network().into_iter().flat_map(|network| &network.paths) {
@@ -88,7 +88,7 @@ impl NetworkReports<'_> {
         shapes
     }
 
-    /// Names each pair once, by the worse of its two reports, and under the end that has more such paths.
+    /// Reports each pair of nodes once, using the worse of their two reports, under the node that has more such paths.
     fn paths_with(&self, is_wanted: impl Fn(PathAnomaly<'_>) -> bool) -> Vec<NetworkFinding> {
         let mut pairs: BTreeMap<[&str; 2], PathAnomaly<'_>> = BTreeMap::new();
         for (&name, &node) in &self.present {
@@ -116,7 +116,7 @@ impl NetworkReports<'_> {
         by_node.into_iter().flat_map(|(name, paths)| self.sentences(self.present[name], paths)).collect()
     }
 
-    /// A sentence for each group of a node's paths that have the same anomaly and the same cause.
+    /// One message for each group of a node's paths that have the same anomaly and the same cause.
     fn sentences(&self, node: &Node, paths: Vec<(&str, PathAnomaly<'_>)>) -> Vec<NetworkFinding> {
         let mut groups: BTreeMap<(PathAnomaly<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
         for (other, shape) in paths {
@@ -158,7 +158,7 @@ impl NetworkReports<'_> {
         let off = if is_broken && self.count == 0 { "unless the other end is off, " } else { "" };
         let reason = match cause {
             Cause::ClosedPort => {
-                // A node that fails with several others is more likely the cause than all of those.
+                // A node that cannot reach several peers is more likely to be at fault than all of them.
                 let suspects = if others.len() == 1 || is_behind_nat(node) { others } else { &[] };
                 let ends = suspects.iter().filter_map(|other| self.present.get(*other).copied());
                 let ports = ports(ends.chain([node]).filter(|end| !is_behind_nat(end)));
@@ -205,7 +205,7 @@ fn has_device(node: &Node) -> bool {
     node.encryption_stage() >= EncryptionStage::Prepared && node.network_problem().is_none()
 }
 
-/// The versions of IP in which a node has an address: 4, 6 or both.
+/// The IP versions for which a node has an address: 4, 6 or both.
 fn ip_versions(node: &Node) -> BTreeSet<u8> {
     let reported = node.network().into_iter().flat_map(|network| &network.addresses).map(String::as_str);
     let addresses = reported.chain(node.address("InternalIP")).filter_map(|address| address.parse::<IpAddr>().ok());

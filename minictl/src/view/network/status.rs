@@ -8,7 +8,7 @@ use super::paths::PathAnomaly;
 use super::{NetworkReports, Severity, is_behind_nat, shortened};
 use crate::view::{table::Table, text};
 
-/// The cluster's encryption stage, a row for each node, and the findings.
+/// The cluster's stage of enabling WireGuard encryption, a row for each node, and the findings.
 pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
     let meaning = match stage {
         EncryptionStage::Unspecified => "the table has the stage of each node",
@@ -77,7 +77,7 @@ fn paths_cell(reports: &NetworkReports<'_>, node: &Node) -> String {
     }
 }
 
-/// A node's part in the network, in one line. `None` if its agent is too old to encrypt.
+/// A node's network status, in one line. `None` if its agent is too old to encrypt.
 pub fn summary(node: &Node) -> Option<String> {
     let network = node.network()?;
     let mut parts = vec![format!("encryption {}", node.encryption_stage().name())];

@@ -1,5 +1,5 @@
-//! Describes the rollout of a Sidecar or ClusterSidecar (objects that inject a container into pods): its progress, its
-//! history, and why it is stalled.
+//! Describes the rollout ("release") of a Sidecar or ClusterSidecar (objects that inject a container into pods): its
+//! progress, its history, and why it is stalled.
 
 mod reasons;
 #[cfg(test)]
@@ -15,7 +15,7 @@ use super::age;
 use super::progress::UpdateProgress;
 use super::table::Table;
 
-/// The arguments that name the object in a command, such as `sidecar/logs -n shop`.
+/// The arguments that identify the object in a command, such as `sidecar/logs -n shop`.
 pub fn argument(sidecar: &Sidecar) -> String {
     in_namespace(&sidecar.source().to_ascii_lowercase(), &sidecar.metadata.namespace)
 }
@@ -56,14 +56,14 @@ pub fn progress(sidecar: &Sidecar) -> UpdateProgress {
     }
 }
 
-/// The first pod whose change waits, with the reason.
+/// The first pod whose update is blocked, with the reason.
 fn first_blocked_pod(status: &Status) -> Option<String> {
     let problem =
         status.problems.iter().find(|it| reasons::find(&it.reason).is_some_and(|(it, _)| it == Effect::Waits))?;
     Some(format!("pod {} waits: {}", problem.pod, problem.message))
 }
 
-/// The numbers of pods, such as `3 of 9 pods updated, 8 ready, 1 skipped`.
+/// The pod counts, such as `3 of 9 pods updated, 8 ready, 1 skipped`.
 pub fn counts(status: &Status) -> String {
     let mut text = format!("{} of {} pods updated, {} ready", status.updated_pods, status.pods, status.ready_pods);
     for (count, word) in

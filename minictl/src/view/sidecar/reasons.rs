@@ -1,8 +1,9 @@
-//! The sidecar controller's reasons why a pod does not run a revision. All other reasons come from the nodes.
+//! The reasons that the sidecar injection controller gives for a pod not running a Sidecar's revision. All other
+//! reasons come from the nodes.
 
 use Effect::{LeftOut, Skipped, Waits};
 
-/// The meaning of a reason for a pod. The status has a count for each.
+/// What a reason means for the pod. The Sidecar's status has a pod count for each effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     Waits,

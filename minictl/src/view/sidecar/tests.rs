@@ -1,4 +1,5 @@
-//! Tests of the output about sidecar rollouts. Each case makes one change to a Sidecar in mid-rollout.
+//! Tests of the output about the rollout ("release") of a Sidecar, an object that injects a container into pods. Each
+//! case makes one change to a Sidecar in mid-rollout.
 
 use minipod_proto::sidecars::{Attach, PodProblem};
 use serde_json::json;

@@ -31,7 +31,7 @@ pub fn lines(sidecar: &Sidecar) -> Vec<String> {
     lines
 }
 
-/// Says where the output of a failed revision is. The node keeps it as that of the previous run.
+/// Says where to find a failed revision's log. The node keeps it as the container's previous log.
 fn log_hint(status: &Status, namespace: &str) -> Option<String> {
     let stable = status.find(status.stable_revision).filter(|_| status.phase == Phase::RolledBack)?;
     status.find(status.revision)?.image.as_ref()?;
@@ -39,7 +39,7 @@ fn log_hint(status: &Status, namespace: &str) -> Option<String> {
     Some(format!("  its output, if it has run: minictl logs {pod} -c {} --previous", stable.template.container.name))
 }
 
-/// Says where the pods of a Sidecar would have to be, if it selects none.
+/// If a Sidecar selects no pods, says where matching pods would have to be.
 fn unreached(sidecar: &Sidecar) -> Option<String> {
     let Sidecar { metadata, spec, status, .. } = sidecar;
     let scope = match (metadata.namespace.as_str(), labels(spec.namespace_selector.as_ref())) {
@@ -51,7 +51,7 @@ fn unreached(sidecar: &Sidecar) -> Option<String> {
     (status.selected_pods == 0).then(|| format!("no pod{} runs {scope}", with.unwrap_or_default()))
 }
 
-/// The pods of the status, grouped by their reasons.
+/// The problem pods listed in the status, grouped by reason.
 fn problems(status: &Status) -> Vec<String> {
     let mut groups: BTreeMap<&str, Vec<&PodProblem>> = BTreeMap::new();
     for problem in &status.problems {

@@ -5,7 +5,7 @@ use minipod_proto::helpers::{self, Role};
 
 use super::*;
 
-/// The name of the second version on the node.
+/// The container name of the sidecar's second version on the node.
 const NEW: &str = "h-abcdef";
 
 fn version(revision: i64, run_name: &str) -> PodHelper {
@@ -64,7 +64,7 @@ impl ClusterState {
         self.cpu(800)
     }
 
-    /// Only the new version is left.
+    /// The rollout is complete: only the new version is left.
     fn released(&mut self) -> &mut ClusterState {
         self.overlap().kill("h").p().spec_mut().helpers.remove(0);
         self.p().status_mut().helpers.remove(0);

@@ -1,4 +1,6 @@
-//! Tests of the `minictl check` rules. Each case makes one change to a healthy cluster.
+//! Tests of the `minictl check` rules. Each case makes one change to a healthy cluster: to its objects, to a node's
+//! ledger (the record of its capacity and its pods' requests), or to the processes and files found for a pod on its
+//! node (`PodRemains`).
 
 mod injected_sidecars;
 
@@ -208,8 +210,8 @@ fn pod_key(name: &str) -> (Kind, String) {
     (Kind::Pod, format!("ns/{name}"))
 }
 
-/// A change of the healthy cluster, and all findings: each is the invariant's letter and a part of the text. A gap has
-/// `?` and the letters of its invariants instead.
+/// A change to the healthy cluster, and the expected findings, each as the invariant's letter plus a substring of the
+/// message. A coverage gap (something that could not be checked) has `?` and its invariants' letters instead.
 type Case = (fn(&mut ClusterState), &'static [&'static str]);
 
 fn check(cases: &[Case]) {
@@ -268,7 +270,7 @@ fn healthy_states_are_no_findings() {
             },
             &[],
         ),
-        // The init list runs again in a new sandbox.
+        // The init containers run again in a new sandbox.
         (
             |f| {
                 (f.init(0).state, f.init(0).restart_count) = (running(50), 1);
@@ -294,7 +296,7 @@ fn healthy_states_are_no_findings() {
             &[],
         ),
         (|f| f.host_port(0, true), &[]),
-        // The list is younger than the read of the store.
+        // The list was fetched after the datastore was read.
         (|f| f.listed().extend([(pod_key("p"), 21), (pod_key("new"), 22)]), &[]),
     ]);
 }

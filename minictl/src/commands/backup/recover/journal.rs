@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::files::write_private;
 use crate::services::store_dir::StoreDir;
 
-/// The last step that is complete.
+/// The last completed step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RecoveryStage {
     #[default]

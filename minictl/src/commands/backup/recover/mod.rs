@@ -1,5 +1,5 @@
-//! `minictl backup recover`: disaster recovery. Rebuilds a lost cluster on this machine from a backup destination and
-//! its password.
+//! `minictl backup recover`: disaster recovery. Rebuilds a lost cluster on this machine from a backup destination (a
+//! directory or S3 bucket) and its password.
 
 mod journal;
 mod nodes;
@@ -56,7 +56,7 @@ pub struct RecoverArgs {
 
 /// Performs the steps that earlier runs have not completed. No step replaces the data of a PVC.
 pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
-    // This comes first, because the advice of the later checks would not help a user without a cluster backup.
+    // This comes first, because the hints from the later checks would not help a user without a cluster backup.
     options.source.refuse_namespace_backups().await?;
 
     Service::ALL.into_iter().try_for_each(Service::require)?;

@@ -20,7 +20,7 @@ use crate::{operations, waiting};
 const LOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Prefixes of the labels and taints that describe a machine or its state. The cluster sets them itself.
 const SYSTEM_KEY_PREFIXES: [&str; 4] = ["kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "minipod.dev/"];
-/// The label of the nodes that have an API server.
+/// The label on nodes that run an API server.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// Removes all nodes, so that any machine can join under an old name.
@@ -36,7 +36,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         journal.save_stage(RecoveryStage::NodesNoted)?;
     }
 
-    // An operation that was under way would begin again, and could overwrite the data of a machine that has survived.
+    // An operation that was in progress would restart, and could overwrite the data on a surviving machine.
     for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
         for operation in client.list_objects(kind, &Query::all()).await?.items {
             operations::delete(connection, kind, operation.meta()).await?;
@@ -74,7 +74,7 @@ pub async fn restore_labels_and_taints(connection: &Connection, journal: &mut Re
     for node in connection.client.list::<Node>(&Query::all()).await?.items {
         let Some(position) = journal.absent_nodes.iter().position(|old| old.name() == node.name()) else { continue };
         let old = journal.absent_nodes.remove(position);
-        // The agent and the API server write a new node too.
+        // The node agent and the API server also update a new Node, so conflicts are expected.
         let update = async || {
             let present: Node = connection.client.get("", old.name()).await?;
             Ok(connection.client.update(with_settings_of(present, &old)).await?)
@@ -102,7 +102,7 @@ fn with_settings_of(mut node: Node, old: &Node) -> Node {
     node
 }
 
-/// Creates the pods without a controller. The journal keeps those that fail.
+/// Recreates the standalone pods. Those that fail remain in the recovery journal.
 pub async fn create_lost_pods(
     connection: &Connection,
     journal: &mut RecoveryJournal,

@@ -40,17 +40,17 @@ pub struct ClaimRestoreInputs<'a> {
 pub enum ClaimStep {
     CreateAndFill,
     Fill,
-    /// The claim never had data.
+    /// The PVC never had data.
     CreateEmpty,
     /// The backup plan deliberately excluded the PVC's data.
     CreateExcluded,
     /// The data is on a PersistentVolume, which may still exist.
     BindAgain,
-    /// The claim exists, and needs no data or may not be overwritten.
+    /// The PVC exists, and needs no data or must not be overwritten.
     Keep,
     /// The PVC is an ephemeral volume, which is deleted with its pod.
     Ephemeral,
-    /// The claim had data that the backup lacks. An empty claim would hide that loss.
+    /// The PVC had data that the backup lacks. An empty PVC would hide that loss.
     LacksData,
     /// The backup has the files, but the user cannot read the object.
     LacksObject,
@@ -143,7 +143,7 @@ pub fn is_unmodified_default_account(object: &Object) -> bool {
         && object.as_document().is_some_and(|account| account.fields().is_ok_and(|fields| fields.is_empty()))
 }
 
-/// The claim among `missing` that this object would create empty, if it is a StatefulSet.
+/// If this object is a StatefulSet, the PVC among `missing` that it would create empty.
 pub fn would_create_empty_claim<'a>(object: &Object, missing: &'a BTreeSet<String>) -> Option<&'a String> {
     if object.kind_of() != Some(Kind::StatefulSet) {
         return None;

@@ -1,5 +1,5 @@
-//! Creates the PersistentVolumeClaims (PVCs) during `minictl backup restore`, and determines which of them need data
-//! from a backup.
+//! Creates the PersistentVolumeClaims (PVCs) during `minictl backup restore`, and determines which of them need to be
+//! *filled* with data from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,10 +21,10 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::{operations, waiting};
 
-/// How long the API server may take to notice that a claim's node is deleted, or has the directory again.
+/// How long the API server may take to notice that a PVC's node was deleted, or is back with the PVC's directory.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The restore of the claims of one namespace.
+/// Restores the PVCs of one namespace.
 pub struct NamespaceClaims<'a> {
     pub run: &'a RestoreRun<'a>,
     /// The namespace that was backed up.
@@ -32,7 +32,7 @@ pub struct NamespaceClaims<'a> {
     /// The namespace to restore into.
     pub target: &'a str,
     pub all: &'a [BackupSummary],
-    /// A backup whose objects are read already.
+    /// A backup whose objects have already been read.
     pub base: Option<(&'a BackupSummary, &'a [Object])>,
 }
 
@@ -51,20 +51,20 @@ struct DecidedClaim<'a> {
     step: ClaimStep,
 }
 
-/// The state of the claims after [`NamespaceClaims::prepare`].
+/// The state of the PVCs after [`NamespaceClaims::prepare`].
 #[derive(Default)]
 pub struct PreparedClaims {
     pub fills: Vec<GroupRestore>,
     /// The PVCs that had data which cannot be restored.
     pub missing: BTreeSet<String>,
-    /// The claims that exist, and stay as they are.
+    /// The existing PVCs that are left unchanged.
     pub kept: BTreeSet<String>,
-    /// The claims that were created to get data.
+    /// The PVCs that were created to receive data.
     pub created: BTreeSet<String>,
 }
 
 impl PreparedClaims {
-    /// The names of the claims that get data.
+    /// The names of the PVCs that receive data.
     pub fn filled(&self) -> BTreeSet<&str> {
         self.fills.iter().flat_map(|fill| &fill.spec.claims).map(|claim| claim.name.as_str()).collect()
     }
@@ -77,7 +77,7 @@ impl<'a> DecidedClaim<'a> {
 }
 
 impl<'a> NamespaceClaims<'a> {
-    /// Decides for all claims before it creates one, because the claims of a pod depend on each other.
+    /// Chooses an action for every PVC before creating any, because a pod's PVCs depend on each other.
     pub async fn prepare(&self, wanted: Vec<WantedClaim<'a>>, failures: &mut FailureCounter) -> PreparedClaims {
         let mut prepared = PreparedClaims::default();
         let mut others: BTreeSet<&str> = wanted.iter().map(|claim| claim.name).collect();
@@ -277,7 +277,8 @@ impl<'a> NamespaceClaims<'a> {
         }
     }
 
-    /// The destination of the claim's last backup, if this repository lacks that backup.
+    /// The backup destination (directory or bucket) that holds the PVC's last backup, if the repository being restored
+    /// lacks it.
     fn other_destination(&self, existing: Option<&PersistentVolumeClaim>) -> Option<String> {
         let last = existing?.data().backup.filter(|last| self.all.iter().all(|backup| backup.name != last.name))?;
         Some(last.destination).filter(|other| other != self.run.destination)
@@ -324,7 +325,7 @@ impl<'a> NamespaceClaims<'a> {
             return Ok(());
         }
 
-        // No restore could fill this claim, and a driver might give it an empty volume.
+        // No restore could fill this PVC, and a driver might give it an empty volume.
         operations::delete(connection, Kind::PersistentVolumeClaim, created.meta()).await?;
         Err(CliError::failed(
             format!("claim {key} is not restored, because its class {:?} makes no directories", created.class()),
@@ -337,7 +338,7 @@ impl<'a> NamespaceClaims<'a> {
         let connection = self.run.connection;
         let name = saved.volume_name();
         let found = match operations::find(connection, Kind::PersistentVolume, &operations::named("", name)).await {
-            // The claim then waits until an administrator frees the volume.
+            // The PVC then stays pending until an administrator frees the volume.
             Err(ClientError::Denied { .. }) => return Ok(()),
             found => found?,
         };

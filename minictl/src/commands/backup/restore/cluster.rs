@@ -20,8 +20,8 @@ use crate::view::age;
 use crate::view::table::Table;
 
 impl RestoreRun<'_> {
-    /// Restores the cluster's data and prints a table of all PVCs. Returns the names of the backups that it has used.
-    /// `were_ready` is for the recovery of a cluster, see [`WatchedApps::Cluster`].
+    /// Restores the cluster's data and prints a table of all PVCs. Returns the names of the backups used. `were_ready`
+    /// is only set for `backup recover`; see [`WatchedApps::Cluster`].
     pub async fn cluster(
         &self,
         were_ready: Option<&BTreeSet<String>>,
@@ -33,17 +33,17 @@ impl RestoreRun<'_> {
             None => print_stderr!("restoring each claim from its newest good copy"),
         }
 
-        // The images come first, because the restore of a claim prefers a node that can get them.
+        // Images come first, because a PVC restore prefers a node that can pull them.
         for error in self.images().await {
             failures.count::<()>(Err(error));
         }
 
         let existing = self.persistent_claims().await?;
-        // All runs of a recovery are one restore.
+        // All reruns of `backup recover` count as a single restore.
         let earlier = existing.iter().filter(|_| were_ready.is_none()).map(|claim| claim.data().changed_by).collect();
         let directories = existing.iter().filter(|claim| claim.is_directory());
 
-        // Only a warning needs this list, which an earlier API server or agent cannot give.
+        // This list is only needed for a warning, and older API servers or node agents cannot provide it.
         let stored = self.connection.client.backup_usage(&self.backup_name("", "")).await.unwrap_or_default();
         let saved = stored.iter().map(|repository| repository.namespace.as_str()).filter(|name| !name.is_empty());
         let namespaces: BTreeSet<&str> = directories.clone().map(Resource::namespace).chain(saved).collect();
@@ -80,15 +80,15 @@ impl RestoreRun<'_> {
         Ok(claims)
     }
 
-    /// Chooses the source of a PVC. Falls back to another backup if the requested one lacks it.
+    /// Chooses the backup to restore a PVC from. Falls back to another backup if the requested one lacks it.
     fn wanted<'a>(&self, all: &'a [BackupSummary], claim: &'a PersistentVolumeClaim) -> WantedClaim<'a> {
         let name = claim.name();
         let other = ClaimSource::newest(all, name, self.allows_mixed);
         WantedClaim { name, source: self.source(all, name).or(other) }
     }
 
-    /// The rows come from the cluster's objects, so that they also show the work of an interrupted run. Returns
-    /// the backups in the table. `earlier` has the uids of the operations that are no part of this restore.
+    /// The rows come from the cluster's objects, so that they also show the work of an interrupted run. Returns the
+    /// backups in the table. `earlier` contains the UIDs of the volume operations that are not part of this restore.
     async fn print_table(
         &self,
         lists: &BTreeMap<&str, Vec<BackupSummary>>,
@@ -103,7 +103,7 @@ impl RestoreRun<'_> {
         let mut table = Table::new(&["NAMESPACE", "CLAIM", "DATA", "NODE", "BACKUP", "AGE"]);
 
         for claim in self.persistent_claims().await? {
-            // A promotion covers only those PVCs of a pod that have a standby copy.
+            // Promoting standby copies (replicas on another node) recovers only those of a pod's PVCs that have one.
             if claim.is_directory() && choice::needs_data(&claim) && failures.result().is_ok() {
                 failures.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
             }

@@ -22,8 +22,8 @@ use crate::resources::ResourceCatalog;
 use crate::view::text;
 
 impl RestoreRun<'_> {
-    /// The claims come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that
-    /// the API server can choose nodes that fit their pods.
+    /// The PVCs come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that the
+    /// API server can choose nodes that fit their pods.
     pub(super) async fn namespace(
         &self,
         target: &str,
@@ -86,7 +86,7 @@ impl RestoreRun<'_> {
         } else if !plans.is_empty() {
             print_warning!("the backup plans are left out until all data is back; restore again");
         }
-        // A new quota refuses objects until the API server has counted the existing ones.
+        // A new ResourceQuota rejects objects until the API server has counted the existing ones.
         for quota in &quotas {
             failures.count(self.create_unless_empty(&mut catalog, quota, &prepared.missing).await);
         }
@@ -201,7 +201,7 @@ impl RestoreRun<'_> {
     }
 }
 
-/// The error for a chosen claim without a good copy, in the named backup or in all.
+/// The error for a selected PVC that has no intact copy, either in the specified backup or in any.
 fn no_copy(all: &[BackupSummary], named: Option<&BackupSummary>, claim: &str) -> CliError {
     let copies = named.map_or(all, std::slice::from_ref).iter().flat_map(|backup| &backup.claims);
     if let Some(damaged) = copies.clone().rfind(|copy| copy.name == claim) {

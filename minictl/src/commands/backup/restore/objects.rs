@@ -20,7 +20,7 @@ pub struct FailureCounter {
 }
 
 impl FailureCounter {
-    /// Prints an error. Returns the value of a success.
+    /// Prints and counts the error, or returns the value on success.
     pub fn count<T>(&mut self, result: Result<T, CliError>) -> Option<T> {
         self.failed += usize::from(result.is_err());
         result.inspect_err(console::report).ok()
@@ -60,7 +60,7 @@ pub async fn read(
     Ok(objects)
 }
 
-/// As [`read`], for a caller that can do without the objects that cannot be read.
+/// Like [`read`], for a caller that can do without the objects that cannot be read.
 pub async fn read_quietly(connection: &Connection, backup: &BackupName) -> Vec<Object> {
     let saved = connection.client.read_backup(backup).await.unwrap_or_default();
     saved.iter().filter_map(|saved| parse(&saved.json).ok()).collect()
@@ -79,7 +79,7 @@ pub fn namespace_of(saved: &[Object], name: &str) -> ObjectMeta {
     found.map_or_else(|| operations::named("", name), |found| sanitize::object(found).meta().clone())
 }
 
-/// Creates the namespace if it is missing. A user who may not read it must have it already.
+/// Creates the namespace if it is missing. If the user may not read it, it must already exist.
 pub async fn ensure_namespace(connection: &Connection, meta: ObjectMeta) -> Result<(), CliError> {
     match operations::find(connection, Kind::Namespace, &meta).await {
         Ok(Some(existing)) => return require_not_terminating(&existing),
@@ -99,7 +99,7 @@ pub fn require_not_terminating(existing: &Object) -> Result<(), CliError> {
     Err(CliError::failed(format!("{} is being deleted", objects::name(existing)), "restore again when it is gone"))
 }
 
-/// Creates an object, unless one of its name exists.
+/// Creates an object, unless one with that name exists.
 pub async fn create(connection: &Connection, catalog: &mut ResourceCatalog, saved: &Object) -> Result<(), CliError> {
     let object = sanitize::object(saved);
     let meta = object.meta();

@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::operations;
 use crate::resources::ResourceCatalog;
 
-/// Creates a plan, unless one of its name exists. `is_whole` says that the rest of the namespace was restored.
+/// Creates a plan, unless one with that name exists. `is_whole` means that the rest of the namespace was restored.
 pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> Result<(), CliError> {
     let client = &connection.client;
     let name = crate::objects::name(saved);
@@ -46,8 +46,8 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
     Ok(())
 }
 
-/// The spec clamped to the limits for new plans, and the reasons to suspend it. A lowered retention count is one,
-/// because the plan could then delete backups that it has been keeping.
+/// The spec clamped to the limits for new plans, and the reasons to suspend it. A lowered retention count is one such
+/// reason, because the plan could then delete backups that it has been keeping.
 fn restored_spec(plan: &BackupPlan, restorer: Option<&str>, is_whole: bool) -> (PlanSpec, Vec<String>) {
     let mut spec = plan.spec.clone();
     let mut reasons = Vec::new();

@@ -1,5 +1,6 @@
-//! Chooses which revision of a Sidecar or Deployment `minictl backup restore` creates. A newly created object has
-//! nothing to roll back to, so the restore uses a known-good revision.
+//! Chooses which revision of a Deployment or Sidecar (an object that injects a container into pods) `minictl backup
+//! restore` creates. A newly created object has nothing to roll back to, so the restore uses a known-good revision. The
+//! API calls a rollout a "release".
 
 use minipod_api_types::rollout_sources::pinned_images;
 use minipod_api_types::{Deployment, KindContent, ReplicaSet};
@@ -16,7 +17,7 @@ use crate::objects;
 use crate::view::guarded_rollout;
 use crate::view::images::{is_kept, short_digest};
 
-/// The label that the controller adds to the template of a ReplicaSet.
+/// The label that the controller adds to a ReplicaSet's pod template.
 const HASH: &str = "pod-template-hash";
 
 /// The object that a restore creates. It differs only for a Sidecar whose last rollout had failed or was incomplete.
@@ -84,8 +85,9 @@ fn has_rolled_back(phase: ReleasePhase) -> bool {
     matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting)
 }
 
-/// Pins each Deployment with guarded rollouts (automatic rollback) to the loaded image versions of its restored
-/// revision. A new ReplicaSet resolves a tag to its latest load, so the template gets the digest if that differs.
+/// Pins each Deployment with guarded rollouts (automatic rollback) to the image versions that its restored revision
+/// used. For images from `minictl image load`, a new ReplicaSet resolves a tag to the most recently loaded version, so
+/// the template gets the digest if that version differs.
 pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[ClusterImage]) {
     let find = |name: &str| saved.iter().find(|set| set.kind_of() == Some(Kind::ReplicaSet) && set.meta().name == name);
     for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {

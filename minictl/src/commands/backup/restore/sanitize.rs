@@ -21,7 +21,7 @@ const SERVERS_ANNOTATIONS: [&str; 10] = [
     claim_data::AWAIT_RESTORE,
     data_kinds::AUTHOR,
 ];
-/// The labels with the uid of a Job.
+/// The labels that contain a Job's UID.
 const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
 /// Parses an object from a backup. For a pod, removes the ServiceAccount token volume.
@@ -38,7 +38,8 @@ pub fn parse(json: &str) -> Result<Object, String> {
     }
 }
 
-/// The object without the fields that were specific to its previous incarnation.
+/// The object without the fields that were specific to its previous incarnation, such as a pod's injected sidecars
+/// (`helpers`).
 pub fn object(saved: &Object) -> Object {
     let mut object = manifest::for_creation(saved.clone());
     let kind = object.kind_of();
@@ -67,7 +68,7 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
     let spec = claim.spec.get_or_insert_default();
     spec.volume_name.clear();
 
-    // The saved claim may have asked for a size that its disk never got.
+    // The saved PVC may have requested a size that its volume never reached.
     if let Some((resources, capacity)) = spec.resources.as_mut().zip(saved.capacity()) {
         resources.requests.insert(claims::STORAGE.to_owned(), capacity);
     }
@@ -149,7 +150,7 @@ pub mod tests {
     use super::*;
     use crate::objects;
 
-    /// An object as a backup has it. `meta` and `fields` are YAML.
+    /// Builds an object as it appears in a backup. `meta` and `fields` are YAML.
     pub fn saved(kind: Kind, meta: &str, fields: &str) -> Object {
         let version = kind.api_version();
         let text =

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_proto::data_kinds::newest_good_copy;
 use minipod_proto::v1::{BackupSummary, backup_summary};
 
-/// A copy of a claim, with its backup.
+/// A saved copy of a PVC, and the backup that contains it.
 #[derive(Clone, Copy)]
 pub struct ClaimSource<'a> {
     pub backup: &'a BackupSummary,
@@ -14,7 +14,7 @@ pub struct ClaimSource<'a> {
 }
 
 impl<'a> ClaimSource<'a> {
-    /// The claim's copy in one backup, unless it is damaged.
+    /// The PVC's copy in one backup, unless it is damaged.
     pub fn within(backup: &'a BackupSummary, claim: &str) -> Option<ClaimSource<'a>> {
         let copy = backup.claims.iter().find(|copy| copy.name == claim && copy.damage.is_empty())?;
         Some(ClaimSource { backup, copy })
@@ -47,7 +47,8 @@ pub fn since_last_full(all: &[BackupSummary]) -> &[BackupSummary] {
     &all[first.unwrap_or(0)..]
 }
 
-/// The newest backup with all kinds of objects, if the author of `taken` lacked permission for some kinds.
+/// The newest backup with all kinds of objects, if the user who created the backup `taken` lacked permission for some
+/// kinds.
 pub fn fuller<'a>(all: &'a [BackupSummary], taken: &BackupSummary) -> Option<&'a BackupSummary> {
     let found = all.iter().rfind(|backup| !backup.is_partial && backup.damage.is_empty() && !backup.lacks_kinds);
     found.filter(|_| taken.lacks_kinds)
@@ -79,8 +80,8 @@ pub fn mixed<'a>(filled: &[ClaimSource<'a>], others: &BTreeSet<&str>) -> BTreeMa
 mod tests {
     use super::*;
 
-    /// Backups with the names 0, 1 and so on, whose times run backwards. `|` separates backups, a space separates
-    /// groups, and `+` the claims of a group. `!` marks damage, and `*` a copy that a retry has added last.
+    /// Builds backups named 0, 1 and so on, whose times run backwards. `|` separates backups, a space separates groups,
+    /// and `+` the PVCs of a group. `!` marks damage, and `*` a copy that a retry added last.
     fn backups(text: &str) -> Vec<BackupSummary> {
         let mut all = Vec::new();
         for (number, groups) in (0..).zip(text.split('|')) {

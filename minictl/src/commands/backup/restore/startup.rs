@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::view::{images, pod_status};
 use crate::{loaded_images, objects};
 
-/// How long pods may take until they are ready, without `--timeout`.
+/// How long pods may take to become ready if `--timeout` is not set.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long controllers may take to create pods, and nodes to report the first failure of a pod.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,10 +28,11 @@ const NO_IMAGE: [&str; 3] = ["ErrImageNeverPull", "ImagePullBackOff", "InvalidIm
 
 /// The applications that must start for the restore to succeed.
 pub enum WatchedApps<'a> {
-    /// The pods with one of the claims, which are `NAMESPACE/NAME`. A recovery also has the [`workloads::owner_key`] of
-    /// each pod that was ready in the backup. A pod that was broken before then counts only if it lacks its image.
+    /// The pods that use one of `claims`, given as `NAMESPACE/NAME`. `backup recover` also supplies the
+    /// [`workloads::owner_key`] of each pod that was ready in the backup. A pod that was already broken then counts
+    /// only if its image is missing.
     Cluster { claims: BTreeSet<String>, were_ready: Option<&'a BTreeSet<String>> },
-    /// The workloads among `objects`, and all pods with one of the claims.
+    /// The workloads among `objects`, and all pods that use one of `claims`.
     Of { namespace: &'a str, objects: &'a [Object], claims: BTreeSet<&'a str> },
 }
 

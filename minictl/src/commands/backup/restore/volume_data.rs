@@ -19,7 +19,7 @@ pub struct GroupRestore {
     pub time: Time,
 }
 
-/// The backups from which the data comes.
+/// The names of the backups that supply the data.
 pub fn backups(fills: &[GroupRestore]) -> impl Iterator<Item = String> {
     fills.iter().map(|fill| fill.spec.backup.clone())
 }

@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::loaded_images;
 use crate::view::images::is_kept;
 
-/// The kinds with the spec of a pod, and the JSON pointer to that spec.
+/// The kinds that contain a pod spec, each with the JSON pointer to it.
 pub const POD_SPECS: [(Kind, &str); 8] = [
     (Kind::Pod, "/spec"),
     (Kind::Deployment, "/spec/template/spec"),
@@ -63,7 +63,7 @@ pub fn owner_key(pod: &Pod) -> String {
     format!("{}/{}", pod.namespace(), deployment.unwrap_or(owner))
 }
 
-/// The objects of a kind; none if the user may not list them. The empty namespace stands for all.
+/// The objects of a kind; none if the user may not list them. An empty `namespace` means all namespaces.
 pub async fn visible(connection: &Connection, kind: Kind, namespace: &str) -> Result<Vec<Object>, CliError> {
     match connection.client.list_objects(kind, &Query::namespace(namespace)).await {
         Err(ClientError::Denied { .. }) => Ok(Vec::new()),
@@ -71,7 +71,7 @@ pub async fn visible(connection: &Connection, kind: Kind, namespace: &str) -> Re
     }
 }
 
-/// The applications that have not finished. The empty namespace stands for all.
+/// The applications that have not finished. An empty `namespace` means all namespaces.
 pub async fn list(connection: &Connection, namespace: &str) -> Result<Vec<Application>, CliError> {
     let mut all = Vec::new();
     for (kind, _) in POD_SPECS {

@@ -109,7 +109,7 @@ fn a_build_follows_the_builds_of_its_contexts() {
     let circle = on("c", "a");
     let shared = "b: {image: base}";
 
-    // The services to build, and those whose images this machine lacks besides.
+    // The services to build, and the other services whose images are missing locally.
     for (services, wanted, missing, expected) in [
         (&[a.as_str(), &b, c][..], "abc", "", "c b a"),
         (&[&a, &b, c], "a", "bc", "c b a"),

@@ -1,5 +1,8 @@
-//! Tests that sequences of `compose up` and `down` spare objects that only resemble the project's own. Also covers port
-//! closing and the warnings of `up`.
+//! Tests that sequences of `compose up` and `down` leave alone objects that only resemble the project's own. Also
+//! covers port closing and the warnings from `up`.
+//!
+//! An object's origin *record* is an annotation with its source project and files. An *orphan* is a deployed service
+//! that the given files do not declare, and that is not known to have come from them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -74,7 +77,7 @@ impl Namespace {
         Namespace::default().up(project)
     }
 
-    /// The objects as release 0.1.2 has stored them.
+    /// The objects as version 0.1.2 stored them, without origin records.
     fn without_records(mut self) -> Namespace {
         for object in &mut self.0 {
             object.meta_mut().expect("metadata").annotations.remove(ORIGIN_ANNOTATION);
@@ -111,7 +114,7 @@ impl Namespace {
         self.without(&[removal.at_once, removal.after_pods].concat())
     }
 
-    /// The decision of `down --volumes` about a claim.
+    /// Why `down --volumes` would keep a PVC, if it would.
     fn keeps(&self, project: &ComposeProject, claim: &str) -> Option<KeepReason> {
         let claim = named(&self.0, &format!("persistentvolumeclaim/{claim}"));
         reason_to_keep(&self.scope(project), &claim, &self.down(project).0)

@@ -21,7 +21,7 @@ use crate::{objects, operations};
 /// select any other label.
 const NAMESPACE_KEYS: [&str; 2] = ["pod-security.kubernetes.io/", "minipod.dev/service-links"];
 pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
-/// The label of each namespace with its name.
+/// The label that holds each namespace's name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Why a test restore skips an object.
@@ -89,7 +89,7 @@ impl TestRestore<'_> {
             }
             Kind::Service => {
                 edit_spec(&mut json, |spec| change_service(spec, &mut changes))?;
-                // Add-ons take addresses and DNS names from annotations.
+                // Add-ons allocate addresses and DNS names based on annotations.
                 let annotations = json["metadata"].as_object_mut().and_then(|meta| meta.remove("annotations"));
                 changes.extend(annotations.map(|_| "has no annotations".to_owned()));
             }
@@ -215,7 +215,7 @@ fn change_container(container: &mut Container, changes: &mut Vec<String>) {
         port.host_ip.clear();
     }
 
-    // The node makes these calls, so no policy stops them.
+    // The node sends these requests itself, so no NetworkPolicy blocks them.
     let probes = [&mut container.liveness_probe, &mut container.readiness_probe, &mut container.startup_probe];
     let probes = probes.into_iter().flatten().map(|probe| (probe.http_get.as_mut(), probe.tcp_socket.as_mut()));
     let hooks = container.lifecycle.iter_mut().flat_map(|hooks| [&mut hooks.post_start, &mut hooks.pre_stop]).flatten();
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     const TEST_RESTORE: TestRestore<'_> = TestRestore { from: "gone", to: "copy" };
-    /// Parts of the original that no copy may have.
+    /// Strings from the original that must not appear in any copy.
     const TAKEN: [&str; 7] = ["gone", "31000", "hostNetwork", "hostPID", "LoadBalancer", "ReadWriteMany", "\"egress"];
 
     #[test]

@@ -14,9 +14,9 @@ use crate::error::CliError;
 use crate::view::text;
 pub use changes::use_directory;
 
-/// The name of the NetworkPolicy that keeps the pods in their namespace.
+/// The name of the NetworkPolicy that confines the pods to their namespace.
 const POLICY: &str = "minipod-rehearsal";
-/// The annotation of that policy with the original namespace.
+/// The annotation on that policy that records the original namespace.
 const ORIGINAL: &str = "minipod.dev/rehearsal-of";
 
 /// The source and target namespaces of a test restore.
