@@ -171,7 +171,8 @@ fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
     for note in notes {
         let (rank, label) = match note {
             _ if preview::is_about_missing_object(note) => (3, "needs"),
-            // The permission for a cross-namespace reference may be granted in an object that the user cannot see.
+            // A grant, such as permission for an access rule (a "guard") to use another namespace's auth server, may
+            // be in an object that the user cannot see.
             Note { is_fatal: true, .. } if !sees_all && !ingress.notes.contains(note) => (1, "perhaps"),
             Note { is_fatal: true, .. } => (0, "error"),
             Note { reason: NEEDLESS, .. } => (4, "note"),

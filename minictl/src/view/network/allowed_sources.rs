@@ -53,6 +53,7 @@ fn routing_fault(node: &Node) -> Option<String> {
     Some(format!("broken: node {}: {}", node.name(), condition.message))
 }
 
+/// Whether the node's agent can block outside machines from reaching cluster IPs.
 fn has_boundary(node: &Node) -> bool {
     node.declares(features::NETWORK_BOUNDARY)
 }
