@@ -25,8 +25,9 @@ use crate::{
 const SLACK_S: i64 = 5;
 /// The maximum number of Services that share one address.
 const MAX_SHARERS: usize = 16;
-/// An annotation on the ConfigMap. When it is `off`, the gateway does not serve on LoadBalancer addresses. New pools
-/// get that value. Pools created by an earlier version do not, because DNS records may rely on the gateway there.
+/// An annotation on the ConfigMap. When it is `off`, the gateway (minipod's built-in ingress proxy) does not serve on
+/// LoadBalancer addresses. New pools get that value. Pools created by an earlier version do not, because DNS records
+/// may rely on the gateway there.
 const GATEWAY_SWITCH: &str = "minipod.dev/gateway-at-pool";
 
 /// The addresses on which the gateway must not serve.
@@ -47,7 +48,7 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
     let all = balancers(view, &pool);
 
     if pool.since_s.is_none() && !pool.addresses.is_empty() {
-        // A time in the future comes from a wrong clock, so such a Service may have any age.
+        // A future timestamp comes from a wrong clock, so such a Service's age is unknown.
         let is_old = |it: &&Exposure| (it.since_ms(&ExposedAt::Nodes) / 1_000 - now.seconds).abs() > SLACK_S;
         pool.older = Some(all.iter().map(|it| &it.exposure).filter(is_old).map(|it| it.key.clone()).collect());
         pool.since_s = Some(now.seconds - SLACK_S);
@@ -71,12 +72,12 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
 struct Balancer {
     exposure: Exposure,
     ports: BTreeSet<Port>,
-    /// The address in its status. It counts if somebody has replaced the ConfigMap.
+    /// The address in the Service's status. It is the fallback if the ConfigMap was replaced.
     shown: Option<Ipv4Addr>,
 }
 
 impl Balancer {
-    /// The namespace and the key with which it shares an address.
+    /// The Service's sharing group: its namespace and sharing key.
     fn group(&self) -> Option<(&str, &str)> {
         self.exposure.key.split('/').next().zip(self.exposure.sharing_key.as_deref())
     }
@@ -239,7 +240,7 @@ mod tests {
         }
     }
 
-    /// The next state, and its records like `1:n/a,n/b 2:n/c`.
+    /// The updated ConfigMap, and its allocations in the form `1:n/a,n/b 2:n/c`.
     fn round(stored: &ConfigMap, services: &str, now_s: i64) -> (ConfigMap, String) {
         let next = next(stored, &cluster(services), |_| true, Time::from_unix(now_s, 0));
         let records =
@@ -253,7 +254,7 @@ mod tests {
         let share = "192.0.2.2=n, 192.0.2.2=m, 192.0.2.8=m";
         let stored = config_map(&[("pool", "192.0.2.1-192.0.2.3"), ("gateway", "192.0.2.8"), ("share", share)]);
 
-        // The states of the Services, one after the other.
+        // Successive states of the Services.
         for (states, want) in [
             ("a+k b+k:53", "1:n/a,n/b"),
             ("a+k b+k", "1:n/a 2:n/b"),

@@ -1,6 +1,6 @@
 //! The garbage collector: deletes an object when all its owners are gone, and finishes the deletions that wait for
-//! dependents. It also marks deleted pods that have no node as failed, and deletes the rollout copies of a deleted
-//! Secret.
+//! dependents. It also marks deleted pods that have no node as failed, and deletes a deleted Secret's *rollout copies*,
+//! the snapshots that Deployments keep for rollback.
 
 use minipod_api_types::{CustomResourceDefinition, ResourceScope};
 pub(crate) use minipod_decisions::{FOREGROUND, ORPHAN};
@@ -14,7 +14,7 @@ use crate::{
     job::TRACKING, sources,
 };
 
-/// Time after its deletion at which a pod without a node fails. Usually its finalizers are removed sooner.
+/// How long after its deletion an unscheduled pod is marked as failed. Usually its finalizers are removed sooner.
 const UNBOUND_GRACE_S: i64 = 2;
 
 /// The state of an object's owner.
@@ -72,7 +72,7 @@ pub(crate) fn is_deleted_before_start(object: &Object) -> bool {
     is_kept && object.as_pod().is_some_and(|pod| !pod.is_terminal() && pod.phase() != Phase::Running)
 }
 
-/// Gives a deleted pod without a node the phase `Failed`. No node will do that, and the pod's Job may wait for it.
+/// Sets a deleted, unscheduled pod's phase to `Failed`. No node will do that, and the pod's Job may be waiting for it.
 fn fail_unbound_pod(object: &Object, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(pod) = object.as_pod().filter(|pod| is_deleted_before_start(object) && pod.node_name().is_none()) else {
         return;
@@ -85,8 +85,8 @@ fn fail_unbound_pod(object: &Object, context: &PlanContext, plan: &mut Controlle
     }
 }
 
-/// Whether the collector has yet to handle an object because it names a custom resource of the definition `name` as
-/// its owner. Without the definition, the collector could no longer tell that this owner is gone.
+/// Whether the collector has yet to handle an object whose owner is a custom resource of the CRD `name`. Without the
+/// CRD, the collector could not determine that this owner is gone.
 pub fn needs_definition(view: &dyn ClusterView, object: &Object, name: &str) -> bool {
     let meta = object.meta();
     let (plural, group) = name.split_once('.').unwrap_or_default();
@@ -162,7 +162,7 @@ fn follow_owners(
     }
 
     let propagation = if below.is_empty() { Propagation::Background } else { Propagation::Foreground };
-    // The deletion fails if the object has got another owner meanwhile.
+    // The deletion fails if the object has gained another owner meanwhile.
     plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(object), propagation));
 }
 

@@ -1,4 +1,4 @@
-//! Tests that the number of objects which triggers and plans read for one change does not grow with the cluster.
+//! Tests that the number of objects that the controllers read to reconcile one change does not grow with the cluster.
 //! `volumes/tests/cost.rs` does the same for volumes.
 
 use std::cell::Cell;
@@ -30,7 +30,7 @@ impl CountingView<'_> {
         found
     }
 
-    /// Makes the plans that follow from a change. Returns the number of their writes.
+    /// Reconciles the objects that a change affects. Returns the number of planned writes.
     fn follow(&self, triggers: &mut Triggers, before: Option<&Object>, after: Option<&Object>) -> usize {
         let context = PlanContext { view: self, now: Time::default(), steady_since_ms: 0, last_refusal: None };
         triggers.after(self, before, after).iter().map(|task| crate::plan(task, &context).writes.len()).sum()
@@ -85,7 +85,7 @@ fn services<'a>(types: impl Iterator<Item = &'a str>) -> Objects {
     objects
 }
 
-/// The reads and the writes that follow from a new Service among `count` Services of its type.
+/// The reads and writes caused by a new Service among `count` Services of its type.
 fn work_for_a_new_service(kind: &str, count: usize) -> (usize, usize) {
     let objects = services(std::iter::repeat_n(kind, count));
     let view = CountingView { objects: &objects, reads: Cell::new(0) };
@@ -121,7 +121,7 @@ fn a_new_address_of_the_pool_reads_no_inner_service() {
     assert_eq!(few, many);
 }
 
-/// The reads that follow from the change of each object of one app, among `count` apps.
+/// The reads caused by changing each object of one app, among `count` apps.
 fn reads_for_an_app(count: usize) -> Vec<(Kind, usize)> {
     let app = |number: usize| {
         let workload = |kind: &str, name: &str| {

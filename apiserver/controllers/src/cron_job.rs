@@ -1,5 +1,5 @@
-//! The CronJob controller: creates Jobs at their scheduled times. A Job's name contains its scheduled time, so no time
-//! gets two Jobs.
+//! The CronJob controller: creates Jobs at their scheduled times. A Job's name contains its scheduled time, so no run
+//! is started twice.
 
 use std::collections::HashMap;
 
@@ -22,8 +22,8 @@ type StoredCronJob = ReconciledObject<CronJob>;
 
 /// The annotation that holds a Job's scheduled time.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// A Job whose scheduled time is in the future is deleted during the last seconds in which it still counts as such.
-/// This window spans several reconcile passes.
+/// A Job whose scheduled time is in the future is deleted within this window, just before that time stops counting as
+/// future. The window spans several reconcile passes.
 const FUTURE_JOB_CLEANUP_S: i64 = 300;
 
 fn job_name(cron: &StoredCronJob, due: Time) -> String {
@@ -74,7 +74,7 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
     let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
 
-    // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
+    // The name shows that this run has been started, even if a webhook has removed the Job's annotation or owner.
     let started = due.filter(|due| context.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
     let reference = |job: &&StoredJob| {
         let meta = job.meta();
@@ -185,11 +185,11 @@ mod tests {
             ("0 0 * * 1/2", "", "2026-03-27T00:00:00Z 2026-03-30T00:00:00Z"),
             ("0 0 * feb-Dec/2 *", "", "2026-02-28T00:00:00Z 2026-04-01T00:00:00Z"),
             ("? ? * * *", "", "2026-03-28T12:00:00Z 2026-03-28T12:01:00Z"),
-            // The clocks skip this time on the 29th of March, and show it twice on the 26th of October.
+            // This local time is skipped on 29 March, and occurs twice on 26 October.
             ("30 2 * * *", "Europe/Berlin", "2026-03-28T01:30:00Z 2026-03-30T00:30:00Z"),
             ("30 2 25,26 10 *", "Europe/Berlin", "2025-10-26T01:30:00Z 2026-10-25T00:30:00Z"),
             ("@every 1h30m", "", "2026-03-28T11:30:30Z 2026-03-28T13:00:30Z"),
-            // Kubernetes refuses these two.
+            // Kubernetes rejects these two.
             ("0 0 * * 7", "", "2026-03-22T00:00:00Z 2026-03-29T00:00:00Z"),
             ("0 0 L * *", "", "2026-02-28T00:00:00Z 2026-03-31T00:00:00Z"),
             ("@every 59s", "", "spec.schedule"),

@@ -1,5 +1,5 @@
-//! An in-memory cluster for controller tests, with a clock that the tests advance. After each change it executes plans
-//! until no task is left.
+//! An in-memory cluster for controller tests, with a clock that the tests advance. After each change it reconciles the
+//! affected objects and executes the resulting *plans* (lists of writes) until no work is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +22,13 @@ use crate::{
 pub const TEMPLATE: &str = "selector: {matchLabels: {app: a}}, \
     template: {metadata: {labels: {app: a}}, spec: {containers: [{name: c, image: old}]}}";
 
-/// A mutating webhook for the writes of the controllers.
+/// A mutating webhook for the controllers' writes.
 pub type Webhook = Box<dyn FnMut(&mut Object)>;
 
 /// Inspects a cluster between two plans.
 pub type Observer = Box<dyn FnMut(&mut Cluster)>;
 
-/// Says why admission refuses an object that a controller creates.
+/// Returns why admission rejects an object that a controller creates.
 pub type Admission = fn(&Cluster, &Object) -> Option<&'static str>;
 
 /// The results of a plan's writes.
@@ -50,7 +50,7 @@ pub struct Cluster {
     generated_names: u32,
     last_revision: i64,
     planned_writes: u32,
-    /// On average, one in this many writes of the controllers is lost. 0: no write is lost.
+    /// On average, one in this many controller writes is lost. With 0, none is.
     pub loses_every: u32,
     pub webhook: Option<Webhook>,
     pub admission: Option<Admission>,
@@ -144,7 +144,7 @@ impl Cluster {
         object
     }
 
-    /// Creates an object of a controller, as the API server does.
+    /// Creates an object on behalf of a controller, as the API server does.
     fn create_counted(
         &mut self,
         wanted: &Object,
@@ -228,7 +228,8 @@ impl Cluster {
         panic!("the controllers do not come to rest: {:?}", self.due);
     }
 
-    /// A plan with writes must follow from a change or a timer. Otherwise its object would hang until a user edits it.
+    /// A plan with writes must be triggered by a change or a timer. Otherwise its object would hang until a user edits
+    /// it.
     fn assert_no_trigger_is_missed(&self) {
         for kind in crate::triggers::CONTROLLED {
             let tasks =
@@ -290,7 +291,7 @@ impl Cluster {
         self.created.get(&kind).copied().unwrap_or(0)
     }
 
-    /// The number of the controllers' writes.
+    /// The number of controller writes.
     pub fn writes(&self) -> u32 {
         self.planned_writes
     }

@@ -14,7 +14,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, `cron_job` | the pods and status of each kind |
-//! | `sources` | versions ConfigMaps, Secrets and cluster images for guarded rollouts, which roll back on failure |
+//! | `sources` | versions ConfigMaps, Secrets and images for guarded rollouts, which roll back on failure |
 //! | `endpoints` | the EndpointSlices, Endpoints and status of a Service |
 //! | [`address_pool`] | allocates virtual IPs to LoadBalancer Services |
 //! | [`autoscaler`] | the HorizontalPodAutoscaler |

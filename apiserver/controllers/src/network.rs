@@ -50,10 +50,11 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     let is_enforced = service_traffic::has_traffic_marker(service.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
 
-    // The endpoints of a headless Service are only for DNS.
+    // A headless Service's endpoints are used only for DNS.
     let used = slices.iter().filter(|slice| spec.is_headless() || !service_traffic::is_slice_unproxied(slice.meta()));
 
-    // If connections can be held until the next pod wakes, terminating pods are not needed as a fallback.
+    // If connections can be held until a scaled-to-zero workload starts a new pod, terminating pods are not needed as a
+    // fallback.
     let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none());
     let mut route = ServiceRoute {
         key: key.to_owned(),
@@ -90,8 +91,7 @@ fn routed_port(port: &ServicePort) -> service_route::Port {
     }
 }
 
-/// The ready IPv4 endpoints, ordered by the text of their addresses. `with_ending` adds the terminating ones that still
-/// serve.
+/// The ready IPv4 endpoints, sorted by address string. `with_ending` adds the terminating ones that still serve.
 fn endpoints<'a>(
     ports: &[ServicePort],
     slices: impl Iterator<Item = &'a SharedObject>,
@@ -186,8 +186,8 @@ fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec
     }
 }
 
-/// The addresses that another controller has given to a LoadBalancer, and whose packets it leaves to the nodes. None
-/// while `spec.loadBalancerSourceRanges` is set and has no effect, because nodes would let everybody in.
+/// The addresses that another controller has assigned to a LoadBalancer, and whose traffic it leaves to the nodes.
+/// Empty while `spec.loadBalancerSourceRanges` is set but not enforced, because nodes would accept all clients.
 fn assigned_addresses(service: &Service, is_enforced: bool) -> Vec<String> {
     let sources = &service.spec.load_balancer_source_ranges;
     let is_open = sources.is_empty() || sources.iter().any(|range| range == "0.0.0.0/0");
@@ -235,7 +235,8 @@ mod tests {
         let annotation = "service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 10.0.0.0/+8'";
         let both = format!("{MARK}, {annotation}");
 
-        // The annotations, the field, the switch, the addresses for everybody, and the addresses with their ranges.
+        // The annotations, the source ranges field, the load balancer setting, the unrestricted addresses, and the
+        // restricted addresses with their ranges.
         for (annotations, field, switch, open, limited) in [
             ("", "", "on", "nodes", ""),
             ("", field, "on", "nodes", ""),

@@ -14,7 +14,7 @@ fn object(kind: Kind, spec: &str) -> Object {
     Object::from_json(kind, json).expect("an object")
 }
 
-/// The amounts that are used after the creation of `new` in an empty namespace.
+/// The quota usage after `new` is created in an empty namespace.
 fn used(quota: &Object, new: &Object) -> String {
     match charge(quota, (None, &new.clone().into()), Cluster::default().context().view) {
         Ok(Some(status)) => status["used"].to_string().replace('"', ""),

@@ -74,7 +74,8 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     } else {
         copies.replace_harmed(&owned, context.view, plan);
     }
-    // This comes after the pods, because if a plan's first creation is rejected, the others are skipped.
+    // Create the ConfigMap and Secret snapshots (kept for rollback) after the pods, because if a plan's first creation
+    // is rejected, the others are skipped.
     copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
 }

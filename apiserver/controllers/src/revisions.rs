@@ -13,7 +13,7 @@ use crate::{
 /// The label of a pod that names its revision.
 pub(crate) const LABEL: &str = "controller-revision-hash";
 
-/// The directive with which the data of a revision replaces the whole template.
+/// The patch directive that makes a revision's data replace the whole template.
 const DIRECTIVE: &str = "$patch";
 
 struct Revision {
@@ -38,7 +38,7 @@ impl Revision {
 pub(crate) struct Revisions {
     /// Oldest first. The newest revision is that of the current template.
     all: Vec<Revision>,
-    /// The current template. The newest revision has another one if a webhook has changed it.
+    /// The current template. The newest revision's template differs if a webhook has changed it.
     template: Json,
 }
 
@@ -67,7 +67,7 @@ impl Revisions {
         None
     }
 
-    /// The value of [`LABEL`] for pods of the present template.
+    /// The value of [`LABEL`] for pods of the current template.
     pub fn newest(&self) -> &str {
         self.all.last().map_or("", label)
     }
@@ -96,8 +96,8 @@ fn label(revision: &Revision) -> &str {
     revision.stored.meta().labels.get(LABEL).map_or(revision.stored.name(), String::as_str)
 }
 
-/// The index of the revision that was created for the current template, whatever a webhook has made of its data. If
-/// there is none, the error has the hash for a new revision.
+/// The index of the revision that was created for the current template, even if a webhook has mutated its data. If
+/// there is none, the error contains the hash for a new revision.
 fn find_by_name(set: &StoredDocument, all: &[Revision], context: &PlanContext) -> Result<usize, String> {
     // A revision of another owner may already have the name.
     let mut attempt = 0_u64;
@@ -156,7 +156,7 @@ mod tests {
         }
     }
 
-    /// Other hashes would make an upgrade replace the pods of all workloads.
+    /// If the hashes changed, an upgrade would replace the pods of all workloads.
     #[test]
     fn the_hashes_of_templates_never_change() {
         let names =

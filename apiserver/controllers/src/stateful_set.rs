@@ -1,6 +1,6 @@
 //! The StatefulSet controller: manages the numbered pods and their PersistentVolumeClaims (PVCs).
 //!
-//! A pod's name is its identity. A new pod can get the name only when the old one is gone, so no pod exists twice.
+//! A pod's name is its identity. A new pod can reuse the name only when the old one is gone, so no pod exists twice.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -63,7 +63,7 @@ pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext,
     }
 
     revisions.trim(owner.spec().revision_history_limit(), &owned, set.current, plan);
-    // A claim must have the right owner before its pod is deleted.
+    // A PVC must have the right owner before its pod is deleted.
     if set.release_retained_claims(plan) && set.own_claims(plan) {
         pods::delete_ended(&owned, context, plan);
         set.order.mark_all(&owned, plan);
@@ -164,7 +164,7 @@ impl<'a> Set<'a> {
         self.owner.set_status(with_conditions(&status, conditions), plan);
     }
 
-    /// The name of each claim of a pod, with its template.
+    /// The name and template of each of a pod's PVCs.
     fn claims(&self, number: i64) -> impl Iterator<Item = (String, &Json)> {
         let name = move |claim: &Json| format!("{}-{}-{number}", template::name(claim), self.owner.name());
         self.owner.spec().volume_claim_templates.iter().map(move |claim| (name(claim), claim))
@@ -178,8 +178,8 @@ impl<'a> Set<'a> {
         &self.owner.spec().persistent_volume_claim_retention_policy
     }
 
-    /// With `whenDeleted: Retain`, plans to give up the claims that an earlier policy gave to the StatefulSet. This
-    /// includes claims without a pod, as after a scale-down. Returns true if no claim needs a change.
+    /// With `whenDeleted: Retain`, plans to disown the PVCs that the StatefulSet owns because of an earlier policy.
+    /// This includes PVCs without a pod, as after a scale-down. Returns true if no PVC needs a change.
     fn release_retained_claims(&self, plan: &mut ControllerPlan) -> bool {
         let has_templates = !self.owner.spec().volume_claim_templates.is_empty();
         if !has_templates || self.retention().when_deleted == ClaimRetention::Delete {
@@ -200,11 +200,11 @@ impl<'a> Set<'a> {
         number.is_some_and(|number| self.claims(number).any(|(name, _)| name == claim_name))
     }
 
-    /// Plans to give each claim the owner whose deletion should also delete the claim: its pod, the StatefulSet, or
-    /// none. Returns true if no claim needs a change.
+    /// Plans to give each PVC the owner whose deletion should also delete the PVC: its pod, the StatefulSet, or none.
+    /// Returns true if no PVC needs a change.
     fn own_claims(&self, plan: &mut ControllerPlan) -> bool {
         let planned = plan.writes.len();
-        // A set that sleeps or wakes lacks pods, but its policy may change.
+        // A set that is scaled to zero or waking lacks pods, but its retention policy may still change.
         let can_sleep = sleep::settings_of(self.owner.meta()).is_some();
         let numbers = self.wanted.clone().take(if can_sleep { BURST } else { 0 });
         let absent = numbers.filter(|number| !self.pods.contains_key(number));
@@ -298,7 +298,7 @@ impl<'a> Set<'a> {
         may_follow
     }
 
-    /// Creates the missing claims of a pod. Returns whether the pod can use all of its claims now.
+    /// Creates the missing PVCs of a pod. Returns whether the pod can use all of its PVCs now.
     fn has_claims(&self, number: i64, plan: &mut ControllerPlan) -> bool {
         let mut has_all = true;
         for (name, template) in self.claims(number) {
@@ -308,7 +308,7 @@ impl<'a> Set<'a> {
                 continue;
             };
 
-            // A claim that a pod owns belongs to a former pod with this number, and is about to be deleted.
+            // A PVC that a pod owns belongs to a former pod with this number, and is about to be deleted.
             let is_stale = claim.meta().owner_references.iter().any(|owner| owner.kind == Kind::Pod.name());
             if is_stale || claim.meta().deletion_timestamp.is_some() {
                 plan.wake_at(self.context.now.plus_seconds(1));
@@ -333,7 +333,7 @@ impl<'a> Set<'a> {
         minipod_proto::claim_class::adjust_for_set(self.owner.meta(), &mut claim);
         plan.writes.push(PlannedWrite::Create(claim));
 
-        // A claim without an owner triggers no new plan, so ask for one.
+        // A PVC without an owner triggers no reconcile pass, so requeue the set.
         plan.wake_at(self.context.now);
     }
 
@@ -364,8 +364,8 @@ impl<'a> Set<'a> {
         self.delete_in_order(surplus.map(|(_, pod)| *pod).collect(), "the set has become smaller", plan)
     }
 
-    /// Deletes pods one after the other, or all at once if the set has no order. Returns whether the next step may
-    /// follow.
+    /// Deletes pods one at a time, or all at once if the set is unordered (`Parallel`). Returns whether the next step
+    /// may follow.
     fn delete_in_order(&self, surplus: Vec<(&Object, &Pod)>, why: &str, plan: &mut ControllerPlan) -> bool {
         if !self.is_ordered() {
             plan.delete_pods(surplus.iter().map(|(object, _)| *object), why);
@@ -399,8 +399,8 @@ impl<'a> Set<'a> {
 
 /// Whether the condition `Ready` has been false since the node's first report. When in doubt, returns false.
 ///
-/// No other condition of the node is older than that report. A reboot renews all conditions together, but it comes long
-/// after the pod's start. All these times are from the node's clock.
+/// No other pod condition that the node sets is older than that report. A reboot resets all conditions together, but it
+/// comes long after the pod's start. All these times are from the node's clock.
 fn has_never_been_ready(pod: &Pod) -> bool {
     const FIRST_REPORT_WITHIN_S: i64 = 30;
     let since_ms = |kind: &str| Some(pod.condition(kind)?.last_transition_time?.unix_ms());
@@ -411,7 +411,7 @@ fn has_never_been_ready(pod: &Pod) -> bool {
 }
 
 /// Whether no process of the pod runs, because each container has exited right after its start. Without a probe, such a
-/// container is ready for a moment at each start, so the condition `Ready` does not tell whether the pod has worked.
+/// container is ready for a moment at each start, so the condition `Ready` does not show whether the pod has worked.
 fn only_crashes(pod: &Pod) -> bool {
     const LONGEST_RUN_MS: i64 = 2_000;
     let runs = |status: &ContainerStatus| status.state.as_ref().is_some_and(|state| state.running.is_some());
@@ -426,6 +426,7 @@ fn only_crashes(pod: &Pod) -> bool {
             && container.startup_probe.is_none()
             && waiting.and_then(last_run_ms).is_some_and(|run_ms| run_ms <= LONGEST_RUN_MS)
     };
+    // Ignore injected sidecars (`helper` in the API).
     let mut own = pod.status().init_container_statuses.iter().filter(|init| pod.spec().helper(&init.name).is_none());
     pod.spec().containers.iter().all(crashes) && !own.any(runs)
 }

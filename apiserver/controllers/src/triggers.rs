@@ -1,5 +1,4 @@
-//! Maps a change of an object to the objects that must be reconciled, like the event handlers of Kubernetes'
-//! controllers.
+//! Maps an object change to the objects that must be reconciled, like the event handlers of Kubernetes' controllers.
 
 use minipod_api_types::Service;
 use minipod_proto::{
@@ -37,17 +36,17 @@ pub(crate) const CONTROLLED: [Kind; 12] = [
     Kind::ClusterSidecar,
 ];
 
-/// An object that needs a plan, by its kind and key.
+/// An object to reconcile, by kind and key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ControllerTask {
-    /// The controller for the object's kind makes the plan.
+    /// Reconciled by the controller for the object's kind.
     Control(Kind, String),
-    /// The garbage collector makes the plan.
+    /// Reconciled by the garbage collector.
     Collect(Kind, String),
 }
 
-/// Finds the tasks after a change. It keeps the parsed selectors of all workloads and Services, so that a change of a
-/// pod does not have to parse them.
+/// Finds the tasks that a change triggers. It caches the parsed selectors of all workloads and Services, so that they
+/// need not be parsed for every pod change.
 #[derive(Default)]
 pub struct Triggers {
     selectors: SelectorIndex,
@@ -56,9 +55,9 @@ pub struct Triggers {
 }
 
 impl Triggers {
-    /// Returns the tasks that follow from a change, and updates the kept selectors. `before` is `None` for a new
-    /// object, and `after` is `None` for a removed object. Of a pod it reads only the metadata, the phase and the
-    /// address, so the caller need not decode the rest.
+    /// Returns the tasks that a change triggers, and updates the cached selectors. `before` is `None` for a new object,
+    /// and `after` is `None` for a removed object. For a pod it reads only the metadata, phase and IP address, so the
+    /// caller need not decode the rest.
     pub fn after(
         &mut self,
         view: &dyn ClusterView,
@@ -72,9 +71,9 @@ impl Triggers {
         let mut tasks = Vec::new();
         let has_new_spec = before.zip(after).is_none_or(|(old, new)| minipod_api_types::has_new_spec(old, new));
 
-        // A change of a quota's status triggers no plan. The API server raises `status.used` before it creates an
-        // object, and a recount would undo that. An autoscaler's status triggers no plan either, because an autoscaler
-        // runs periodically.
+        // A change to a quota's status triggers no reconcile pass: the API server raises `status.used` before it
+        // creates an object, and a recount would undo that. Nor does an autoscaler's status, because autoscalers run
+        // periodically.
         if CONTROLLED.contains(&kind)
             && (has_new_spec || !matches!(kind, Kind::ResourceQuota | Kind::HorizontalPodAutoscaler))
         {
@@ -94,7 +93,7 @@ impl Triggers {
         match kind {
             Kind::Namespace => tasks.extend(all(Kind::ClusterSidecar, "")),
             Kind::Endpoints => tasks.push(ControllerTask::Control(Kind::Service, object.key())),
-            // A StatefulSet waits for the new owners of its claims, which may be pods. The name of such a claim is
+            // A StatefulSet waits for the new owners of its PVCs, which may be pods. The name of such a PVC is
             // `TEMPLATE-SET-NUMBER`.
             Kind::PersistentVolumeClaim if after.is_none() || owners(before) != owners(after) => {
                 let stem = object.meta().name.rsplit_once('-').unwrap_or_default().0;
@@ -126,7 +125,7 @@ impl Triggers {
     }
 
     /// Adds tasks for the object's controller, for the workloads that may adopt the object, and for the Services and
-    /// Sidecars that select it.
+    /// Sidecars (sidecar injection objects) that select it.
     fn controllers(&self, kind: Kind, object: &Object, view: &dyn ClusterView, tasks: &mut Vec<ControllerTask>) {
         let meta = object.meta();
         let task_of = |owner: &OwnerReference| {
@@ -139,8 +138,8 @@ impl Triggers {
 
         let controller = meta.controller();
         if let Some((owner_kind, key)) = controller.and_then(task_of) {
-            // A Deployment with the strategy Recreate waits for its old pods to terminate. One that can sleep reacts to
-            // the reports of its pods.
+            // A Deployment with the strategy Recreate waits for its old pods to terminate. One that can sleep (pause or
+            // scale to zero while idle) reacts to its pods' activity reports.
             let can_sleep = meta.annotations.contains_key(minipod_proto::sleep::OF_POD);
             if owner_kind == Kind::ReplicaSet && (meta.deletion_timestamp.is_some() || can_sleep) {
                 let deployment = view.get(owner_kind, &key).and_then(|set| task_of(set.meta().controller()?));
@@ -163,7 +162,7 @@ impl Triggers {
     }
 }
 
-/// The present selector of a workload, a Service or a Sidecar.
+/// The current selector of a workload, a Service or a Sidecar.
 fn selector_of(view: &dyn ClusterView, kind: Kind, key: &str) -> Option<LabelSelector> {
     let object = view.get(kind, key)?;
     match kind {

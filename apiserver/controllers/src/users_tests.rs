@@ -1,5 +1,5 @@
-//! Tests which pods count as users of PVCs and images, including the placeholder pods of workloads that are scaled to
-//! zero.
+//! Tests which pods count as users of PVCs and images. These include *placeholders*: the pods that a workload that is
+//! scaled to zero will get when it wakes.
 
 use minipod_proto::{
     Kind, Resource, claims, manifest,

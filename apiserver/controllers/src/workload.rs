@@ -7,10 +7,10 @@ use serde_json::Value as Json;
 
 use crate::{Conditions, ControllerPlan, SharedObject, owner::StoredDocument};
 
-/// The reason of the warning for an object with a value of a wrong type.
+/// The warning event reason for an object with a wrongly typed value.
 const FAILED_READ: &str = "FailedRead";
 
-/// A [`StoredDocument`] whose kind is known.
+/// A [`StoredDocument`] (a JSON-encoded object) whose kind is known.
 pub(crate) struct ReconciledObject<T> {
     owner: StoredDocument,
     pub typed: TypedObject<T>,
@@ -28,7 +28,7 @@ impl<T: SpecAndStatus> ReconciledObject<T> {
         objects.into_iter().filter_map(StoredDocument::of).map(|owner| Self::read(owner, plan)).collect()
     }
 
-    /// Reads an object even if a field is wrong. For such a field, this plans a warning that ends with `consequence`.
+    /// Reads an object even if a field is invalid. For such a field, this plans a warning that ends with `consequence`.
     pub fn read_leniently(owner: StoredDocument, consequence: &str, plan: &mut ControllerPlan) -> Option<Self> {
         let typed = TypedObject::<T>::of(owner.object.clone())?;
         if let Err(error) = typed.checked() {

@@ -11,7 +11,7 @@ const DOWN_WINDOW_S: i64 = 300;
 /// How long `ScalingHistory` keeps its entries. This is the longest window or period that `behavior` may have.
 const RETENTION_S: i64 = 3_600;
 
-/// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
+/// An autoscaler's past decisions. They exist only in memory, as in Kubernetes.
 #[derive(Debug, Default)]
 pub struct ScalingHistory {
     /// The replica counts that the metrics recommended, with their timestamps.

@@ -11,14 +11,15 @@ use minipod_proto::v1::{ContainerUsage, CpuCounter, Time};
 const SHORTEST_WINDOW_US: u64 = 10_000_000;
 /// Older readings are dropped: another API server has made the decisions in between.
 const RETENTION_S: i64 = 120;
-/// An agent without counters measures only half a second. The mean of this many of its samples serves as the average.
+/// A node agent that sends no counters samples only half a second. The mean of this many of its samples serves as the
+/// average.
 const SAMPLES: usize = 4;
 
 /// The resource usage of one container.
 pub(super) struct AveragedUsage<'a> {
     pub pod: &'a str,
     pub container: &'a str,
-    /// `None` until the second reading of the container's present run.
+    /// `None` until the second reading of the container's current run.
     pub cpu_milli: Option<f64>,
     pub memory_bytes: f64,
 }
@@ -26,7 +27,7 @@ pub(super) struct AveragedUsage<'a> {
 /// The earlier readings of one container.
 #[derive(Debug, Default)]
 struct Reading {
-    /// The counter at the end of the last average.
+    /// The counter value at the end of the last averaging window.
     counter: Option<CpuCounter>,
     average_milli: Option<f64>,
     /// The last samples, if the agent sends no counter.
@@ -56,7 +57,7 @@ impl Reading {
     }
 }
 
-/// The readings of the containers of one autoscaler, by pod and container, each with the time of its last use.
+/// One autoscaler's readings by pod and container, each with the time it was last used.
 #[derive(Debug, Default)]
 pub(super) struct UsageMeter(HashMap<(String, String), (Time, Reading)>);
 

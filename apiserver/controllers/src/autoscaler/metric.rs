@@ -1,4 +1,4 @@
-//! The metrics in the spec of an autoscaler.
+//! Accessors for the metrics in a HorizontalPodAutoscaler's spec.
 
 use minipod_api_types::{
     ContainerResourceMetricStatus, CrossVersionObjectReference, ExternalMetricStatus, MetricIdentifier,
@@ -52,7 +52,7 @@ pub(super) fn title(spec: &MetricSpec) -> String {
     }
 }
 
-/// The reason of the condition and the event for a metric without a value.
+/// The condition and event reason for a metric that has no value.
 pub(super) fn failure_reason(spec: &MetricSpec) -> &'static str {
     match spec.r#type {
         MetricSourceType::ContainerResource => "FailedGetContainerResourceMetric",

@@ -62,7 +62,7 @@ fn read(key: &str, view: &dyn ClusterView, plan: &mut ControllerPlan) -> Option<
     Autoscaler::read(view.get(Kind::HorizontalPodAutoscaler, key).and_then(StoredDocument::of)?, plan)
 }
 
-/// The workload of an autoscaler, if that is a custom resource.
+/// The autoscaler's scale target, if it is a custom resource.
 #[must_use]
 pub fn custom_workload(key: &str, view: &dyn ClusterView) -> Option<Reference> {
     let scaler = read(key, view, &mut ControllerPlan::default()).filter(|scaler| is_enforced(scaler.meta()))?;
@@ -87,7 +87,7 @@ fn scale_of(scaler: &Autoscaler, inputs: &AutoscalerInputs, view: &dyn ClusterVi
     Scale::of_built_in(&owner)
 }
 
-/// The measurements for the next decision of an autoscaler. Of `inputs` it reads only `custom_scale`.
+/// The measurements that an autoscaler's next decision needs. Reads only `inputs.custom_scale`.
 #[must_use]
 pub fn needs(key: &str, inputs: &AutoscalerInputs, view: &dyn ClusterView) -> AutoscalerNeeds {
     let mut needs = AutoscalerNeeds::default();
@@ -212,7 +212,7 @@ impl<'a> Decision<'a> {
         self.plan.writes.push(PlannedWrite::Scale(scale.workload.clone(), i32::try_from(wanted).unwrap_or(i32::MAX)));
     }
 
-    /// The replicas within `minReplicas` and `maxReplicas`. Also sets the condition `ScalingLimited`.
+    /// Clamps the replica count to `minReplicas` and `maxReplicas`, and sets the `ScalingLimited` condition.
     fn bound(&mut self, Smoothed { steady, allowed }: Smoothed) -> i64 {
         let least = self.scaler.spec().min_replicas.unwrap_or(1);
         let most = self.scaler.spec().max_replicas;
@@ -280,7 +280,7 @@ impl<'a> Decision<'a> {
         let mut recommendations = Vec::new();
         let mut problem = None;
 
-        // kubectl finds the entry of a metric by its position, so a metric that has failed has one too.
+        // kubectl matches entries to metrics by position, so a failed metric gets an entry too.
         let mut entries = Vec::new();
         for metric in &self.scaler.spec().metrics {
             let mut measured = None;
@@ -305,7 +305,7 @@ impl<'a> Decision<'a> {
             self.status.current_metrics = entries;
         }
 
-        // A metric without a value might need all present pods. So the other metrics may not scale down.
+        // A metric without a value might need all current pods, so the other metrics may not scale down.
         let highest = recommendations.into_iter().max_by_key(|recommendation| recommendation.replicas);
         let highest = highest.filter(|recommendation| problem.is_none() || recommendation.replicas >= present);
         match problem.filter(|_| highest.is_none()) {

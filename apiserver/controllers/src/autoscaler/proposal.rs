@@ -34,9 +34,9 @@ pub(super) fn tolerated_ratios(behavior: Option<&HorizontalPodAutoscalerBehavior
         ..=1.0 + tolerance(behavior.map(|behavior| &behavior.scale_up))
 }
 
-/// The replicas that one metric asks for.
+/// The replica count that one metric proposes.
 pub(super) struct Proposal {
     pub replicas: i64,
-    /// The metric's present value, for `status.currentMetrics`.
+    /// The metric's current value, for `status.currentMetrics`.
     pub current: MetricValueStatus,
 }

@@ -1,4 +1,5 @@
-//! The metrics of the types `Resource` and `ContainerResource`: the CPU and the memory that the nodes measure.
+//! Computes an autoscaler's replica count from `Resource` and `ContainerResource` metrics: the CPU and memory usage
+//! that the nodes measure.
 
 use minipod_api_types::MetricValueStatus;
 use minipod_proto::{
@@ -42,8 +43,8 @@ pub(super) fn propose(
     let mut unready = Vec::new();
     let mut missing = Vec::new();
     for pod in &situation.pods {
-        // An injected sidecar counts only if the metric names it, so that another team's rollout does not scale the
-        // app.
+        // An injected sidecar (`helper` in the API) counts only if the metric names it, so that another team's rollout
+        // does not scale the app.
         let is_meant = |container: &str| match source.container {
             Some(name) => name == container,
             None => pod.spec().helpers.iter().all(|helper| helper.name() != container),

@@ -1,3 +1,5 @@
+//! Tests the HorizontalPodAutoscaler in an in-memory cluster, with resource and adapter metrics.
+
 use minipod_decisions::autoscaler::Sample;
 use minipod_proto::v1::{Amounts, CpuCounter};
 
@@ -18,7 +20,7 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
     let mut counter = CpuCounter::default();
     for load in loads {
         let names = cluster.set_phase("", "Ready").names("Pod");
-        // The sample of the moment says that the pods are idle. Only their counters show the load.
+        // The instantaneous sample says that the pods are idle. Only their counters show the load.
         let usage = |counter: &CpuCounter| -> Vec<_> {
             let of_pod = |pod: &str| ContainerUsage {
                 pod: pod.into(),

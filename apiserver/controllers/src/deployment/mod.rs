@@ -1,9 +1,9 @@
 //! The Deployment controller: moves pods from the old ReplicaSets to the *new* ReplicaSet, which has the Deployment's
 //! current template.
 //!
-//! The annotations and conditions are those that `kubectl rollout` reads. The `guarded` module adds guarded rollouts,
-//! which observe each new pod and roll back automatically. A guarded Deployment's revisions also include its *sources*:
-//! the ConfigMaps and Secrets that its pods reference.
+//! The annotations and conditions are those that `kubectl rollout` reads. The `guarded` module adds guarded rollouts
+//! (`release` in the API), which observe each new pod and roll back automatically. A guarded Deployment's revisions
+//! also include its *sources*: the ConfigMaps and Secrets that its pods reference.
 
 mod guarded;
 mod scaling;
@@ -39,7 +39,7 @@ use crate::{
 type StoredDeployment = ReconciledObject<Deployment>;
 type StoredReplicaSet = ReconciledObject<ReplicaSet>;
 
-/// The label that tells the pods of different ReplicaSets apart.
+/// The label that distinguishes the pods of different ReplicaSets.
 const HASH: &str = "pod-template-hash";
 /// The prefix of the annotations that this controller writes.
 const ANNOTATION_PREFIX: &str = "deployment.kubernetes.io/";
@@ -65,7 +65,7 @@ const NOT_PASSED_ON: [&str; 6] = [
 enum NewSet {
     /// The ReplicaSet with this index has the template.
     Equal(usize),
-    /// The ReplicaSet with this index was created for the template, but has another one now.
+    /// The ReplicaSet with this index was created for the template, but its own template has since been modified.
     Altered(usize),
     /// The ReplicaSet must be created, with this hash in its name.
     Missing(String),
@@ -281,8 +281,9 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     }
 }
 
-/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. The sleep and guarded
-/// rollout settings are not part of a revision, so every ReplicaSet has the current settings.
+/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. The settings for sleep
+/// (pausing or scaling to zero while idle) and guarded rollouts are not part of a revision, so every ReplicaSet has the
+/// current settings.
 fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
     let is_setting = |name: &str| sleep::is_setting(name) || releases::SETTINGS.contains(&name);
     annotations.retain(|name, _| !is_setting(name));
@@ -290,8 +291,8 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// `same_template_set` is the newest ReplicaSet with the same template. Its image pins are carried over, so that
-/// changing a ConfigMap or Secret does not roll out a new image.
+/// `same_template_set` is the newest ReplicaSet with the same template. Its pinned image versions are carried over, so
+/// that changing a ConfigMap or Secret does not roll out a new image.
 fn create(
     rollout: &RolloutState,
     hash: &str,
@@ -307,8 +308,8 @@ fn create(
     let mut hashed = labels.clone();
     hashed.insert(HASH.to_owned(), hash.to_owned());
 
-    // If the user's selector asks for another value of the label, the Deployment would not select its own ReplicaSet.
-    // Then only their owners tell the pods of two ReplicaSets apart.
+    // If the user's selector requires a different value of the label, the Deployment would not select its own
+    // ReplicaSet. Then only owner references distinguish the pods of two ReplicaSets.
     if deployment.selector().is_some_and(|selector| selector.matches(&hashed)) {
         template["metadata"]["labels"][HASH] = hash.into();
         selector.match_labels.insert(HASH.to_owned(), hash.to_owned());
@@ -334,7 +335,7 @@ fn create(
     plan.writes.push(PlannedWrite::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
 }
 
-/// The event for the size of a ReplicaSet. If the size changes, Kubernetes' sentence comes before `message`.
+/// The scaling event for a ReplicaSet. If the size changes, Kubernetes' wording precedes `message`.
 fn scaling_event(set: &str, before: i64, after: i64, message: String) -> (&'static str, String) {
     let direction = if after > before { "up" } else { "down" };
     let scaled = format!("Scaled {direction} replica set {set} from {before} to {after} - {message}");

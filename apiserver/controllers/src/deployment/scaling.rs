@@ -102,8 +102,8 @@ pub(super) fn roll_back(sizes: &mut [Size], stable: usize, limits: &Limits) {
     }
 }
 
-/// Adjusts the sizes after a change of the Deployment's replicas. In the middle of an update, the ReplicaSets keep
-/// their proportions.
+/// Adjusts the sizes after the Deployment is scaled. In the middle of an update, the ReplicaSets keep their
+/// proportions.
 pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, recreates: bool) {
     let mut active: Vec<usize> = (0..sizes.len()).filter(|index| sizes[*index].replicas > 0).collect();
     if active.len() <= 1 {

@@ -1,4 +1,5 @@
-//! Computes the status of a Deployment from the statuses of its ReplicaSets.
+//! Computes the status of a Deployment from the statuses of its ReplicaSets. `release` is the API's term for a guarded
+//! rollout, which rolls back automatically if new pods fail.
 
 use minipod_api_types::DeploymentStatus;
 use minipod_proto::{
@@ -25,7 +26,7 @@ const FINISHED: &str = "NewReplicaSetAvailable";
 const UPDATED: &str = "ReplicaSetUpdated";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
-/// The type and the reason of a condition, and the reason of its event.
+/// Used as the type and reason of a condition, and as the reason of its event.
 pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 
 /// Plans a write of the status and the revision, if they have changed. Returns whether the rollout is complete. `new`

@@ -1,4 +1,5 @@
-//! Checks the bounds of an update at each of its steps. `tests/tests/workloads` compares end states with Kubernetes.
+//! Checks a Deployment update's surge and availability bounds at every step. `tests/tests/workloads` compares the final
+//! states with Kubernetes.
 
 use crate::fake::{Cluster, TEMPLATE};
 

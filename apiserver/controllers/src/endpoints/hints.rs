@@ -8,7 +8,7 @@ use super::StoredService;
 use crate::ClusterView;
 
 /// An endpoint is hinted for its own zone. With `PreferSameNode` it is also hinted for its own node, so that a node
-/// without an endpoint stays in its zone.
+/// without a local endpoint falls back to its zone.
 pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn ClusterView) -> Endpoint {
     let node = endpoint.node_name.as_ref().and_then(|name| view.get(Kind::Node, name));
     endpoint.zone = node.and_then(|node| node.meta().labels.get(ZONE).filter(|zone| !zone.is_empty()).cloned());

@@ -81,7 +81,7 @@ fn slice_port(port: EndpointSubsetPort) -> EndpointPort {
 }
 
 /// Reads the endpoints of an Endpoints object that the user has written. `None` if the object has the label
-/// `skip-mirror`, which asks for no EndpointSlices.
+/// `skip-mirror`, which disables mirroring to EndpointSlices.
 pub(super) fn read(stored: &StoredDocument) -> Option<Groups> {
     if stored.meta().labels.get("endpointslice.kubernetes.io/skip-mirror").is_some_and(|skips| skips == "true") {
         return None;

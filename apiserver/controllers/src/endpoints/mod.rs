@@ -75,7 +75,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             let stopping = ScaleToZeroWorkload::among(sleep_enabled);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
 
-            // Services have only IPv4. A pod in the network of a node with IPv6 only has no such address.
+            // Services are IPv4-only. A host-network pod on an IPv6-only node has no IPv4 address.
             let has_address = |pod: &Pod| !pod.status().pod_ip.is_empty() && !pod.status().pod_ip.contains(':');
             for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && has_address(pod)) {
                 let ports =

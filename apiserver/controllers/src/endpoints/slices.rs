@@ -1,4 +1,5 @@
-//! Spreads endpoints over EndpointSlices. An endpoint stays in its slice, so a change of one pod writes one slice.
+//! Spreads endpoints over EndpointSlices. An endpoint stays in its slice, so a change to one pod rewrites only one
+//! slice.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,7 @@ fn manager(owner: &StoredDocument) -> &'static str {
     }
 }
 
-/// The slices that this controller has made for an owner.
+/// The slices that this controller has created for an owner.
 fn stored(owner: &StoredDocument, context: &PlanContext) -> Vec<StoredDocument> {
     let mut stored = owner.children(context.view, Kind::EndpointSlice);
     stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == manager(owner)));
@@ -50,7 +51,7 @@ pub(super) fn delete(owner: &StoredDocument, context: &PlanContext, plan: &mut C
     stored(owner, context).iter().for_each(|slice| plan.delete(&slice.object));
 }
 
-/// The content of a slice, and the stored object that has it or gets it.
+/// A slice's contents, and the stored object that holds or will hold them.
 #[derive(Default)]
 struct Slice {
     stored: Option<StoredDocument>,
@@ -66,8 +67,8 @@ impl Slice {
 }
 
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
-/// `wake_timeout_s` tells nodes and gateways to hold connections while there is no endpoint. `ignored` tells gateways
-/// which requests do not count as activity for sleep (scale to zero).
+/// `wake_timeout_s` tells nodes and gateways (the built-in ingress proxies) to hold connections while there is no
+/// endpoint. `ignored` tells gateways which requests do not count as activity for sleep (scale to zero).
 pub(super) fn write(
     service: &StoredService,
     owner: &StoredDocument,

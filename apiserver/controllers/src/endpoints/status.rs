@@ -19,12 +19,12 @@ use crate::{
 
 /// Maximum number of nodes in the status of a LoadBalancer.
 const LISTED_NODES: usize = 100;
-/// The annotation with a hash of the addresses that this controller has listed. With it, the controller tells its own
-/// list from that of another controller, also when the nodes are gone.
+/// The annotation with a hash of the addresses that this controller has listed. It lets the controller distinguish its
+/// own list from another controller's, even after the nodes are gone.
 const LISTED: &str = "minipod.dev/listed-nodes";
 /// The type of the condition, and the reason of the event.
 const CONFLICT: &str = "PortConflict";
-/// Maximum number of conflicts that the condition names.
+/// Maximum number of conflicts that the condition lists.
 const NAMED: usize = 3;
 /// How long nodes have to report a port conflict before a LoadBalancer first lists them.
 const CONFLICT_REPORT_WAIT_MS: i64 = 1_000;
@@ -39,9 +39,9 @@ pub(super) fn public_address(node: &Node) -> Option<&str> {
 struct Outcome<'a> {
     /// The addresses for the status of a LoadBalancer.
     addresses: Vec<&'a str>,
-    /// A message for each port that the Service gets on no node.
+    /// A message for each port that the Service cannot use on any node.
     lost: Vec<String>,
-    /// A message for each port that it does not get on individual nodes.
+    /// A message for each port that it cannot use on some nodes.
     gaps: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     let stored = &service.status().load_balancer.ingress;
     let may_list = match is_classless_balancer {
         true => stored.is_empty() || listed == Some(hash(stored)) || (is_on && are_of_nodes(stored, &nodes)),
-        // Without a class, the Service is not a LoadBalancer. With one, it belongs to another controller.
+        // The Service is either not a LoadBalancer (no class), or belongs to another controller (it has a class).
         false => service.spec().load_balancer_class.is_none(),
     };
     if may_list {
@@ -116,13 +116,14 @@ fn hash(ingress: &[LoadBalancerIngress]) -> String {
     hash_for_name(&names.join(","), 10)
 }
 
-/// Whether a list looks like one of version 0.1.1, which wrote no hash.
+/// Whether a list looks as if it was written by version 0.1.1, which stored no hash.
 fn are_of_nodes(ingress: &[LoadBalancerIngress], nodes: &[&Node]) -> bool {
     let mut addresses = nodes.iter().flat_map(|node| &node.status().addresses);
     addresses.any(|address| ingress.iter().any(|it| it.ip == address.address && it.ip_mode == IpMode::VIP))
 }
 
-/// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
+/// The time until which nodes may still report a conflict for a LoadBalancer's newest port; `None` if that time has
+/// passed.
 fn conflict_report_deadline(exposure: &Exposure, context: &PlanContext) -> Option<Time> {
     let asked_ms =
         exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&ExposedAt::Nodes));

@@ -1,3 +1,5 @@
+//! Tests the status of LoadBalancer Services: the listed node addresses, and port conflicts.
+
 use minipod_proto::{Kind, refused_ports, v1::RefusedPort};
 use serde_json::Value as Json;
 
@@ -28,7 +30,7 @@ fn add(cluster: &mut Cluster, name: &str, spec: &str) {
     cluster.pass(1);
 }
 
-/// The listed addresses of a Service, and the reason and the message of its condition.
+/// A Service's listed addresses, and its condition's reason and message.
 fn status(cluster: &Cluster, name: &str) -> String {
     let all = cluster.all("Service");
     let status = &all.iter().find(|it| it["metadata"]["name"] == name).expect("the Service")["status"];
@@ -127,7 +129,7 @@ fn the_managed_address_list_tracks_the_nodes() {
     let mut cluster = cluster();
     add(&mut cluster, "web", BALANCER);
 
-    // The state that version 0.1.1 has left when a node was removed during the upgrade.
+    // The state that version 0.1.1 left behind if a node was removed during the upgrade.
     let old = "{metadata: {annotations: {minipod.dev/listed-nodes: null}}, \
         status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ipMode: VIP}, {ip: 192.0.2.3, ipMode: VIP}]}}}";
     assert_eq!(status(cluster.patch("Service web", old), "web"), "192.0.2.1 192.0.2.2");

@@ -1,4 +1,5 @@
-//! Tests of Services and Endpoints with fields that the types do not expect.
+//! Tests Services and Endpoints with unexpected fields, and named ports of injected sidecars (`helpers` in the API). A
+//! `run_name` is the container name of one sidecar version.
 
 use minipod_api_types::{IntOrString, ServicePort};
 use minipod_proto::{

@@ -1,4 +1,4 @@
-//! Says which Services need a new status or new hints after a change of another object.
+//! Determines which Services need a new status or new topology hints after another object changes.
 
 use minipod_api_types::service_traffic::{self, ZONE};
 use minipod_api_types::{Service, has_new_spec};
@@ -13,7 +13,7 @@ use crate::{
     exposure::{self, Exposure},
 };
 
-/// The tasks that follow from a change of an object of this kind.
+/// The reconcile tasks triggered by a change to an object of this kind.
 pub(crate) fn after(
     view: &dyn ClusterView,
     kind: Kind,
@@ -52,7 +52,8 @@ pub(crate) fn after(
 
             let [old_zone, new_zone] = [before, after].map(|node| node.and_then(|node| node.meta().labels.get(ZONE)));
             if old_zone != new_zone {
-                // A node that comes or goes seldom has endpoints, and only hints are worth that work.
+                // A node that is joining or leaving rarely has endpoints, so reconcile only the Services that may use
+                // hints.
                 let is_relabeled = before.is_some() && after.is_some();
                 let mut services = view.list(Kind::Service, "");
                 services.retain(|service| is_relabeled || service_traffic::has_traffic_marker(service.meta()));

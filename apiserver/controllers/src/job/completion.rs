@@ -12,7 +12,8 @@ use minipod_proto::{
 use super::{FAILURE, SUCCESS, StoredJob, count::JobPodCounts, indexes};
 use crate::{ControllerPlan, PlanContext, owner::count};
 
-/// The statuses of a pod's containers, excluding injected sidecars. Another team's sidecar must not fail a Job.
+/// The statuses of a pod's containers, excluding injected sidecars (`helpers` in the API). Another team's sidecar must
+/// not fail a Job.
 fn own_containers(pod: &Pod) -> impl Iterator<Item = &minipod_proto::v1::ContainerStatus> {
     let all = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
     all.filter(|container| pod.spec().helpers.iter().all(|helper| helper.name() != container.name))

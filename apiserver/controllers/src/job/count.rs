@@ -1,10 +1,11 @@
 //! Counts each finished pod of a Job exactly once, even if the pod is deleted or the controller stops in between.
 //!
-//! A new pod has the finalizer [`TRACKING`], so it cannot disappear. When the pod has finished, three plans follow:
+//! A new pod has the finalizer [`TRACKING`], so it cannot disappear. When the pod has finished, three reconcile passes
+//! follow:
 //!
 //! 1. The Job's status lists the pod's uid in `uncountedTerminatedPods`.
-//! 2. The pod loses the finalizer.
-//! 3. The uid leaves the list, and `succeeded` or `failed` grows, in one write.
+//! 2. The finalizer is removed from the pod.
+//! 3. The uid is removed from the list, and `succeeded` or `failed` is incremented, in one write.
 //!
 //! In an indexed Job, a pod that has succeeded skips the list, because `completedIndexes` has each index only once.
 
@@ -39,7 +40,7 @@ pub(super) struct Counter<'a> {
 }
 
 impl<'a> Counter<'a> {
-    /// Reads the stored counter, and counts the listed pods that have lost the finalizer.
+    /// Reads the stored counter, and counts the listed pods whose finalizer has been removed.
     fn of(counted: i64, uncounted: &'a [String], tracked: &BTreeSet<&str>) -> Counter<'a> {
         let all = uncounted.iter().map(String::as_str);
         let (listed, free): (BTreeSet<&str>, BTreeSet<&str>) = all.partition(|uid| tracked.contains(uid));

@@ -1,4 +1,4 @@
-//! Sets of indexes in the form that a Job's status has: `1,3-5`.
+//! Sets of completion indexes, in the format of a Job's status: `1,3-5`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub fn parse(text: &str, end: i64) -> BTreeSet<i64> {
         Some((first.parse::<i64>().ok()?, last.parse::<i64>().ok()?.min(end.min(LIMIT) - 1)))
     };
 
-    // The parts of a valid set ascend. Skipping overlaps keeps the work linear for any text.
+    // The parts of a valid set ascend. Skipping overlaps keeps the work linear for any input.
     let mut set = BTreeSet::new();
     for (first, last) in text.split(',').filter_map(range) {
         set.extend(first.max(set.last().map_or(0, |known| known + 1))..=last);
@@ -20,7 +20,7 @@ pub fn parse(text: &str, end: i64) -> BTreeSet<i64> {
     set
 }
 
-/// Writes a set. Three or more indexes in a row become a range.
+/// Formats a set. Three or more consecutive indexes become a range.
 pub fn format(set: &BTreeSet<i64>) -> String {
     let indexes: Vec<i64> = set.iter().copied().collect();
     let part = |run: &[i64]| match run {

@@ -1,5 +1,6 @@
 //! Chooses the next batch of pods to update in a Sidecar rollout, within each workload's `maxUnavailable` and
-//! PodDisruptionBudgets.
+//! PodDisruptionBudgets. A Sidecar object injects a sidecar container into the pods that it selects (the rollout's
+//! `members`). A *handover* is the switch from the old sidecar version to the new one within a running pod.
 
 use std::collections::{HashMap, HashSet};
 
@@ -34,7 +35,8 @@ const RECOVERY_S: i64 = 15;
 #[derive(Debug, Default)]
 pub(super) struct PodBatch {
     pub changes: Vec<(ObjectRef, SidecarChange)>,
-    /// The uids of the workloads whose limits the changes use. A pod without a workload counts as its own workload.
+    /// The uids of the workloads whose limits these changes count against. A pod without a workload counts as its own
+    /// workload.
     pub workloads: HashSet<String>,
     /// The pods that a disruption budget blocks, by uid.
     pub budgeted: HashMap<String, InjectionBlocker>,
@@ -46,12 +48,12 @@ pub(super) struct BatchChooser<'a> {
     pub sidecar: &'a Sidecar,
     pub members: &'a [SelectedPod<'a>],
     pub context: &'a PlanContext<'a>,
-    /// The workloads in which another Sidecar is changing pods that the view does not show yet.
+    /// The workloads in which another Sidecar is updating pods, while the cache does not show those updates yet.
     pub busy: &'a HashSet<String>,
 }
 
-/// Whether the change can take the pod out of its Services, through the sidecar's own state or the app's probes.
-/// Removing a newly added sidecar only restores the pod.
+/// Whether the change can take the pod out of its Services, through the state of the sidecar (`helper` in the API) or
+/// the app's probes. Removing a newly added sidecar only restores the pod.
 fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
     let Some(wanted) = wanted.filter(|_| member.is_running()) else { return false };
     let spec = member.pod.spec();
@@ -79,7 +81,7 @@ fn serves_well(member: &SelectedPod) -> bool {
 }
 
 impl BatchChooser<'_> {
-    /// Chooses all unready pods, and up to `count` others. Those must run, unless `takes_pending` is true.
+    /// Chooses all unready pods, and up to `count` others. The others must be running, unless `takes_pending` is true.
     pub fn choose(&self, mut count: usize, takes_pending: bool) -> PodBatch {
         let BatchChooser { sidecar, members, context, .. } = *self;
         let rollout = &sidecar.spec.rollout;

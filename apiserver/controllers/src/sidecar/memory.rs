@@ -1,5 +1,5 @@
 //! The state that the Sidecar controller keeps in memory between reconcile passes. It is not persisted: another API
-//! server can reconstruct it.
+//! server can reconstruct it. A Sidecar object injects a sidecar container into the pods that it selects.
 
 use super::{observe::Observations, selected_pod::FailedUpdates, templates::TemplateResults};
 use crate::SharedObject;
@@ -10,7 +10,7 @@ const MAX_EVICTED_PODS: usize = 64;
 /// The in-memory state of one Sidecar. Each pass drops the outdated entries.
 #[derive(Default)]
 pub struct RolloutMemory {
-    /// The changes that could not be performed.
+    /// The pod updates that failed.
     pub failed_updates: FailedUpdates,
     /// The results of dry runs against workload templates.
     pub templates: TemplateResults,
@@ -19,7 +19,7 @@ pub struct RolloutMemory {
 }
 
 impl RolloutMemory {
-    /// Keeps a pod if its node has evicted it. Its workload may delete it before the next plan.
+    /// Remembers a pod that its node evicted, because its workload may delete it before the next reconcile pass.
     pub fn note_pod(&mut self, object: SharedObject) {
         if object.as_pod().is_some_and(|pod| pod.is_terminal() && pod.status().reason == super::observe::EVICTED)
             && self.evicted.len() < MAX_EVICTED_PODS
@@ -29,7 +29,7 @@ impl RolloutMemory {
         }
     }
 
-    /// Adds the pods that were noted elsewhere while a plan used this memory.
+    /// Merges in the pods that were recorded in `other` while a reconcile pass was using this state.
     pub fn take_pods_of(&mut self, other: RolloutMemory) {
         other.evicted.into_iter().for_each(|pod| self.note_pod(pod));
     }

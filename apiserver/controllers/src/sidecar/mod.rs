@@ -52,11 +52,11 @@ const RECHECK_TEMPLATES_S: i64 = 5;
 /// The next step for a Sidecar.
 #[derive(Debug, Default)]
 pub struct SidecarPlan {
-    /// The status and the events. They come first, so that no pod changes by a decision that is not stored.
+    /// The status and the events. They are written first, so that no pod is updated before the decision is stored.
     pub plan: ControllerPlan,
     /// Changes to dry-run first. If admission rejects one because of the revision, no pod is updated.
     pub trials: Vec<(ObjectRef, SidecarChange)>,
-    /// The changes of pods.
+    /// The pod updates.
     pub changes: Vec<(ObjectRef, SidecarChange)>,
     /// The uids of the workloads in which no other Sidecar may choose pods until the view shows `changes`.
     pub workloads: HashSet<String>,
@@ -65,7 +65,7 @@ pub struct SidecarPlan {
 }
 
 /// Plans for the Sidecar with this key. If it is gone, the plan removes its injected sidecars. `busy` has the
-/// [`SidecarPlan::workloads`] of the plans that are being performed.
+/// [`SidecarPlan::workloads`] of the plans that are being executed.
 pub fn plan(
     (kind, key): (Kind, &str),
     memory: &mut RolloutMemory,
@@ -81,7 +81,7 @@ pub fn plan(
     if let Some(owner) = owner {
         // If this build cannot read the object, leave its injected sidecars as they are.
         let Some(mut sidecar) = owner.object.as_document().and_then(Sidecar::read) else { return out };
-        // JSON has only whole seconds.
+        // JSON timestamps have a resolution of one second.
         sidecar.metadata.creation_timestamp = owner.meta().creation_timestamp;
         let selected = selection.insert(Selection::of(&sidecar)).pods(context.view);
         out = plan_rollout(&owner, sidecar, &selected, memory, busy, context);

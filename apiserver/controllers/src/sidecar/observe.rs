@@ -1,6 +1,7 @@
 //! Turns the status of a pod with an injected sidecar into evidence for the rollout evaluator in `minipod_decisions`.
 //! In the pod's API, the sidecar is a `helper`, its observation period is a `watch`, and a pod under observation is
-//! `on_trial`.
+//! `on_trial`. A `run_name` is the container name of one sidecar version, and `HandingOver` is the switch between two
+//! versions. A revision is *verified* once a pod has run it successfully.
 
 use std::collections::{HashMap, HashSet};
 
@@ -38,16 +39,16 @@ enum Stage {
 }
 
 /// The controller's own observation of a sidecar version in a pod. It depends neither on a node's clock nor on reports
-/// that old agents do not send.
+/// that older node agents do not send.
 #[derive(Debug)]
 pub(super) struct Observation {
     run_name: String,
     stage: Stage,
-    /// When this controller has first seen the stage.
+    /// When this controller first saw the stage.
     since: Time,
     /// The app's restart count when it was first observed.
     restarts: i64,
-    /// Whether the app has crashed shortly before the change.
+    /// Whether the app crashed shortly before the update.
     was_crashing: bool,
 }
 
@@ -136,8 +137,8 @@ fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
 }
 
 impl Observer<'_> {
-    /// The evidence on a pod's current version, and the observation for the next plan. `None` if the pod cannot show
-    /// any.
+    /// The evidence about a pod's current sidecar version, and the observation for the next reconcile pass. `None` if
+    /// the pod can provide no evidence.
     pub fn of_member<'p>(
         &self,
         member: &SelectedPod<'p>,
@@ -313,7 +314,7 @@ impl Observer<'_> {
             Stage::AppDown => {
                 let what =
                     if before == PriorHealth::Healthy { "the app is no longer ready" } else { "the app is not ready" };
-                // The node sets the deadline of an app that starts, because its startup probe may allow more time.
+                // The node sets the deadline for a starting app, because its startup probe may allow more time.
                 let starts = watch.is_some_and(|watch| watch.was_new && !watch.passed);
                 let since = if starts && before != PriorHealth::Unhealthy && is_evaluating {
                     self.context.now

@@ -1,5 +1,6 @@
-//! Decides whether a Sidecar's rollout continues, is complete or has failed. A revision is *verified* once a pod has
-//! run it successfully. The *stable* revision is the one that new pods get and that a rollback returns to.
+//! Decides whether the rollout of a Sidecar (an object that injects a container into the pods it selects, its
+//! `members`) continues, is complete or has failed. A revision is *verified* once a pod has run it successfully. The
+//! *stable* revision is the one that new pods get and that a rollback returns to.
 //!
 //! The status records the step number and each pod records its revision, so another API server can take over at any
 //! time.
@@ -27,7 +28,8 @@ use crate::{
     rollout_analysis::{self as analysis, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict},
 };
 
-/// How long a pod must be ready to verify a first revision. This is short, because an app may soon go to sleep.
+/// How long a pod must be ready to verify a first revision. This is short, because an idle app may soon be paused or
+/// scaled to zero.
 const FIRST_VERIFICATION_S: i64 = 2;
 /// The same for a sidecar that has crashed, for example because it was installed before its backend.
 const FIRST_VERIFICATION_AFTER_CRASH_S: i64 = 60;
@@ -107,7 +109,8 @@ impl<'a> RolloutPlanner<'a> {
         }
 
         let (evidence, refusal): (Vec<&PodEvidence>, _) = if is_stable {
-            // A first revision stays in the pods that were made with it, unless it keeps an app from waking.
+            // A first revision stays in the pods that were created with it, unless it keeps a scaled-to-zero app from
+            // waking.
             let waking = self.updated().filter(|member| observer.wake_of(member).is_some());
             (waking.flat_map(|member| &member.evidence).collect(), None)
         } else {
@@ -163,7 +166,7 @@ impl<'a> RolloutPlanner<'a> {
         self.ended.iter().any(|ended| ended.state == analysis::UpdatedPodState::Settled(PodFinding::Verified))
     }
 
-    /// Records the first image that a node reports for the wanted revision. Returns whether it has done so.
+    /// Records the first image that a node reports for the desired revision. Returns whether it has done so.
     fn pin_image(&mut self) -> bool {
         let Some(wanted) = history::wanted(self.sidecar).filter(|wanted| wanted.image.is_none()) else { return false };
         let Some(image) = self.trying().find_map(|member| member.report()?.image.clone()) else { return false };
@@ -171,8 +174,8 @@ impl<'a> RolloutPlanner<'a> {
         true
     }
 
-    /// A first revision that had no pod to change is stable at once, but is a rollback target only after a pod has run
-    /// it.
+    /// A first revision that had no pod to update is stable immediately, but is a rollback target only after a pod has
+    /// run it.
     fn verify_first_revision(&mut self) {
         let Sidecar { status, metadata, .. } = self.sidecar;
         let Some(first) = status.find(status.stable_revision).filter(|it| !it.released && it.failure.is_empty()) else {
@@ -215,7 +218,8 @@ impl<'a> RolloutPlanner<'a> {
         }
     }
 
-    /// Gives all pods the stable revision, without steps. The phase is `done` from the time when all have had it.
+    /// Updates all pods to the stable revision, without steps. The phase is `going` until all have it, and stays `done`
+    /// afterwards.
     fn change_all(&mut self, going: Phase, done: Phase) -> Phase {
         self.choice = self.chooser.choose(usize::MAX, true);
         if self.status.phase == done && self.status.observed_generation == self.sidecar.metadata.generation {
@@ -236,7 +240,7 @@ impl<'a> RolloutPlanner<'a> {
         if has_rest || wait.is_some() { going } else { done }
     }
 
-    /// Finds a failure that comes before any new sidecar starts.
+    /// Finds a failure that occurs before any new sidecar starts.
     fn find_refusal(&self) -> Option<String> {
         let refusal = self.members.iter().find_map(|member| match &member.state {
             UpdateState::UpdateFailed(failed_update) if failed_update.blames_revision => {
@@ -254,7 +258,7 @@ impl<'a> RolloutPlanner<'a> {
         })
     }
 
-    /// Performs the present step, or moves on to the next one.
+    /// Executes the current step, or moves on to the next one.
     fn advance(&mut self, verdict: &RolloutVerdict) -> Phase {
         let is_changing = matches!(verdict, RolloutVerdict::Wait(wait) if wait.is_changing);
         let lacks_verification = *verdict == RolloutVerdict::Inconclusive;
@@ -338,14 +342,14 @@ impl<'a> RolloutPlanner<'a> {
         let end = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(self.rules.observation_s());
         let is_over = self.chooser.context.has_come(end, &mut self.plan);
         if !is_over {
-            // JSON has only whole seconds.
+            // JSON timestamps have a resolution of one second.
             self.status.watch_until = Some(Time::from_unix(end.seconds, 0));
         }
 
         is_over
     }
 
-    /// Changes all unready pods, and up to `count` others. Pods that do not run yet wait for the last step.
+    /// Updates all unready pods, and up to `count` others. Pods that are not running yet wait for the last step.
     fn choose_pods(&mut self, count: usize, is_changing: bool) {
         let wanted = history::wanted(self.sidecar);
         let awaits_proof = !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.could_try());

@@ -1,5 +1,5 @@
 //! Determines how far each pod that a Sidecar selects has progressed towards the desired revision of its injected
-//! sidecar.
+//! sidecar. In the pod's API, each version of that sidecar container is a `PodHelper`.
 
 use std::collections::HashMap;
 
@@ -33,13 +33,13 @@ pub type FailedUpdates = HashMap<String, FailedSidecarChange>;
 
 #[derive(Debug)]
 pub(super) enum UpdateState {
-    /// The pod has the wanted revision.
+    /// The pod has the desired revision.
     Updated,
-    /// The pod can get the wanted revision.
+    /// The pod can be updated to the desired revision.
     Outdated,
-    /// The last attempt has failed.
+    /// The last update attempt failed.
     UpdateFailed(FailedSidecarChange),
-    /// An attempt cannot succeed.
+    /// An update cannot succeed.
     Blocked(InjectionBlocker),
     /// The pod has no injected sidecar and is not meant to get one, mostly because it is older than the Sidecar.
     LeftOut,
@@ -51,8 +51,8 @@ pub(super) struct SelectedPod<'a> {
     pub pod: &'a Pod,
     pub current: Option<&'a PodHelper>,
     pub state: UpdateState,
-    /// Whether the pod's node is ready, supports injected sidecars, and has reported the pod. Otherwise its status says
-    /// nothing.
+    /// Whether the pod's node is ready, supports injected sidecars, and has reported the pod. Otherwise its status is
+    /// meaningless.
     pub is_reachable: bool,
     pub workload: Option<OwnerReference>,
     /// The pod's health with its current sidecar version, if that is relevant and known.
@@ -147,7 +147,7 @@ impl<'a> SelectedPod<'a> {
         self.is_reachable && self.versions().filter_map(|it| self.pod.status().of_helper(it)).any(|status| status.ready)
     }
 
-    /// Whether the pod does no useful work, so that a change cannot make it worse.
+    /// Whether the pod does no useful work, so that an update cannot make it worse.
     pub fn is_unready(&self) -> bool {
         let has_begun =
             self.report().is_some_and(|it| !matches!(it.reason.as_str(), POD_INITIALIZING | CREATING | HANDING_OVER));
@@ -158,7 +158,7 @@ impl<'a> SelectedPod<'a> {
         self.pod.phase() == Phase::Running
     }
 
-    /// Whether the pod has the wanted revision, and its node can show whether that works.
+    /// Whether the pod has the desired revision, and its node can show whether that works.
     pub fn is_trying(&self) -> bool {
         matches!(self.state, UpdateState::Updated)
             && self.is_reachable
@@ -189,7 +189,7 @@ impl<'a> SelectedPod<'a> {
         }
     }
 
-    /// Whether a change can be tried now.
+    /// Whether an update can be attempted now.
     pub fn may_change(&self, now: Time) -> bool {
         let UpdateState::UpdateFailed(failed_update) = &self.state else {
             return matches!(self.state, UpdateState::Outdated);
@@ -210,7 +210,8 @@ impl<'a> SelectedPod<'a> {
         let Some(revision) = revision else { return (target, SidecarChange::Remove { source }) };
         let mut version = versions::of(sidecar, revision, self.joins_later());
 
-        // Brief downtime is better than a rollback that waits for capacity.
+        // Running both versions at once (`overlaps`) needs spare capacity. Brief downtime is better than a rollback
+        // that waits for it.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &=
             !(goes_back && self.blocker().is_some_and(|blocker| blocker.reason == BlockerReason::NoRoom));
@@ -242,7 +243,8 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
     if is_meant { UpdateState::Outdated } else { UpdateState::LeftOut }
 }
 
-/// Whether a version has the wanted revision and image. It may have got its image before the revision had pinned one.
+/// Whether a version has the desired revision and image. Its image may have been resolved before the revision pinned
+/// one.
 fn is_wanted_version(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
     let found = pod.status().of_helper(version).and_then(|status| status.image.as_ref());
     let has_other_image = version.pinned_image.is_none()

@@ -1,4 +1,5 @@
-//! Writes the counts, the problems and the message of a Sidecar's status.
+//! Writes the pod counts, per-pod problems and message in the status of a Sidecar, the object that injects a sidecar
+//! container into the pods that it selects (`members`).
 
 use minipod_proto::{
     Resource,
@@ -20,7 +21,7 @@ const MAX_PROBLEMS: usize = 20;
 const MAX_MESSAGE_CHARS: usize = 1000;
 const LEFT_OUT: &str = "the pod is older than the Sidecar; replace the pod, or set attach: Running";
 
-/// Completes a status that has its phase and its step.
+/// Completes a status whose phase and step are already set.
 pub(super) fn fill(
     status: &mut Status,
     sidecar: &Sidecar,
@@ -33,7 +34,7 @@ pub(super) fn fill(
     let is_temporary = |member: &SelectedPod| Some(blocker(member, choice)?.reason.is_temporary());
     let waits = |member: &SelectedPod| is_temporary(member) == Some(true);
 
-    // After the rollback of a first revision no pod is meant to have a sidecar.
+    // After a first revision is rolled back, no pod should have the sidecar (`helper` in messages).
     let has_sidecar = history::wanted(sidecar).is_some();
     let newest = (&sidecar.metadata.uid, status.revision);
     status.observed_generation = sidecar.metadata.generation;
@@ -127,7 +128,7 @@ fn conditions(status: &Status, now: Time) -> Vec<Condition> {
     };
     let mut conditions = vec![condition(status, "Ready", is_true, reason, now)];
 
-    // With this condition, tools that use kstatus see a failure. Helm 4 and Flux do.
+    // This condition signals failure to tools that use kstatus, such as Helm 4 and Flux.
     if history::failure(status).is_some() {
         conditions.push(condition(status, "Stalled", true, "ReleaseFailed".to_owned(), now));
     }

@@ -1,5 +1,6 @@
-//! Dry-runs a Sidecar revision that no pod has verified yet against the pod templates of workloads that currently have
-//! no pod to update.
+//! Dry-runs a new revision of a Sidecar (an object that injects a container into selected pods) against the pod
+//! templates of workloads that currently have no pod to update. This applies until a pod has run the revision
+//! successfully. A `trial` is one such dry run.
 
 use std::collections::{HashMap, HashSet};
 
@@ -25,7 +26,7 @@ use crate::{ClusterView, PlanContext, needed_config};
 enum Outcome {
     NotSelected,
     Passed,
-    /// The pod would start without the sidecar.
+    /// The pod would start without the sidecar (`helper` in messages).
     Skipped {
         why: String,
         had_sidecar: bool,
@@ -39,7 +40,7 @@ enum Outcome {
     Failed(String),
 }
 
-/// The results for one generation of a Sidecar, by the subject's uid.
+/// The results for one generation of a Sidecar, by the uid of the checked object.
 #[derive(Debug, Default)]
 pub struct TemplateResults {
     generation: (String, i64),
@@ -53,7 +54,7 @@ pub(super) struct TemplateChecks {
     /// Whether a workload has not been tried at all, or would have to wait.
     pub is_open: bool,
     pub failure: Option<String>,
-    /// Names a workload whose pods would wait, or start without the sidecar.
+    /// A message about a workload whose pods would wait, or start without the sidecar.
     pub note: Option<String>,
 }
 
@@ -94,7 +95,8 @@ impl TemplateResults {
         let with_old_pods = workloads(&left_out);
         let with_reached_pods = workloads(&reached);
 
-        // A workload that wakes meanwhile goes on waiting. Otherwise its starting pod would get the revision.
+        // A workload that scales up from zero meanwhile still counts as waiting. Otherwise its starting pod would get
+        // the revision.
         let waits = |uid: &&str| matches!(known.get(*uid), Some((_, Outcome::Waits { .. })));
         let woken: HashSet<&str> = with_reached_pods.iter().copied().filter(waits).collect();
         let mut fitter =
@@ -207,7 +209,7 @@ struct TemplateInjector<'a> {
 }
 
 impl TemplateInjector<'_> {
-    /// The pod with the revision and without it, or the outcome if that needs no admission.
+    /// Returns the pod with and without the revision, or the outcome if it is known without running admission.
     fn fit(&mut self, pod: Option<Pod>, name: &str) -> Result<(Pod, Pod), Outcome> {
         let TemplateInjector { sidecar, view, .. } = *self;
         let mut pod = pod.filter(|pod| self.selection.has(pod, view)).ok_or(Outcome::NotSelected)?;

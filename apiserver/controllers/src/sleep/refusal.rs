@@ -16,8 +16,7 @@ use minipod_routing::gateway_api::{ApiKind, GROUP};
 use super::{has_labels, selects, services_of};
 use crate::{ClusterView, consumers, owner::StoredDocument, pods, policies::NamespacePolicies};
 
-/// The message for a workload that stays awake. `present` has its pods, which a webhook or an operator may have
-/// changed.
+/// Why a workload must stay awake. `present` holds its current pods, which a webhook or an operator may have mutated.
 pub(super) fn refusal(
     workload: &StoredDocument,
     depth: Depth,
@@ -53,7 +52,8 @@ pub(super) fn refusal(
     Some(format!("it cannot sleep with the depth Stop, because {cause}. Change that, or use the depth Freeze"))
 }
 
-/// A stopped workload has only the labels of its `next` pod, so nothing may depend on others.
+/// A workload that is scaled to zero has only the labels of its `next` pod, so nothing may depend on labels that were
+/// added to its running pods.
 fn of_added_labels(workload: &StoredDocument, next: &Pod, present: &[&Pod], view: &dyn ClusterView) -> Option<String> {
     let labels = present.iter().flat_map(|pod| &pod.meta().labels);
     let mut added: Vec<&str> = labels

@@ -1,5 +1,6 @@
 //! Decides a workload's next sleep state from the activity that its pods report. An idle workload *sleeps* by being
-//! paused (`Freeze`) or scaled to zero (`Stop`). A *hold* is a request to keep it awake for some time.
+//! paused (`Freeze`) or scaled to zero (`Stop`), depending on its sleep `depth`. A *hold* is a request to keep it awake
+//! for some time.
 
 use minipod_proto::{
     sleep::{AFTER, CannotWake, Depth, Hold, Obstacle, POD_CONDITION, Settings, Sleeping, State, WOKEN_BY},
@@ -9,8 +10,8 @@ use minipod_proto::{
 use super::{SleepStatus, name_of, refusal::refusal, settings_of};
 use crate::{ControllerPlan, PlanContext, SharedObject, owner::StoredDocument, owner::count, pods};
 
-/// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and
-/// a pod that still received one has reported it. The stored time is rounded down, so at least 2 s remain.
+/// The delay between removing the endpoints and deleting the pods. All nodes hold new connections by then, and a pod
+/// that still received one has reported it. The stored time is rounded down, so at least 2 s remain.
 const FALLING_ASLEEP_S: i64 = 3;
 /// The other objects in a new workload's manifest, such as its Service, arrive within this time. Sleep is not refused
 /// before then.
@@ -19,20 +20,20 @@ const CREATION_GRACE_S: i64 = 5;
 /// pass.
 const REFUSED_REQUEUE_S: i64 = 60;
 const ROLLING_OUT: &str = "it stays awake until its rollout is done";
-/// Follows the name of the client in the message of [`State::WakeFailed`].
+/// The separator after the client's name in a [`State::WakeFailed`] message.
 const BUT: &str = ", but ";
 
 /// The progress of a workload's rollout.
 #[derive(Clone, Copy)]
 pub(crate) struct Rollout {
     pub replicas: i64,
-    /// Whether a part of the workload lacks the present template.
+    /// Whether part of the workload lacks the current template.
     pub is_outdated: bool,
-    /// Whether all replicas have the present template, and are available.
+    /// Whether all replicas have the current template, and are available.
     pub is_complete: bool,
 }
 
-/// The conditions that a workload should have. `owned` gives its pods.
+/// The conditions that a workload should have. `owned` supplies its pods.
 pub(crate) fn next_status(
     workload: &StoredDocument,
     rollout: Rollout,
@@ -103,7 +104,7 @@ impl SleepInputs<'_> {
         let state = self.stored.map(|stored| stored.state);
         let has_settled = !matches!(state, None | Some(State::RollingOut | State::Refused));
 
-        // The pods matter only for the next stop, and a wake must be quick.
+        // The pods matter only for the next scale-down, and waking must be fast.
         let present = if state.is_some_and(State::is_down) { &[][..] } else { &self.pods[..] };
         if let Some(reason) = refusal(self.workload, self.settings.depth, present, self.context.view) {
             plan.wake_at(self.context.now.plus_seconds(REFUSED_REQUEUE_S));
@@ -145,7 +146,7 @@ impl SleepInputs<'_> {
             State::FallingAsleep if has_lasted(FALLING_ASLEEP_S) => {
                 (State::Stopped, format!("{}, so its pods are stopped", self.unused_for()))
             }
-            // The connection that has woken it may not have reached a pod yet.
+            // The connection that woke the workload may not have reached a pod yet.
             State::Woken if !has_lasted(i64::from(self.settings.after_s) + 1) => kept(),
             _ => (State::FallingAsleep, self.unused_for()),
         }

@@ -1,5 +1,6 @@
-//! Tests the lifecycle of sleeping workloads (paused or scaled to zero while idle) in an in-memory cluster. The tests
-//! send the nodes' reports.
+//! Tests the lifecycle of sleeping workloads (paused or scaled to zero while idle) in an in-memory cluster. The sleep
+//! `depth` is `Freeze` for pausing and `Stop` for scaling to zero. The tests send the nodes' reports. The gateway is
+//! the built-in ingress proxy.
 
 use minipod_kube_schema::text;
 use minipod_proto::{
@@ -93,7 +94,7 @@ pub(crate) fn request(client: &str) -> WakeRequest {
     WakeRequest { service: "default/s".into(), port: 80, client: client.into(), bridge_address, ..Default::default() }
 }
 
-/// Wakes the workload as a node's session does for an external client.
+/// Wakes the workload, as the API server does when a node reports a connection from an external client.
 pub(crate) fn wake(cluster: &mut Cluster) -> &mut Cluster {
     let context = cluster.context();
     let WakeDecision::Workloads { keys, message } = decide_wake(&request("192.0.2.7"), "n", context.view) else {
@@ -192,7 +193,7 @@ fn pods_stop_only_after_they_have_been_no_endpoints_for_a_while() {
     report_idle(&mut cluster, Depth::Stop).pass(2);
     assert_eq!((state(&cluster), is_endpoint(&cluster).as_str()), ("FallingAsleep", "false"));
 
-    // A node has still sent a connection to a pod.
+    // A node still forwarded a connection to a pod.
     report(&mut cluster, &pods[0], "status: 'False', reason: Woken, message: woken by exec");
     cluster.pass(10);
     assert_eq!((state(&cluster), is_endpoint(&cluster).as_str()), ("Woken", "true"));
@@ -415,7 +416,7 @@ fn no_replica_set_has_settings_that_an_undo_could_bring_back() {
         let copies = format!("/metadata/annotations/minipod.dev~1{name}");
         assert_eq!(cluster.patch("Deployment a", &set("'90'")).column("ReplicaSet", &copies), "90 90");
         assert_eq!(cluster.patch("Deployment a", &set("null")).column("ReplicaSet", &copies), "");
-        // Earlier versions have left such copies.
+        // Earlier versions left such copies behind.
         assert_eq!(cluster.patch(&old, &set("'5'")).column("ReplicaSet", &copies), "");
     }
 

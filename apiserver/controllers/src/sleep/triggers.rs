@@ -11,7 +11,7 @@ use minipod_routing::{NAMESPACE, gateway_api::GROUP};
 use super::{services_of, workloads_of};
 use crate::{ClusterView, ControllerTask, owner::StoredDocument, policies::address_of_gateway};
 
-/// The tasks that follow from a change of an object of this kind.
+/// The reconcile tasks triggered by a change to an object of this kind.
 pub(crate) fn after(
     view: &dyn ClusterView,
     kind: Kind,
@@ -55,7 +55,8 @@ pub(crate) fn after(
         Kind::NetworkPolicy if object.meta().namespace == NAMESPACE => tasks = ignoring_services("", view),
         Kind::NetworkPolicy => tasks = ignoring_services(&object.meta().namespace, view),
         Kind::Node if gateway_of(before) != gateway_of(after) => tasks = ignoring_services("", view),
-        // Only an Ingress of another controller keeps a workload awake.
+        // Only an Ingress of a third-party controller keeps a workload awake; one served by the gateway (the built-in
+        // ingress proxy) does not.
         Kind::Ingress if states().all(|state| is_of_gateway(state, view)) => {}
         Kind::Ingress | Kind::IngressClass => tasks = neighbours(),
         Kind::Custom if object.key().starts_with(GROUP) => tasks = neighbours(),
@@ -65,7 +66,8 @@ pub(crate) fn after(
     tasks
 }
 
-/// The gateway answers the ignored requests of these Services only while NetworkPolicies let it wake their workloads.
+/// The Services for which some requests do not count as activity. The gateway answers those requests itself, but only
+/// while NetworkPolicies let it wake the workload.
 fn ignoring_services(namespace: &str, view: &dyn ClusterView) -> Vec<ControllerTask> {
     let slices = view.list(Kind::EndpointSlice, namespace);
     let ignoring = slices.iter().map(|slice| slice.meta()).filter(|meta| meta.annotations.contains_key(OF_SLICE));
@@ -94,7 +96,8 @@ fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<Contro
     sets.iter().map(|set| ControllerTask::Control(Kind::ReplicaSet, set.key())).collect()
 }
 
-/// ReplicaSets tell their pods the ports of the Services, which may be those of an injected sidecar.
+/// Includes the ReplicaSets, because they pass the Services' ports on to their pods, and those ports may belong to an
+/// injected sidecar.
 fn with_replica_sets(workloads: Vec<StoredDocument>, view: &dyn ClusterView) -> Vec<ControllerTask> {
     workloads.iter().map(task_of).chain(workloads.iter().flat_map(|workload| replica_sets(workload, view))).collect()
 }

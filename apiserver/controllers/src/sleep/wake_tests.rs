@@ -1,5 +1,5 @@
-//! Tests waking a sleeping workload on request, and pods that have more than their template specifies, such as injected
-//! sidecars.
+//! Tests waking a sleeping workload (paused or scaled to zero while idle) on request, and pods that have more than
+//! their template specifies, such as injected sidecars. A *hold* keeps a workload awake for a given time.
 
 use minipod_proto::{
     sleep::{DeniedWake, Depth, Hold},

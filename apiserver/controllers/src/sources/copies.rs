@@ -1,5 +1,6 @@
 //! Creates snapshot *copies* of the ConfigMaps and Secrets (the *sources*) that a guarded Deployment's ReplicaSet uses,
-//! and points its pods at them, so that a rollback also restores the configuration.
+//! and points its pods at them, so that a rollback also restores the configuration. A *guarded* Deployment rolls back
+//! failed updates automatically.
 //!
 //! A copy's name is derived from the uid and resourceVersion of its source, so it reveals nothing about the content.
 //! Every ReplicaSet that uses a copy is one of its owners, and the garbage collector deletes the copy after the last
@@ -25,18 +26,18 @@ use crate::{
 
 const SUFFIX_LENGTH: usize = 10;
 
-/// The state of one copy that a ReplicaSet names.
+/// The state of one copy that a ReplicaSet references.
 enum CopyState {
     Stored(SharedObject),
-    /// The copy does not exist, and this source is still in the recorded version.
+    /// The copy does not exist, and this source is still at the recorded version.
     Due(SharedObject),
-    /// The copy does not exist, and the recorded version is gone. This is the present source.
+    /// The copy does not exist, and the recorded version is gone. Holds the current source.
     Lost(Option<SharedObject>),
     /// The source was absent at rollout time, or this server cannot decrypt the copy.
     Untouchable,
 }
 
-/// The copies that a ReplicaSet names. It is empty without a guarded Deployment.
+/// The copies that a ReplicaSet references. Empty unless it belongs to a guarded Deployment.
 pub(crate) struct CopiesOfSet<'a> {
     set: &'a StoredDocument,
     /// Whether new pods get the copies. Once guarded rollouts are turned off, only the earlier pods need them.
@@ -71,8 +72,8 @@ impl<'a> CopiesOfSet<'a> {
         self.is_guarded && self.copies.iter().any(|(.., state)| matches!(state, CopyState::Due(_)))
     }
 
-    /// A new pod of the ReplicaSet, with the names of the copies and the pinned images. For a lost copy it names the
-    /// source, because a pod with newer content is better than no pod.
+    /// A new pod of the ReplicaSet, with the names of the copies and the pinned images. For a lost copy it references
+    /// the source, because a pod with newer content is better than no pod.
     pub fn new_pod(&self, plan: &mut ControllerPlan) -> Option<Pod> {
         let mut pod = pods::from_template(self.set, self.set.template(), plan)?;
         for (kind, name, _) in references_in(pod.spec_mut()) {
@@ -151,7 +152,7 @@ fn names(pod: &Pod, kind: Kind, name: &str) -> bool {
     references_in(&mut spec).iter().any(|(named_kind, named, _)| *named_kind == kind && named.as_str() == name)
 }
 
-/// A copy has no label, annotation or type of its source, because other controllers find their objects by these.
+/// A copy inherits no labels, annotations or type from its source, because other controllers select objects by these.
 fn creation(original: &Object, name: &str, owner: OwnerReference) -> Option<PlannedWrite> {
     let annotations = [(COPY_OF, original.meta().name.clone()), (COPY_OF_VERSION, version_of(original))];
     let metadata = Some(ObjectMeta {
@@ -191,7 +192,7 @@ pub(super) fn suffix_for(original: &Object) -> String {
     hash_for_name(&version_of(original), SUFFIX_LENGTH)
 }
 
-/// The source of a copy. A user's duplicate of a copy has its annotations too, but another name.
+/// The source of a copy. A user's duplicate of a copy has its annotations too, but a different name.
 pub(super) fn source_of_copy(object: &Object) -> Option<SourceName> {
     let source = SourceName::of_copy(object)?;
     let (_, suffix) = object.meta().name.rsplit_once('-')?;
@@ -203,8 +204,8 @@ fn is_made_from(copy: &Object, original: &Object) -> bool {
     version.is_some_and(|(uid, _)| uid == original.meta().uid)
 }
 
-/// Whether a copy proves that the revisions with its suffix have the present content of the source. The replacement of
-/// a lost copy does not, because their pods have started with another content.
+/// Whether a copy proves that the revisions with its suffix have the source's current content. A lost copy's
+/// replacement does not, because those revisions' pods started with different content.
 pub(super) fn has_content_of(copy: &Object, suffix: &str, original: &Object) -> bool {
     let version = copy.meta().annotations.get(COPY_OF_VERSION);
     version.is_some_and(|version| hash_for_name(version, SUFFIX_LENGTH) == suffix)
@@ -219,7 +220,7 @@ pub(super) fn has_content_of(copy: &Object, suffix: &str, original: &Object) -> 
         }
 }
 
-/// Whether an object is the copy of a Secret that was deleted, even if another Secret has got its name.
+/// Whether an object is the copy of a Secret that was deleted, even if another Secret now has the same name.
 pub(crate) fn has_lost_its_secret(object: &Object, view: &dyn ClusterView) -> bool {
     let Some(source) = source_of_copy(object).filter(|source| source.kind == Kind::Secret) else { return false };
     let key = format!("{}/{}", object.meta().namespace, source.name);

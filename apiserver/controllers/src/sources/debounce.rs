@@ -1,5 +1,6 @@
-//! Delays a guarded rollout until the Deployment and its *sources* (ConfigMaps and Secrets) have stopped changing. One
-//! `apply` writes them one after another, and no pod should see an intermediate state.
+//! Delays a guarded rollout (one with automatic rollback, `release` in the API) until the Deployment and its *sources*
+//! (ConfigMaps and Secrets) have stopped changing. One `apply` writes them one after another, and no pod should see an
+//! intermediate state.
 
 use minipod_api_types::rollout_sources::CONDITION;
 use minipod_proto::v1::Time;
@@ -10,11 +11,11 @@ use crate::{
     owner::{self, StoredDocument},
 };
 
-/// The delay after a change of the Deployment. It is short, because each rollout with sources waits this long.
+/// The delay after a change to the Deployment. It is short, because each rollout with sources waits this long.
 const SHORT_DEBOUNCE_MS: i64 = 300;
-/// The delay after a change of sources alone, or while one is missing. helm writes Services and roles in between.
+/// The delay after a change to sources alone, or while one is missing. Helm writes Services and roles in between.
 const LONG_DEBOUNCE_MS: i64 = 2_000;
-/// A source that changes all the time must not hold up the Deployment for ever.
+/// A constantly changing source must not block the Deployment forever.
 const LONGEST_WAIT_S: i64 = 10;
 
 impl WantedSources {
@@ -68,7 +69,7 @@ impl WantedSources {
         true
     }
 
-    /// Says which versions of the sources the rest of the status describes.
+    /// Records which versions of the sources the rest of the status describes.
     pub fn note_observed(&self, conditions: &mut Conditions) {
         match self.versions.0.is_empty() {
             true => conditions.remove(CONDITION),

@@ -1,5 +1,6 @@
-//! Finds the objects to reconcile after a change to a ConfigMap, Secret or cluster image that a guarded rollout depends
-//! on.
+//! Finds the objects to reconcile after a change to a ConfigMap, Secret or cluster image (from `minictl image load`)
+//! that a *guarded* Deployment depends on. Such a Deployment rolls back failed updates, for which it keeps snapshot
+//! *copies* of its ConfigMaps and Secrets (its *sources*).
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -12,7 +13,7 @@ use crate::ControllerTask;
 
 type ObjectKey = (Kind, String);
 
-/// The inputs of guarded Deployments, of their ReplicaSets, and of the copies of Secrets. It is empty without those.
+/// The objects that guarded Deployments, their ReplicaSets and Secret copies depend on. Empty if there are none.
 #[derive(Default)]
 pub(crate) struct SourceIndex {
     tasks: HashMap<ObjectKey, BTreeSet<ControllerTask>>,
@@ -20,7 +21,7 @@ pub(crate) struct SourceIndex {
 }
 
 impl SourceIndex {
-    /// Notes a change of an object, and returns the tasks that follow from it.
+    /// Records a change to an object, and returns the tasks that it triggers.
     pub fn after(
         &mut self,
         kind: Kind,

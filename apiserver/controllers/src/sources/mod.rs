@@ -1,5 +1,6 @@
 //! Makes the content of ConfigMaps and Secrets (*sources*) and of cluster images (from `minictl image load`) part of a
-//! guarded Deployment's revisions, so that a rollback restores them too.
+//! guarded Deployment's revisions, so that a rollback restores them too. A *guarded* Deployment rolls back failed
+//! updates automatically.
 //!
 //! A ReplicaSet's template keeps the original names, because Helm finds ReplicaSets by their templates. Its annotations
 //! list snapshot *copies* of the sources and the pinned image versions, and its pods reference those.

@@ -1,5 +1,5 @@
 //! Pins the cluster images (from `minictl image load`) of a guarded Deployment's ReplicaSet, so that its pods keep
-//! their version when the tag is loaded again.
+//! their version when the tag is loaded again. A *guarded* Deployment rolls back failed updates automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use serde_json::Value as Json;
 
 use crate::ClusterView;
 
-/// Whether an image may get a pin. A pod with the policy `Always` wants the registry's version.
+/// Whether an image may be pinned. A pod with the pull policy `Always` wants the registry's version.
 fn follows_loads(image: &str, policy: &str) -> bool {
     let policy = if policy.is_empty() { defaults::pull_policy(image) } else { policy };
     policy != "Always" && !image.contains(['@', ',', '='])
 }
 
-/// The references that may stand for loaded images.
+/// The image references that may resolve to cluster images.
 pub(super) fn loadable_images(spec: &PodSpec) -> BTreeSet<&str> {
     images::of_spec(spec).filter(|(image, policy)| follows_loads(image, policy)).map(|(image, _)| image).collect()
 }
@@ -50,8 +50,8 @@ fn id_for(image: &str, pinned: Option<&str>, view: &dyn ClusterView) -> Option<S
     let current = loaded.named_by(image);
     let first = current.first()?;
 
-    // An id stands for the other architectures only if they were loaded together. An older agent would ask a registry
-    // for the id.
+    // An image id covers the other architectures only if they were loaded together. An older node agent would try to
+    // pull the id from a registry.
     let is_understood = current.iter().all(|version| version.load == first.load)
         && !view
             .list(Kind::Node, "")
@@ -61,7 +61,7 @@ fn id_for(image: &str, pinned: Option<&str>, view: &dyn ClusterView) -> Option<S
     is_understood.then(|| first.id.clone())
 }
 
-/// Gives a new pod the pins of its ReplicaSet.
+/// Applies the ReplicaSet's pins to a new pod.
 pub(super) fn pin(spec: &mut PodSpec, set: &ObjectMeta) {
     let pins: BTreeMap<&str, &str> = pinned_images(set).collect();
     let containers = spec.init_containers.iter_mut().chain(&mut spec.containers);

@@ -17,7 +17,7 @@ pub(super) type SourceReference<'a> = (Kind, &'a mut String, Option<bool>);
 
 pub(super) fn references_in(spec: &mut PodSpec) -> Vec<SourceReference<'_>> {
     let mut all: Vec<SourceReference> = Vec::new();
-    // The messages have these fields in common, but no trait.
+    // The protobuf messages share these fields, but no trait.
     macro_rules! add {
         ($map:expr, $secret:expr, $name:ident) => {
             all.extend($map.as_mut().map(|map| (Kind::ConfigMap, &mut map.name, map.optional)));

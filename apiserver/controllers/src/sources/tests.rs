@@ -1,4 +1,6 @@
-//! Tests changes to the ConfigMaps, Secrets and cluster images of a Deployment with guarded rollouts, in virtual time.
+//! Tests changes to the *sources* (ConfigMaps and Secrets) and loaded images (from `minictl image load`) of a
+//! Deployment with guarded rollouts, in virtual time. Such a rollout (`release` in the API) snapshots its sources as
+//! *copies*, and rolls back automatically on failure.
 
 use minipod_api_types::rollout_sources::{ABSENT, COPY_OF};
 use minipod_cluster_images::object_name;
@@ -73,7 +75,7 @@ fn copies(cluster: &Cluster, kind: &str) -> Vec<Json> {
     cluster.all(kind).into_iter().filter(|object| object["metadata"]["annotations"][COPY_OF].is_string()).collect()
 }
 
-/// The content of the ConfigMap that the only pod names.
+/// The content of the ConfigMap that the only pod references.
 fn content_of_pod(cluster: &Cluster) -> String {
     let name = cluster.column("Pod", MAP_OF_POD);
     let map = cluster.all("ConfigMap").into_iter().find(|map| map["metadata"]["name"] == name.as_str());

@@ -1,5 +1,5 @@
 //! Decides which snapshot copies of its *sources* (ConfigMaps and Secrets) a guarded Deployment's current revision
-//! uses.
+//! uses. A *guarded* Deployment rolls back failed updates automatically, including their configuration.
 
 use minipod_api_types::rollout_sources::{ABSENT, COPIES, SourceName, SourceTable};
 use minipod_proto::{
@@ -80,8 +80,8 @@ impl WantedSources {
     }
 }
 
-/// The suffix of an earlier copy with the current content. So a change of labels starts no rollout, and a return to the
-/// old content is a return to the old ReplicaSet.
+/// The suffix of an earlier copy with the current content. Reusing it means that a label change starts no rollout, and
+/// restoring the old content returns to the old ReplicaSet.
 fn equal_copy(
     deployment: &StoredDocument,
     (source, original): (&SourceName, &Object),

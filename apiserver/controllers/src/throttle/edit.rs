@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use crate::owner::is_same_but_for_zeros;
 
-/// Maximum number of fields that a message names.
+/// Maximum number of fields that a message lists.
 const NAMED_FIELDS: usize = 3;
 
 /// The changed fields, each with its path and its new value. A list counts as one value.
@@ -21,7 +21,7 @@ impl Edit {
         edit
     }
 
-    /// The change of a write to the subresource `scale`.
+    /// The edit made by a write to the `scale` subresource.
     pub fn of_scale(replicas: i32) -> Edit {
         Edit(vec![(vec!["spec".to_owned(), "replicas".to_owned()], replicas.into())])
     }

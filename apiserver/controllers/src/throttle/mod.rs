@@ -1,8 +1,8 @@
 //! Throttles controller writes that have no effect.
 //!
 //! A controller writes until the cluster reaches the desired state. If a mutating webhook changes every write, it never
-//! does. Each task therefore has a [`WriteThrottle`], which records the results of the task's writes and delays those
-//! that loop. The task's other writes are not delayed.
+//! does. Each task (the reconciliation of one object) therefore has a [`WriteThrottle`], which records the results of
+//! the task's writes and delays those that loop. The task's other writes are not delayed.
 //!
 //! | loop | detected by | response |
 //! |---|---|---|
@@ -34,7 +34,7 @@ pub const REASON: &str = "WritesHeldBack";
 
 /// How many identical updates may be undone before the back-off starts.
 const FREE_UPDATES: u32 = 3;
-/// Number of updates of one object that are undone in a row before even a different update waits for a second.
+/// How many consecutive updates of one object may be undone before even a different update is delayed by a second.
 const FREE_DIFFERENT_UPDATES: u32 = 20;
 /// How many identical creations are allowed before the back-off starts. A drain may cause a few, if it deletes pods as
 /// fast as they are created.
@@ -46,7 +46,7 @@ const MAX_BACKOFF_S: i64 = 1_800;
 /// maximum retry delay, and shorter than the interval between a CronJob's Jobs.
 const RETENTION_S: i64 = 40;
 
-/// The result of a write that has succeeded.
+/// The result of a successful write.
 #[derive(Debug)]
 pub enum WriteEffect {
     /// An object was created.
@@ -119,7 +119,7 @@ impl Repeats {
     }
 }
 
-/// The updates of one object that were undone in a row.
+/// The consecutive updates of one object that were undone.
 #[derive(Debug, Default)]
 struct Undone {
     /// Identifies the change of the last update.
@@ -135,7 +135,7 @@ pub struct WriteThrottle {
     updates: HashMap<(Kind, String), Undone>,
     /// The creations since the task last had nothing to write, by their fingerprints.
     creations: HashMap<u64, Repeats>,
-    /// The fingerprint of the creations in the plan that is being performed.
+    /// The fingerprint of the creations in the plan that is being executed.
     planned: Option<u64>,
     /// Whether the last creation was altered. Then the loop may run through other controllers or a node, and the task
     /// may have nothing to write in between.

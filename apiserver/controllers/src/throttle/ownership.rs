@@ -6,7 +6,7 @@ use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
 
 use crate::{daemon_set::node_of, job::INDEX, revisions};
 
-/// The labels by which controllers recognize their objects, beside those of the selector.
+/// The labels by which controllers recognize their objects, besides those of the selector.
 const OWN_LABELS: [&str; 2] = [revisions::LABEL, "endpointslice.kubernetes.io/managed-by"];
 
 /// The criteria by which an object's controller recognizes the objects it created.

@@ -1,4 +1,5 @@
-//! Tests the write throttle by running the controllers against webhooks that undo their writes.
+//! Tests the write throttle, which delays controller writes that have no effect, by running the controllers against
+//! webhooks that undo their writes.
 
 use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};

@@ -7,13 +7,13 @@ use minipod_volume_binding::{StorageIndex, volume::Volume};
 use super::{BindingStep, get_class, reserved_volumes, to_object, volume_by_name};
 use crate::ClusterView;
 
-/// Annotation of a claim that has had its volume. Without the volume it is `Lost`, and not `Pending`.
+/// Marks a PVC that has been bound. If its volume disappears, it becomes `Lost` rather than `Pending`.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-/// Annotations of a claim that ask a provisioner for a new volume. Older provisioners know only the second one.
+/// The PVC annotations that request a new volume from a provisioner. Older provisioners know only the second one.
 const PROVISIONER_ANNOTATIONS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
-/// The best of the free volumes that fit the claim and that `is_allowed` accepts. It reads no volume of a worse rank.
+/// The best free volume that fits the PVC and that `is_allowed` accepts. Lower-ranked volumes are not read.
 pub(super) fn best_free(
     claim: &Claim,
     index: &StorageIndex,
@@ -46,7 +46,7 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> O
     (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 
-/// Returns a free volume for the claim, or changes the claim so that a provisioner or a scheduler acts.
+/// Returns a free volume for the PVC, or changes the PVC so that a provisioner or a scheduler acts.
 fn take_or_provision(claim: &mut Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Volume> {
     let class = get_class(view, claim.class());
     let node = claim.selected_node().and_then(|name| view.get(Kind::Node, name));
@@ -87,7 +87,7 @@ fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
             next.meta_mut().annotations.insert(BIND_COMPLETED.to_owned(), "yes".to_owned());
             let status = next.status.get_or_insert_default();
 
-            // A storage driver writes the capacity of a bound claim, when the volume has grown.
+            // Once a PVC is bound, the storage driver updates its capacity after an expansion.
             if status.phase != claims::BOUND {
                 claims::BOUND.clone_into(&mut status.phase);
                 status.access_modes = volume.spec.access_modes;

@@ -28,7 +28,7 @@ pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Binding
         return None;
     }
 
-    // Each move changes the path together with the node.
+    // Moving a volume to another node always changes its path too.
     if volume.size() != stored.size() || volume.spec.sources() != stored.spec.sources() {
         return Some(BindingStep::Put(to_object(&volume)));
     }
@@ -38,7 +38,8 @@ pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Binding
     (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 
-/// Lets a waiting claim have a directory, if its class has the built-in provisioner and was created after the claim.
+/// Assigns a pending PVC to the built-in provisioner, if its StorageClass uses that provisioner and was created after
+/// the PVC.
 pub(super) fn adopt(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
     if claim.is_directory() || claim.is_barred_from_directory() || !claim.volume_name().is_empty() {
         return None;
@@ -49,8 +50,8 @@ pub(super) fn adopt(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep
     next.is_directory().then(|| BindingStep::Put(next.into()))
 }
 
-/// The reclaim policy of a directory that has no volume. If a user has removed the volume by force, its policy is
-/// unknown, so the data stays.
+/// The reclaim policy for a directory that has no PersistentVolume. If a user force-deleted the volume, its policy is
+/// unknown, so the data is retained.
 pub(super) fn first_policy(claim: &Claim, view: &dyn ClusterView) -> ReclaimPolicy {
     let had_volume = claim.volume_name() == claim.own_volume_name();
     if had_volume || get_class(view, claim.class()).reclaim_policy == StorageClassReclaimPolicy::Retain {

@@ -41,7 +41,8 @@ fn follow(pod: &Pod, claim: &Claim) -> Option<EphemeralStep> {
     if let Err(why) = claims::check_owner(pod, claim) {
         return Some(EphemeralStep::Conflict(why));
     }
-    // A pod that names its node is bound before its claim exists, so no binding has placed the directory.
+    // A pod with a preset `nodeName` is bound before its PVC exists, so scheduling has not chosen a node for the
+    // directory with which the built-in provisioner backs the PVC.
     let node = pod.node_name().filter(|_| claim.is_directory() && claim.node().is_none())?;
     let mut next = claim.clone();
     next.bind(node);

@@ -30,7 +30,7 @@ use crate::ClusterView;
 /// One write of the binder.
 #[derive(Debug, Clone, PartialEq)]
 pub enum BindingStep {
-    /// Creates the volume of a claim's directory.
+    /// Creates the PersistentVolume for a PVC's directory.
     Create(Object),
     /// Replaces a volume or a claim with its status, if the stored one still has this resourceVersion.
     Put(Object),
@@ -38,7 +38,7 @@ pub enum BindingStep {
     Remove(Object),
 }
 
-/// The plan for one volume or claim. The change that its step causes calls for the next plan.
+/// The plan for one volume or PVC. Executing its step triggers the next reconcile pass.
 #[derive(Debug, Default, PartialEq)]
 pub struct BindingPlan {
     /// The next write.
@@ -54,11 +54,11 @@ pub fn plan_volume(name: &str, view: &dyn ClusterView, now: Time) -> BindingPlan
     BindingPlan { step: volume::next_step(&volume, view, now), notice: notices::of_volume(&volume) }
 }
 
-/// The plan for a claim. `index` must be at least as new as `claim`: one transaction gives a claim its node and
-/// reserves its volume, and a plan that saw only the node would ask for a second volume.
+/// The plan for a PVC. `index` must be at least as new as `claim`: one transaction assigns a PVC's node and reserves
+/// its volume, and a plan that saw only the node would request a second volume.
 #[must_use]
 pub fn plan_claim(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> BindingPlan {
-    // A deleted claim gets the volume of its directory too, so that a user can still retain the data.
+    // A terminating PVC's directory gets a PersistentVolume too, so that a user can still retain the data.
     let step = if claim.node().is_some() {
         directory::next_step(claim, view)
     } else if claim.meta().deletion_timestamp.is_some() {
@@ -69,7 +69,7 @@ pub fn plan_claim(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dy
     BindingPlan { step, notice: notices::of_claim(claim, index, view) }
 }
 
-/// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.
+/// Whether a deleted PVC's directory must be retained. `volume` is that directory's PersistentVolume.
 #[must_use]
 pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>, view: &dyn ClusterView) -> bool {
     let Some(volume) = volume else { return directory::first_policy(claim, view) == ReclaimPolicy::Retain };

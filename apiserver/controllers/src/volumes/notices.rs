@@ -10,7 +10,7 @@ use minipod_volume_binding::{Inventory, StorageIndex, StorageQuery, VolumeWaitRe
 use super::{claim::best_free, get_stored_volume, reserved_volumes};
 use crate::ClusterView;
 
-/// A state of an object. It becomes an event when it begins.
+/// A state of an object. An event is emitted when the object enters it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub struct StorageNotice {
@@ -25,7 +25,7 @@ pub struct StorageNotice {
 }
 
 impl StorageNotice {
-    /// A notice of the severity `Warning`.
+    /// A notice with severity `Warning`.
     #[must_use]
     pub fn warning(kind: Kind, meta: &ObjectMeta, reason: &'static str, message: String) -> StorageNotice {
         let namespace = meta.namespace.clone();
@@ -39,14 +39,14 @@ impl StorageNotice {
     }
 }
 
-/// Says that a volume has failed.
+/// The notice for a failed volume.
 pub(super) fn of_volume(volume: &Volume) -> Option<StorageNotice> {
     let message = (volume.status.phase == PersistentVolumePhase::Failed && !volume.is_inactive())
         .then_some(&volume.status.message)?;
     Some(StorageNotice::warning(Kind::PersistentVolume, &volume.meta, "VolumeFailedDelete", message.clone()))
 }
 
-/// Says that a claim lacks a usable volume.
+/// The notice for a PVC without a usable volume.
 pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<StorageNotice> {
     if claim.is_directory() || claim.meta().deletion_timestamp.is_some() {
         return None;

@@ -9,7 +9,7 @@ use minipod_volume_binding::{StorageIndex, StorageQuery};
 use super::{get_class, read};
 use crate::ClusterView;
 
-/// The volumes and claims, by kind and key, whose plans depend on a change. `after` is `None` for a removed object.
+/// The volumes and PVCs to reconcile after a change, by kind and key. `after` is `None` for a removed object.
 #[must_use]
 pub fn binding_tasks_after(
     (before, after): (Option<&Object>, Option<&Object>),
@@ -31,7 +31,7 @@ pub fn binding_tasks_after(
             for volume in before.into_iter().chain(after).filter_map(read) {
                 tasks.extend(volume.claim_key().as_deref().map(claim_task));
                 let class = volume.spec.storage_class_name;
-                // Without a provisioner, the event of a waiting claim names a volume that is not bound.
+                // Without a provisioner, a pending PVC's event mentions an unbound volume.
                 if volume.spec.claim_ref.is_none()
                     || (volume.status.phase != PersistentVolumePhase::Bound
                         && get_class(view, &class).external_provisioner().is_none())

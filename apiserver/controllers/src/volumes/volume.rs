@@ -17,11 +17,11 @@ enum ClaimRefState {
     Nobody,
     /// The claim is gone.
     Gone,
-    /// The claim names no volume yet.
+    /// The PVC references no volume yet.
     Undecided,
-    /// The claim names this volume.
+    /// The PVC references this volume.
     Bound,
-    /// The claim names another volume.
+    /// The PVC references another volume.
     Elsewhere,
 }
 
@@ -68,15 +68,15 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
     (next != *volume).then(|| BindingStep::Put(to_object(&next)))
 }
 
-/// Whether the node has deleted the volume's directory, before the claim was removed. A volume that is released
-/// already had the policy `Retain` at that time.
+/// Whether the node deleted the directory behind this built-in volume before the PVC was removed. A volume that is
+/// already `Released` had the `Retain` policy at that time.
 fn has_gone_with_claim(volume: &Volume) -> bool {
     volume.is_built_in()
         && volume.spec.persistent_volume_reclaim_policy == ReclaimPolicy::Delete
         && !matches!(volume.status.phase, Phase::Released | Phase::Failed)
 }
 
-/// Undoes a reservation that the claim has not taken. A user's choice of the claim stays.
+/// Undoes a reservation that the PVC did not use. A user's own choice of PVC in `claimRef` is kept.
 fn unbind(volume: &mut Volume) {
     if volume.meta.annotations.remove(BOUND_BY_CONTROLLER).is_some() {
         volume.spec.claim_ref = None;
@@ -100,7 +100,7 @@ fn release(volume: &mut Volume, now: Time) {
     }
 }
 
-/// The reason and the message that a client has written stay as long as the phase does.
+/// A reason and message written by a client are kept until the phase changes.
 fn set_phase(volume: &mut Volume, phase: Phase, now: Time) {
     if volume.status.phase != phase {
         volume.status = PersistentVolumeStatus { phase, last_phase_transition_time: Some(now), ..Default::default() };

@@ -29,7 +29,7 @@ use crate::{
 /// How many pods of a StatefulSet are checked. Each goes through the admission webhooks.
 const MAX_PODS: usize = 16;
 
-/// An obstacle with its message.
+/// An obstacle to waking, with its message.
 pub type WakeFinding = (Obstacle, String);
 
 /// A workload that needs the check: it is stopped, is about to stop, or has a finding that may be resolved.
@@ -62,7 +62,7 @@ impl CheckedWorkload {
         self.state == State::FallingAsleep && self.stored.is_none()
     }
 
-    /// The pods as their controller would send them. One pod represents all pods of a Deployment.
+    /// The pods as their controller would create them. One pod represents all pods of a Deployment.
     #[must_use]
     pub fn next_pods(&self, context: &PlanContext) -> Vec<Pod> {
         let unused = &mut ControllerPlan::default();
@@ -76,14 +76,14 @@ impl CheckedWorkload {
             ReconciledObject::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
         let of_set = |set: &ReconciledObject<ReplicaSet>| {
             let mut pod = CopiesOfSet::of(set, context.view).new_pod(unused)?;
-            // Refusals name the pod, and a random name would change them each time.
+            // Admission errors contain the pod's name, so a random name would change them each time.
             pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);
             Some(pod)
         };
         sets.iter().flatten().filter(|set| set.spec().replicas > 0).filter_map(of_set).collect()
     }
 
-    /// The first obstacle for the pods that admission has made of [`CheckedWorkload::next_pods`].
+    /// The first obstacle for the `admitted` pods: [`CheckedWorkload::next_pods`] after admission.
     #[must_use]
     pub fn find(&self, admitted: &[Pod], view: &dyn ClusterView, has_capacity: HasCapacity<'_>) -> Option<WakeFinding> {
         let present = self.present_pods(view);
@@ -143,16 +143,16 @@ impl CheckedWorkload {
     }
 }
 
-/// The finding for a pod that admission refuses.
+/// The finding for a pod that admission rejects.
 #[must_use]
 pub fn refused(why: &str) -> WakeFinding {
-    /// The text of a webhook may be of any length.
+    /// A webhook's message may be of any length.
     const MAX_CHARS: usize = 1_024;
     let why: String = why.chars().take(MAX_CHARS).collect();
     (Obstacle::Admission, format!("the API server refuses its pod: {why}"))
 }
 
-/// The pod without its optional injected sidecars, which it does not need to start.
+/// The pod without its optional injected sidecars (`helpers`), which it does not need to start.
 fn essential_part(pod: &Pod) -> Pod {
     let mut pod = pod.clone();
     helpers::hide(&mut pod);

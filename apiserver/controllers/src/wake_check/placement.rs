@@ -14,10 +14,10 @@ use crate::{ClusterView, SharedObject, pods};
 
 /// A node lists at most this many images, so a full list does not prove that an image is missing.
 const MAX_LISTED_IMAGES: usize = 50;
-/// No registry has this name.
+/// No registry has this name, so such images come only from `minictl image load`.
 const ONLY_LOADED: &str = "minipod.local/";
 
-/// Tells whether the node of this name has the resources for a pod, after the given pods have left.
+/// Returns whether the named node has capacity for a pod once the given pods are gone.
 pub type HasCapacity<'a> = &'a dyn Fn(&str, &Pod, &[SharedObject]) -> bool;
 
 pub(super) struct NodeSearch<'a> {
@@ -64,7 +64,7 @@ impl NodeSearch<'_> {
         let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
         let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();
 
-        // A move or a restore is relocating the data.
+        // The PVC is locked (`hold`) while a volume move or restore relocates its data.
         if claims.iter().any(|claim| claim.data().hold.is_some()) {
             return None;
         }
@@ -88,7 +88,8 @@ impl NodeSearch<'_> {
         }
     }
 
-    /// `None` if one of the nodes fits. Otherwise the message begins with `lead`, and names the closest node.
+    /// `None` if one of the nodes fits. Otherwise the message begins with `lead`, and mentions the node that is closest
+    /// to fitting.
     fn among(&self, nodes: &[SharedObject], claims: &[&Claim], lead: &str) -> Option<WakeFinding> {
         let stored = claims
             .iter()

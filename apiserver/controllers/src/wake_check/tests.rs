@@ -1,5 +1,5 @@
 //! Tests the check whether a scaled-to-zero workload could start again. The tests act as the API server, with no-op
-//! admission.
+//! admission. A `helper` is an injected sidecar, and a *loaded* image comes from `minictl image load`.
 
 use minipod_proto::{
     Kind,
@@ -27,7 +27,7 @@ fn claim(name: &str, node: &str, of_metadata: &str) -> String {
     )
 }
 
-/// A workload that is falling asleep. `of_pod` and `of_container` have additional fields.
+/// An idle workload that is about to be scaled to zero. `of_pod` and `of_container` hold additional YAML fields.
 fn unused(workload: &str, (of_pod, of_container): (&str, &str), others: &[&str]) -> Cluster {
     let workload = workload.replace("containers: [{", &format!("{of_pod} containers: [{{{of_container} "));
     let mut cluster = running(&[others, &[&*workload, SERVICE]].concat());
@@ -46,7 +46,7 @@ fn check(cluster: &mut Cluster) -> String {
     found.map(|it| format!("{:?}: {}", it.cause, it.message)).unwrap_or_default()
 }
 
-/// The finding must be the same before the stop and after it.
+/// The finding must be the same before and after scaling to zero.
 fn assert_finds(fields: (&str, &str), others: &[&str], want: &str) {
     for seconds in [0, 3] {
         let mut cluster = unused(&workload("Deployment", "Stop", ""), fields, others);
@@ -185,7 +185,7 @@ fn an_obstacle_keeps_a_workload_awake_or_unready_until_it_is_gone() {
         assert_eq!(check(create(&mut cluster, MAP)), "");
         assert_eq!(shown(&cluster), ("Stopped", 2, 0));
 
-        // A wake is tried anyway, and only a ready pod clears its failure.
+        // Waking is attempted anyway, and only a ready pod clears its failure.
         check(cluster.delete("ConfigMap m"));
         assert_eq!(check(wake(&mut cluster).pass(61)), MISSING);
         assert_eq!(check(create(&mut cluster, MAP)), "NoReadyPod: no pod was ready within 60 s");

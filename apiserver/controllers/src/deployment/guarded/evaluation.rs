@@ -1,5 +1,7 @@
-//! Evaluates the pods of one ReplicaSet during a guarded rollout. It turns their statuses into evidence for the rollout
-//! evaluator in `minipod_decisions`, and tracks their observation period in the rollout's record.
+//! Evaluates the pods of one ReplicaSet during a *guarded rollout*, which rolls back automatically unless each new pod
+//! stays healthy for an observation period (`watch` in identifiers). A pod that has done so is *verified*. This file
+//! turns pod statuses into evidence for the rollout evaluator in `minipod_decisions`, and tracks the observation period
+//! in the rollout's stored state.
 
 use minipod_proto::{Kind, Resource, claims, releases::FailedPod};
 
@@ -63,10 +65,11 @@ pub(super) struct ReplicaSetEvaluation<'a> {
     pub refusal: Option<&'a str>,
     /// Whether the ReplicaSet is missing, or has not created all its pods.
     pub lacks_pods: bool,
-    /// Whether the refusal is about the copy of a ConfigMap or a Secret.
+    /// Whether admission rejected the rollout's snapshot copy of a ConfigMap or Secret.
     pub lacks_copy: bool,
     pub rules: RolloutRules,
-    /// Whether the old pods run and none of them is ready. A lost readiness then has a common cause.
+    /// Whether the old pods are running but none is ready. If new pods then become unready, the cause is common to
+    /// both.
     pub is_stable_down: bool,
     /// Whether pods are terminating, which frees capacity and quota.
     pub frees_capacity: bool,
@@ -97,7 +100,7 @@ impl ReplicaSetEvaluation<'_> {
         let wait = rollout_analysis::wait(&evidence, rules, now);
         wait.and_then(|wait| wait.until).into_iter().for_each(|until| plan.wake_at(until));
 
-        // The evaluator leaves a long observation period to its caller.
+        // The evaluator does not time long observation periods; its caller must.
         let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.observation_s())).max();
         let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
         if wait.is_some() || end.is_some_and(|end| !self.context.has_come(end, plan)) {
@@ -175,7 +178,8 @@ impl ReplicaSetEvaluation<'_> {
                 (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_capacity(seen))
             }
             (None, None) => {
-                // A refusal is known only after the next attempt, for example when another API server takes over.
+                // An admission rejection is unknown until the next attempt, for example after another API server takes
+                // over.
                 progress.blocked_since_ms = progress.blocked_since_ms.filter(|_| self.lacks_pods);
                 return None;
             }

@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{ControllerPlan, PlanContext, owner::count, pods};
 
-/// The annotation of a ReplicaSet with the last phase of its failed rollout, for `minictl rollout history`.
+/// The ReplicaSet annotation that records the last phase of its failed rollout, for `minictl rollout history`.
 pub(super) const FAILED_AS: &str = "minipod.dev/release-failed-as";
 
 /// The latest rollout of a guarded Deployment, as one reconcile pass sees it.
@@ -73,8 +73,8 @@ impl GuardedRollout {
         self.next.verdict.phase
     }
 
-    /// Whether the plan changes the record. The ReplicaSets then follow in the next plan, so that they never show a
-    /// decision which a crash has lost.
+    /// Whether the plan changes the record. If so, the ReplicaSets are updated only in the next pass, so that they
+    /// never reflect a decision that was lost in a crash.
     pub fn is_unsaved(&self) -> bool {
         self.stored.as_ref() != Some(&self.next)
     }

@@ -1,5 +1,5 @@
-//! Interprets one pod's status for a guarded rollout. No message here includes container output, because users who may
-//! not read logs can read Deployments.
+//! Interprets one pod's status for a guarded rollout (one that rolls back automatically if new pods fail). No message
+//! here includes container output, because users who may not read logs can read Deployments.
 
 pub(super) use minipod_decisions::pod_stage::PodStage;
 use minipod_decisions::pod_stage::{containers, crash, has_begun, stage_of};
@@ -48,7 +48,7 @@ impl<'a> ObservedPod<'a> {
         let since_ms = times.into_iter().flatten().filter(|time| !context.is_ahead(*time)).map(|time| time.unix_ms());
         let (mut stage, container, mut why) = stage_of(pod, allowed_exits)?;
 
-        // If a volume lacks its source, the node says so only in an event.
+        // If a volume's ConfigMap or Secret is missing, the node reports that only in an event.
         if stage == PodStage::Starting
             && pod.node_name().is_some()
             && !containers(pod).any(|(_, status)| has_begun(status))

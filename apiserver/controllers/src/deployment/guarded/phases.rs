@@ -1,5 +1,6 @@
-//! The state machine of a guarded rollout. In `Watching`, new pods are in their observation period; `GoingBack` is the
-//! rollback to the *stable* (last verified) ReplicaSet; `Held` waits for permission to roll back.
+//! The state machine of a guarded rollout (`release` in the API), which rolls back automatically unless each new pod is
+//! *verified* by staying healthy for an observation period. In `Watching`, new pods are in their observation period;
+//! `GoingBack` is the rollback to the *stable* (last verified) ReplicaSet; `Held` waits for permission to roll back.
 //!
 //! ```text
 //!             ┌─▶ Released
@@ -40,7 +41,7 @@ pub(super) struct PhaseInputs<'a> {
     pub deployment: &'a StoredDeployment,
     pub settings: ReleaseSettings,
     pub sets: &'a [StoredReplicaSet],
-    /// For each of `sets`.
+    /// The pod counts, in the order of `sets`.
     pub counts: &'a [PodCounts],
     pub context: &'a PlanContext<'a>,
 }
@@ -263,7 +264,7 @@ impl<'a> PhaseInputs<'a> {
         }
     }
 
-    /// Why the pods of the stable revision do not return.
+    /// Why the stable revision's pods fail to come back up.
     fn fault_of_stable(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
         let owned = self.pods_of(&record.verdict.stable, record);
         let mut evaluation = self.evaluation(&record.verdict.stable, &owned, ALLOWED_STARTUP_EXITS, record);

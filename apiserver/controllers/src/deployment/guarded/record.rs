@@ -1,5 +1,6 @@
-//! The persisted state of a guarded rollout. It is stored in an annotation on the Deployment, and the controller keeps
-//! no other state.
+//! The persisted state of a guarded rollout (`release` in the API), which returns to the last good (*stable*)
+//! ReplicaSet unless each new pod stays healthy for an observation period. The state is stored in an annotation on the
+//! Deployment, and the controller keeps no other state.
 
 use minipod_proto::{
     releases::{RECORD, ReleaseVerdict},
@@ -34,7 +35,7 @@ pub(super) struct RolloutProgress {
     pub blocked_since_ms: Option<i64>,
     /// Whether a pod is waiting for a user to upload files.
     pub awaits_upload: bool,
-    /// The exits of a container that no longer count, because the rollout has recovered from them.
+    /// The number of container exits that are disregarded, because the rollout has recovered from them.
     pub forgiven_exits: i64,
     /// Whether all pods that have failed so far could not even start. Then the cause may be unrelated to the rollout.
     pub could_not_start: bool,

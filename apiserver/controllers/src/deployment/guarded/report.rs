@@ -1,4 +1,5 @@
-//! Reports the state of a guarded rollout in the Deployment's conditions and events.
+//! Reports the state of a guarded rollout in the Deployment's conditions and events. Such a rollout (`release` in the
+//! API) observes each new pod, and returns to the last good (*stable*) ReplicaSet if one fails.
 
 use minipod_proto::releases::{BACK_WITH_CLAIMS, CONDITION, ReleasePhase};
 

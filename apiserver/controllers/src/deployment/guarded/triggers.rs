@@ -1,5 +1,5 @@
-//! Maps pod changes to the guarded rollouts that they affect. Watching ReplicaSets is not enough, because a crash need
-//! not change any of their counts.
+//! Maps pod changes to the guarded rollouts (Deployment updates with automatic rollback, `release` in the API) that
+//! they affect. Watching ReplicaSets is not enough, because a crash need not change any of their counts.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use crate::ControllerTask;
 /// The ReplicaSets of unfinished guarded rollouts. Without such a rollout, a pod change costs nothing here.
 #[derive(Default)]
 pub(crate) struct WatchedSets {
-    /// The key of the Deployment, by the key of the ReplicaSet.
+    /// Maps each ReplicaSet's key to its Deployment's key.
     deployments: HashMap<String, String>,
 }
 

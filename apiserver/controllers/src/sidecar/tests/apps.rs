@@ -1,5 +1,6 @@
 //! Tests Sidecar rollouts to apps with replicas, probes and disruption budgets, on nodes that take time to apply
-//! changes.
+//! changes. A Sidecar object injects a container into pods. The API calls that container a `helper`, a rollout a
+//! `release`, and an updated pod's observation period a `watch`.
 
 use minipod_proto::{
     disruption::is_on_trial,
@@ -16,7 +17,7 @@ const LATE_CRASH_AFTER_S: i64 = 45;
 const HAND_OVER_S: i64 = 3;
 const PASSED_S: i64 = 33;
 
-/// Reports as an agent does. With the label `old-agent` it reports no observation period.
+/// Reports a pod's status as a node agent does. A pod with the `old-agent` label reports no observation period.
 fn slow_report(pod: &mut Pod, now: Time) {
     let mut reports = Vec::new();
     let mut is_ready = pod.spec().containers[0].image == "good";
@@ -58,7 +59,7 @@ fn slow_report(pod: &mut Pod, now: Time) {
 }
 
 impl World {
-    /// Workloads with these names and replicas. Their apps have a readiness probe with the default times.
+    /// Workloads with these names and replicas. Their apps have a readiness probe with the default timings.
     fn with_apps(apps: &[(&str, usize)]) -> World {
         let mut world = World { agent: slow_report, tick_s: 3, ..World::new(0) };
         for (app, replicas) in apps {

@@ -1,4 +1,6 @@
-//! Tests Sidecar rollouts in an in-memory cluster. The image name of an injected sidecar determines its behaviour.
+//! Tests Sidecar rollouts in an in-memory cluster. The image name of an injected sidecar determines its behaviour. The
+//! API calls an injected sidecar a `helper` and a rollout a `release`. The *ledger* is the record of the resources that
+//! a node's pods request.
 
 mod apps;
 mod without_pods;
@@ -22,13 +24,13 @@ struct World {
     now: Time,
     memory: RolloutMemory,
     busy: HashSet<String>,
-    /// Workloads and budgets.
+    /// Workloads and PodDisruptionBudgets.
     others: Vec<Object>,
     agent: fn(&mut Pod, Time),
     tick_s: i64,
     /// The pods for which the node has no capacity.
     lacking_capacity: Vec<&'static str>,
-    /// The number of pods with the newest revision, each time that it has changed.
+    /// The number of pods with the newest revision, recorded whenever it changes.
     counts: Vec<usize>,
 }
 
@@ -84,7 +86,7 @@ impl World {
         pod
     }
 
-    /// Adds an object, which hides an earlier one of its name.
+    /// Adds an object, which shadows any earlier one with the same name.
     fn put(&mut self, kind: Kind, mut json: serde_json::Value) {
         json["kind"] = kind.name().into();
         self.others.push(Object::from_json(kind, json).expect("an object"));
@@ -114,7 +116,7 @@ impl World {
         self.sidecar.status.phase
     }
 
-    /// Lets the node report, and performs one plan. Returns whether that had anything to do.
+    /// Lets the node report, and runs one reconcile pass. Returns whether the pass had anything to do.
     fn step(&mut self) -> bool {
         self.pods
             .iter_mut()

@@ -1,11 +1,13 @@
-//! Tests Sidecar rollouts to workloads that have no pods, or only pods that predate the Sidecar.
+//! Tests Sidecar rollouts to workloads that have no pods, or only pods that predate the Sidecar. A Sidecar object
+//! injects a container (`helper` in the API) into pods, and `release` starts a rollout. A *stopped* app is scaled to
+//! zero while idle.
 
 use minipod_proto::{sidecars::Attach, sleep};
 
 use super::*;
 
 impl World {
-    /// No pod runs, but one has verified revision 1.
+    /// No pod is running, but one has run revision 1 successfully.
     fn after_verification() -> World {
         let mut world = World::new(1);
         world.run(3);

@@ -1,5 +1,5 @@
-//! Decides which volumes of CSI drivers are attached to which nodes. A VolumeAttachment asks the driver's attacher to
-//! attach a volume, and the attacher's finalizer keeps a deleted one until the volume is detached.
+//! Decides which CSI volumes are attached to which nodes. A VolumeAttachment asks the driver's attacher to attach a
+//! volume, and the attacher's finalizer keeps a deleted one until the volume is detached.
 
 mod triggers;
 
@@ -30,7 +30,7 @@ pub struct AttachmentPlan {
     pub attach: Vec<Object>,
     /// Attachments to delete.
     pub detach: Vec<Detach>,
-    /// The pods that do not get a volume.
+    /// Events for the pods whose volume cannot be attached.
     pub notices: Vec<StorageNotice>,
 }
 
@@ -53,7 +53,8 @@ struct Attachment {
 }
 
 impl Attachment {
-    /// Whether the attachment is minipod's, and not deleted. An attachment with another name is somebody else's.
+    /// Whether minipod created the attachment, and it is not being deleted. An attachment with a different name belongs
+    /// to a third party.
     fn is_ours_and_wanted(&self, csi: &CsiVolume) -> bool {
         self.meta.name == attachment_name(csi, &self.node) && self.meta.deletion_timestamp.is_none()
     }
@@ -100,7 +101,7 @@ pub fn plan(handle: &str, index: &StorageIndex, view: &dyn ClusterView) -> Attac
     plan
 }
 
-/// The new `status.volumesAttached` of a node. `None` if the stored one is right, or the node is gone.
+/// The new `status.volumesAttached` of a node. `None` if the stored one is up to date, or the node is gone.
 #[must_use]
 pub fn attached_volumes(node: &str, index: &StorageIndex, view: &dyn ClusterView) -> Option<Vec<AttachedVolume>> {
     let object = view.get(Kind::Node, node)?;
@@ -125,7 +126,8 @@ fn name_in_status(csi: &CsiVolume) -> String {
 }
 
 impl AttachmentPlan {
-    /// Attaches a volume for a pod, or says why the pod waits. `present` has the attachments of the volume.
+    /// Attaches a volume for a pod, or reports why the pod must wait. `present` holds the volume's existing
+    /// attachments.
     fn provide(&mut self, pod: &Pod, volume: &Volume, csi: &CsiVolume, present: &mut Vec<Attachment>) {
         let node = &pod.spec().node_name;
         let name = attachment_name(csi, node);
@@ -182,7 +184,7 @@ fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn ClusterView) -> Ve
     let mut users = Vec::new();
     for key in index.keys(StorageQuery::ClaimsOfVolume, &volume.meta.name) {
         let stored = view.get(Kind::PersistentVolumeClaim, key);
-        // A user may write any `volumeName` into a claim, so only the claim that the volume names counts.
+        // A user may write any `volumeName` into a PVC, so only the PVC that the volume references counts.
         let claim = stored.as_ref().and_then(|stored| stored.as_claim());
         let Some(claim) = claim.filter(|claim| !claim.is_directory() && volume.is_bound_to(claim)) else { continue };
         let is_user = |pod: &Pod| !pod.is_terminal() && claims::check_owner(pod, claim).is_ok();

@@ -11,7 +11,7 @@ use minipod_volume_binding::{HANDLE, StorageIndex, StorageQuery, volume::Volume}
 use super::{is_out_of_service, read_attachment, volume_by_name};
 use crate::{ClusterView, volumes::read};
 
-/// The subject of a plan.
+/// What to reconcile.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum AttachmentTask {
     /// The volume with this handle, for [`super::plan`].
@@ -20,7 +20,7 @@ pub enum AttachmentTask {
     Node(String),
 }
 
-/// The tasks whose plans depend on a change. `after` is `None` for a removed object.
+/// The tasks that a change triggers. `after` is `None` for a removed object.
 #[must_use]
 pub fn attachment_tasks_after(
     (before, after): (Option<&Object>, Option<&Object>),

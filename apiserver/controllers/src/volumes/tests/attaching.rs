@@ -1,4 +1,4 @@
-//! Tests of attachments. `apiserver/tests/volumes.rs` has those with finalizers and with two servers.
+//! Tests VolumeAttachments. The cases with finalizers and with two API servers are in `apiserver/tests/volumes.rs`.
 
 use minipod_proto::{node_loss, v1::Taint};
 
@@ -41,7 +41,7 @@ impl Cluster {
         self.objects[&(Kind::Node, name.to_owned())].as_node().expect("a node").clone()
     }
 
-    /// Performs the plans, and returns the nodes that have an attachment.
+    /// Executes the plans, and returns the nodes that have an attachment.
     fn attached_nodes(&mut self) -> String {
         self.run();
         let attachments = self.list(Kind::VolumeAttachment, "");

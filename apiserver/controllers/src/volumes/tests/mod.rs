@@ -1,3 +1,6 @@
+//! Tests binding PersistentVolumes to PVCs (`claim`) in an in-memory cluster. The built-in provisioner backs a PVC with
+//! a *directory* on a node. A `notice` is a state that is reported in an event.
+
 mod attaching;
 mod cost;
 
@@ -19,13 +22,13 @@ use crate::SharedObject;
 #[derive(Default)]
 struct Cluster {
     objects: BTreeMap<(Kind, String), Object>,
-    /// The objects as the index and the triggers have seen them last.
+    /// The objects as the index and the triggers last saw them.
     noted: BTreeMap<(Kind, String), Object>,
     index: StorageIndex,
     due: BTreeSet<Task>,
     /// The notices of each task's last plan.
     notices: BTreeMap<Task, Vec<StorageNotice>>,
-    /// How many objects the view has given out.
+    /// How many objects the view has returned.
     reads: Cell<usize>,
 }
 
@@ -103,7 +106,7 @@ impl Cluster {
         self.objects.remove(&(Kind::PersistentVolumeClaim, format!("default/{name}"))).expect("a claim");
     }
 
-    /// Gives the changes since the last call to the index and to the triggers.
+    /// Passes the changes since the last call to the index and to the triggers.
     fn note_changes(&mut self) {
         let noted = std::mem::replace(&mut self.noted, self.objects.clone());
         let keys: BTreeSet<_> = noted.keys().chain(self.objects.keys()).collect();
@@ -144,7 +147,7 @@ impl Cluster {
         (Vec::from_iter(plan.step), Vec::from_iter(plan.notice))
     }
 
-    /// Performs the tasks that the changes trigger, until none is left. Returns the number of objects that it has read.
+    /// Runs the tasks that the changes trigger, until none is left. Returns the number of objects read.
     fn run(&mut self) -> usize {
         self.reads.set(0);
         self.note_changes();
@@ -205,7 +208,7 @@ impl Cluster {
         self.notices.values().flatten().map(|notice| notice.message.as_str()).collect()
     }
 
-    /// Performs plans until there is nothing to do. Returns each claim with its volume and phase, and each volume with
+    /// Executes plans until there is nothing to do. Returns each claim with its volume and phase, and each volume with
     /// its phase.
     fn settle(&mut self) -> String {
         self.run();
@@ -320,7 +323,8 @@ fn a_provisioner_is_asked_unless_its_class_waits_for_a_pod() {
     }
 }
 
-/// A cluster in which the claim `c` has a directory and its volume, and that claim before it had the volume.
+/// Returns a cluster in which the PVC `c` has a directory and its PersistentVolume, and that PVC as it was before the
+/// volume existed.
 fn with_directory(policy_of_class: &str) -> (Cluster, PersistentVolumeClaim) {
     let mut cluster = Cluster::default();
     let class = format!(

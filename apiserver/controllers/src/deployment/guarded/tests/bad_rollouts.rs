@@ -1,4 +1,5 @@
-//! Tests that every kind of bad guarded rollout is rolled back, and that neither kubectl nor Helm reports success.
+//! Tests guarded rollouts (`release` in the API), which observe each new pod and roll back on failure: every kind of
+//! bad revision must be rolled back, and neither kubectl nor Helm may report success.
 
 use minipod_proto::{
     Kind,
@@ -98,7 +99,7 @@ fn goes_back(is_killed: bool) {
         assert_eq!(world.images().replace("evicted ", ""), "good good good", "{cause}");
         assert_eq!(kubectl_succeeds(&world.cluster), Some(false), "{cause}");
 
-        // The spec stays, and is not tried again.
+        // The failed spec is kept, but not retried.
         assert!(world.cluster.column("Deployment", "/spec/template/spec/containers/0/image") != "good");
         let writes = world.cluster.writes();
         world.cluster.pass(3600).restart();
@@ -141,7 +142,7 @@ fn a_wrong_config_map_rolls_back() {
 
 #[test]
 fn each_strategy_hides_an_unverified_rollout_and_keeps_its_bounds() {
-    // The strategy, the pods that helm 3 wants, and the pods that must stay.
+    // The strategy, the ready pods that Helm 3 waits for, and the minimum number of pods that must remain.
     for (spec, for_helm, least) in [
         ("replicas: 1", 1, 1),
         ("replicas: 3, revisionHistoryLimit: 0", 3, 3),

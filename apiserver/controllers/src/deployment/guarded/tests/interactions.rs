@@ -1,4 +1,5 @@
-//! Tests how guarded rollouts interact with other Deployment features, and with failures that they did not cause.
+//! Tests how guarded rollouts interact with other Deployment features, and with failures that they did not cause. A
+//! guarded rollout (`release` in the API) rolls back unless each new pod stays healthy for an observation period.
 
 use minipod_proto::{
     Resource,

@@ -1,4 +1,4 @@
-//! Tests of complete guarded rollouts, in virtual time.
+//! Tests guarded rollouts (Deployment updates that roll back automatically) from start to finish, in virtual time.
 
 mod bad_rollouts;
 mod interactions;

@@ -1,5 +1,5 @@
-//! The test fixture for guarded rollouts: a cluster with one guarded Deployment, and simulated nodes on which a pod's
-//! image name determines its behaviour.
+//! The test fixture for guarded rollouts (`release` in the API), which roll back automatically on failure: a cluster
+//! with one guarded Deployment, and simulated nodes on which a pod's image name determines its behaviour.
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 use crate::fake::Cluster;
 
 pub const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
-/// It needs 7 s to fail.
+/// This probe takes 7 s to fail.
 pub const READINESS: &str = "readinessProbe: {exec: {command: [a]}, periodSeconds: 2}";
 pub const DEADLINE_S: i64 = 40;
 const NODES: &str = "kind: Node\nmetadata: {name: one}\nstatus: {conditions: [{type: Ready, status: 'True'}]}\n---\n\
@@ -23,11 +23,11 @@ pub struct World {
     pub cluster: Cluster,
     /// New pods go to this node.
     pub node: &'static str,
-    /// While this is true, no new pod gets its image.
+    /// While this is true, image pulls fail for new pods.
     pub is_registry_down: bool,
     /// The pods whose image was pulled, with their start time in seconds.
     started: Vec<(String, i64)>,
-    /// The fewest pods with a good image that have been ready.
+    /// The lowest number of ready pods with a good image seen so far.
     pub fewest_good: usize,
 }
 
@@ -49,7 +49,7 @@ impl World {
         World { cluster, node: "one", is_registry_down: false, started: Vec::new(), fewest_good: 0 }
     }
 
-    /// A Deployment whose first rollout, with the image `good`, is over.
+    /// A Deployment whose first rollout, with the image `good`, is complete.
     pub fn released(spec: &str) -> World {
         let mut world = World::new(GUARD, spec, &format!("image: good, {READINESS}"));
         world.run_until(ReleasePhase::Released);
@@ -88,7 +88,7 @@ impl World {
         listed.iter().filter_map(|object| object.as_pod().cloned()).collect()
     }
 
-    /// Returns the seconds until the phase.
+    /// Runs until the rollout reaches `phase`, and returns the elapsed seconds.
     #[track_caller]
     pub fn run_until(&mut self, phase: ReleasePhase) -> i64 {
         for second in 0..400 {
@@ -219,7 +219,7 @@ fn condition_of(deployment: &Json, kind: &str) -> Json {
     conditions.find(|condition| condition["type"] == kind).cloned().unwrap_or_default()
 }
 
-/// The result of `kubectl rollout status`, and the health in Argo CD: `None` while they wait. helm 4 and Flux wait at
+/// The result of `kubectl rollout status`, and the health in Argo CD: `None` while they wait. Helm 4 and Flux wait at
 /// least as long, and fail on the same reason.
 pub fn kubectl_succeeds(cluster: &Cluster) -> Option<bool> {
     let deployment = &cluster.all("Deployment")[0];
@@ -235,7 +235,7 @@ pub fn kubectl_succeeds(cluster: &Cluster) -> Option<bool> {
     (is_updated && number("availableReplicas") >= updated).then_some(true)
 }
 
-/// Whether helm 3 stops waiting. It needs `expected` ready pods in the oldest ReplicaSet with the Deployment's pods.
+/// Whether Helm 3 stops waiting. It needs `expected` ready pods in the oldest ReplicaSet with the Deployment's pods.
 pub fn helm_succeeds(cluster: &Cluster, expected: i64) -> bool {
     let template = cluster.all("Deployment")[0]["spec"]["template"]["spec"].clone();
     let sets = cluster.all("ReplicaSet").into_iter().filter(|set| set["spec"]["template"]["spec"] == template);
