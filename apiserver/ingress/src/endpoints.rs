@@ -1,4 +1,4 @@
-//! Decides to which addresses the gateway forwards the requests for a Service port.
+//! Decides to which addresses the gateway (minipod's built-in ingress proxy) forwards the requests for a Service port.
 //!
 //! A tenant can write any address into an EndpointSlice, so an endpoint counts only if a pod in the same namespace has
 //! that address.
@@ -23,10 +23,10 @@ use crate::{
 
 /// The maximum number of endpoints per backend. Its routing table row must fit into one message to a node agent.
 const ENDPOINTS: usize = 10_000;
-/// The reason of the note on a backend without ready pods.
+/// The reason in the note (diagnostic) for a backend without ready pods.
 pub const NO_ENDPOINTS: &str = "NoEndpoints";
 
-/// A port of a Service that a route leads to.
+/// A Service port that a route forwards to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BackendRef {
     /// The name of its row: `NAMESPACE/SERVICE:PORT`.
@@ -37,7 +37,7 @@ pub struct BackendRef {
 }
 
 impl BackendRef {
-    /// `None` if a name is invalid, or the number is no port. The number counts only without a name.
+    /// `None` if a name or the port number is invalid. The number is used only if the port has no name.
     #[must_use]
     pub fn new(namespace: &str, service: &str, port: ServiceBackendPort) -> Option<BackendRef> {
         let number = u16::try_from(port.number).ok()?;
@@ -63,12 +63,12 @@ impl BackendRef {
     }
 }
 
-/// The addresses of the cluster.
+/// The cluster's address ranges and node addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Network {
     /// The pod CIDR and the Service CIDR.
     pub ranges: Vec<Ipv4Net>,
-    /// The addresses of the nodes, with those of their bridges.
+    /// The node addresses, including those of their bridges.
     pub nodes: BTreeSet<Ipv4Addr>,
     /// The setting `outside-backends`.
     pub allows_outside: bool,
@@ -79,9 +79,9 @@ pub struct Network {
 /// Which of the non-terminated pods in a Service's namespace has an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddressOwner {
-    /// A pod with a network of its own.
+    /// A pod with its own network namespace.
     Pod,
-    /// A pod in the network of its node.
+    /// A pod with `hostNetwork`.
     HostNetworkPod,
     /// None of these pods.
     Nobody,
@@ -92,7 +92,7 @@ pub enum AddressOwner {
 pub enum EndpointAddressError {
     /// It is not the unicast IPv4 address of another machine: it is loopback, link-local, multicast or reserved.
     Special,
-    /// A node has it.
+    /// It belongs to a node.
     Node,
     /// It is in the pod or Service CIDR, and no pod of the namespace has it.
     Foreign,
@@ -175,7 +175,7 @@ impl ServiceEndpoints<'_> {
         (row, note.map(|note| note.at_backend(&backend.name)))
     }
 
-    /// `None` unless a connection to the Service wakes its sleeping workload.
+    /// `None` unless a connection to the Service wakes its scaled-to-zero workload.
     fn wake(&self, port: u16) -> Option<Wake> {
         let timeout_s = self.slices.iter().filter_map(|slice| slice.wake_timeout_s).max()?;
         Some(Wake { address: SocketAddr::new(self.service?.spec.cluster_ip.parse().ok()?, port), timeout_s })
@@ -218,7 +218,7 @@ impl ServiceEndpoints<'_> {
                 let pod = endpoint.target_ref.as_ref().map(|target| target.name.as_str());
                 let address = text.parse().map_err(|_| EndpointAddressError::Special);
 
-                // At the gateway's own ports, a request would loop.
+                // A request forwarded to the gateway's own ports would loop.
                 let may_be_node = allows_host_network && ![HTTP_PORT, HTTPS_PORT].contains(&target_port);
                 let admit = |address| {
                     let holder = holder(address, pod);
@@ -259,7 +259,7 @@ impl ServiceEndpoints<'_> {
     }
 }
 
-/// The port of a Service that a backend names.
+/// The Service port that a backend refers to.
 pub(crate) fn port_of<'a>(service: Option<&'a BackendService>, backend: &BackendRef) -> Result<&'a ServicePort, Note> {
     let key = &backend.service;
     let (reason, message) = match service.map(|service| (service, service.port(&backend.port))) {

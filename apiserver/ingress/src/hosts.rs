@@ -6,7 +6,7 @@
 //!   ports 80 and 443) belong to the Gateway's namespace.
 //! - A namespace gets a wildcard, or the rules without a host, only while no other namespace has routes.
 //! - A wildcard reserves the names that it covers. Rules without a host reserve no name; otherwise one default backend
-//!   would shut out all other teams.
+//!   would shut out all other tenants.
 //! - A record that an administrator wrote (a *grant*) overrides these rules.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -79,7 +79,7 @@ fn end_ms(until_s: i64, timers: Timers) -> i64 {
     timers.end_ms((until_s - RETENTION_S) * 1_000, RETENTION_S)
 }
 
-/// The key of a host's record. The key of a ConfigMap cannot be empty or have a `*`.
+/// The key of a host's record. A ConfigMap key cannot be empty or contain a `*`.
 #[must_use]
 pub fn key_of(host: &str) -> String {
     if host.is_empty() { "_".to_owned() } else { host.replacen('*', "_", 1) }
@@ -158,7 +158,7 @@ pub(crate) enum HostDenial {
 }
 
 impl HostDenial {
-    /// The reason and the message of the note. The message does not name the other namespace.
+    /// The reason and the message of the note (diagnostic). The message does not name the other namespace.
     fn explain(self, namespace: &str, host: &str) -> (&'static str, String) {
         let (reason, cause) = match self {
             HostDenial::Taken => ("HostTaken", "another namespace has the record"),
@@ -182,14 +182,14 @@ impl HostDenial {
 pub struct HostPlan {
     /// The records to store.
     pub records: HostRecords,
-    /// The namespaces that have a host which they use.
+    /// The namespaces that own and use at least one host.
     with_routes: HashSet<String>,
     /// By namespace and host.
     refusals: HashMap<(String, String), HostDenial>,
 }
 
 impl HostPlan {
-    /// Makes the plan. `ingresses` has the [oldest first](Ingress::sort).
+    /// Computes the plan. `ingresses` must be sorted [oldest first](Ingress::sort).
     #[must_use]
     pub fn new(stored: &HostRecords, ingresses: &[&Ingress], shared: &[SharedHost], timers: Timers) -> HostPlan {
         let claims =
@@ -234,7 +234,7 @@ impl HostPlan {
         plan
     }
 
-    /// Whether the gateway has something to serve once the records are stored.
+    /// Whether the gateway (the built-in ingress proxy) has something to serve once the records are stored.
     #[must_use]
     pub fn has_routes(&self) -> bool {
         !self.with_routes.is_empty()
@@ -245,8 +245,8 @@ impl HostPlan {
         Some(self.refusals.get(&(namespace.to_owned(), host.to_owned()))?.explain(namespace, host))
     }
 
-    /// All that a decision about sites reads of the records and of this plan: each host with its owner, and with each
-    /// refused namespace.
+    /// Everything in the records and this plan that affects the routing table: each host with its owner, and with each
+    /// namespace that was denied it.
     pub(crate) fn verdicts<'a>(&'a self, stored: &'a HostRecords) -> BTreeSet<(&'a str, &'a str, Option<HostDenial>)> {
         let refused = self.refusals.iter().map(|((namespace, host), refusal)| (&**host, &**namespace, Some(*refusal)));
         stored.owners().map(|(host, namespace)| (host, namespace, None)).chain(refused).collect()
@@ -270,7 +270,7 @@ impl HostPlan {
     }
 }
 
-/// The space that the records take.
+/// The space that the records occupy.
 #[derive(Default)]
 struct RecordUsage {
     bytes: usize,

@@ -25,12 +25,12 @@ use crate::{
 /// The maximum number of notes (diagnostics) per Ingress.
 const NOTES: usize = 100;
 
-/// An Ingress that the gateway serves.
+/// An Ingress that the gateway (minipod's built-in ingress proxy) serves.
 #[derive(Debug)]
 pub struct Ingress {
     /// `NAMESPACE/NAME`.
     pub key: String,
-    /// Its class, if that has addresses of its own.
+    /// Its class, if that is an *internal* class: one with its own addresses.
     pub(crate) internal_class: Option<String>,
     pub(crate) namespace: String,
     pub(crate) created_ms: i64,
@@ -41,7 +41,7 @@ pub struct Ingress {
     pub(crate) route_bytes: usize,
     /// The rules by host. The host "" has the rules without a host, and the default backend.
     pub(crate) hosts: BTreeMap<String, HostRules>,
-    /// The names of `server-alias` and `from-to-www-redirect`.
+    /// The names from `server-alias` and `from-to-www-redirect`.
     pub(crate) aliases: BTreeMap<String, Alias>,
     /// Whether `spec.rules` is not empty.
     pub(crate) has_rules: bool,
@@ -73,7 +73,7 @@ pub(crate) struct HostRules {
 pub(crate) struct Rule {
     pub path: Path,
     pub target: Target,
-    /// The path as its owner has written it. Empty for a rule that has none in `spec.rules`.
+    /// The path as its owner wrote it. Empty for a rule that has none in `spec.rules`.
     pub text: String,
     /// Whether its `pathType` is `Exact`.
     pub is_exact: bool,
@@ -87,8 +87,8 @@ pub(crate) struct Rule {
 #[derive(Debug)]
 pub(crate) struct InvalidPath {
     pub note: Note,
-    /// The rule that rejects its requests. An Ingress with access rules needs it, so that they do not fall through to a
-    /// shorter, unprotected path.
+    /// The rule that rejects its requests. An Ingress with access restrictions (`guards`) needs it, so that they do not
+    /// fall through to a shorter, unprotected path.
     pub refusal: Rule,
 }
 
@@ -106,7 +106,7 @@ impl Rule {
         Rule { path, target, text: String::new(), is_exact: false, patterns, invalid_pattern }
     }
 
-    /// The rule with its text as a regular expression, perhaps with one more slash. An invalid one refuses requests.
+    /// The rule with its text as a regular expression, optionally with an added slash. An invalid one rejects requests.
     pub fn as_pattern(&self, adds_slash: bool) -> &Rule {
         self.patterns[usize::from(adds_slash)].get_or_init(|| {
             let text = format!("{}{}", self.text, if adds_slash { "/" } else { "" });
@@ -118,12 +118,12 @@ impl Rule {
         })
     }
 
-    /// The path that ingress-nginx has for the rule.
+    /// The location path that ingress-nginx generates for the rule.
     pub fn location(&self) -> &str {
         if self.text.is_empty() { "/" } else { &self.text }
     }
 
-    /// Checks the pattern at the first call. So the patterns above the limit of a namespace cost no time.
+    /// Validates the regex lazily, so that regexes beyond a namespace's limit cost no time.
     pub fn invalid_pattern(&self) -> Option<&InvalidPath> {
         let invalid = |problem: String| Box::new(InvalidPath::new(self.path.identity().1, &problem));
         self.invalid_pattern.get_or_init(|| self.path.check_pattern().err().map(invalid)).as_deref()
@@ -160,7 +160,7 @@ pub fn classes_in(view: &dyn ClusterView) -> Classes {
     classes
 }
 
-/// The class that an Ingress names.
+/// The class that an Ingress specifies.
 #[must_use]
 pub fn class(ingress: &Object) -> Option<String> {
     api::Ingress::of(ingress).spec.class(ingress.meta()).map(str::to_owned)
@@ -271,7 +271,7 @@ impl Ingress {
         ingresses.sort_by_key(|ingress| (ingress.created_ms, ingress.key.as_str()));
     }
 
-    /// The hosts that the Ingress asks for. A canary only joins the routes of another Ingress.
+    /// The hosts that the Ingress requests. A canary requests none, because it only joins another Ingress's routes.
     pub(crate) fn claims(&self) -> impl Iterator<Item = &str> + Clone {
         let hosts = self.hosts.keys().chain(self.aliases.keys()).map(String::as_str);
         hosts.filter(|_| self.options.canary.is_none() && !self.is_orphan)
@@ -286,7 +286,7 @@ impl Ingress {
         login.chain(self.hosts.keys()).chain(self.aliases.keys()).map(String::as_str)
     }
 
-    /// The new path for the requests of a rule.
+    /// The rewritten path for a rule's requests.
     pub(crate) fn rewrite_of(&self, rule: &Rule) -> Option<&String> {
         self.rewrite_of_nginx(rule).or(self.options.stored_rewrite())
     }
@@ -384,7 +384,7 @@ impl Ingress {
         }
     }
 
-    /// A host takes the entry that names it, else the one with its wildcard, else one without hosts.
+    /// A host uses the entry that lists it, else the one with its wildcard, else one without hosts.
     fn add_tls(&mut self, entries: &[IngressTLS]) {
         let mut secrets: HashMap<&str, &str> = HashMap::new();
         for entry in entries {
@@ -411,7 +411,7 @@ impl Ingress {
     }
 }
 
-/// Sorts notes by their stage, and removes repetitions. Of more than 100, the fatal ones stay.
+/// Sorts notes by stage, and removes duplicates. If there are more than 100, the fatal ones take priority.
 pub fn keep_most_important(notes: &mut Vec<Note>) {
     notes.sort();
     notes.dedup();

@@ -1,4 +1,5 @@
-//! Validates a TLS certificate and its private key, and builds their row in the gateway's routing table.
+//! Validates a TLS certificate and its private key, and builds their row in the routing table of the gateway (minipod's
+//! built-in ingress proxy).
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +32,7 @@ pub fn encode(row: &Row) -> EncodedRow {
     (row.key().into(), row.to_json().into_boxed_slice().into())
 }
 
-/// The fields of the first certificate of a chain.
+/// The fields of a chain's first certificate.
 pub struct LeafCertificate {
     /// The DNS names, in lower case.
     pub hosts: Vec<String>,
@@ -46,7 +47,7 @@ pub struct LeafCertificate {
 }
 
 impl LeafCertificate {
-    /// Reads the first certificate of a chain in the format PEM.
+    /// Parses the first certificate in a PEM chain.
     #[must_use]
     pub fn from_pem(chain: &[u8]) -> Option<LeafCertificate> {
         let chain = chain.strip_prefix("\u{feff}".as_bytes()).unwrap_or(chain);
@@ -76,7 +77,7 @@ impl LeafCertificate {
     }
 }
 
-/// A certificate with the key that belongs to it.
+/// A certificate with its private key.
 pub struct KeyPair {
     /// `NAMESPACE/NAME` of the Secret.
     pub(crate) name: String,
@@ -89,10 +90,10 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    /// Reads the data `tls.crt` and `tls.key` of the Secret `name`.
+    /// Reads `tls.crt` and `tls.key` from the Secret `name`.
     ///
     /// # Errors
-    /// When a gateway could not use the pair. The message describes valid data, and has no part of the key.
+    /// When a gateway could not use the pair. The message describes valid data, and contains no part of the key.
     pub fn read(name: &str, chain: &[u8], key: &[u8]) -> Result<KeyPair, String> {
         if chain.len() + key.len() > PAIR_BYTES {
             return Err(format!("tls.crt and tls.key may have {} KiB together", PAIR_BYTES >> 10));
@@ -135,7 +136,7 @@ impl KeyPair {
         self
     }
 
-    /// Returns a note if the certificate is not valid now.
+    /// Returns a note (diagnostic) if the certificate is not valid now.
     /// If its validity begins or ends before `changes_at_s`, sets `changes_at_s` to that time. An invalid certificate
     /// is rechecked in a minute, because the clock may be wrong.
     pub(crate) fn check_validity(&self, now_s: i64, changes_at_s: &mut Option<i64>) -> Option<Note> {
@@ -154,7 +155,7 @@ impl KeyPair {
         }
     }
 
-    /// The note that browsers refuse the certificate.
+    /// The note saying that browsers will reject the certificate.
     pub(crate) fn refused(&self, reason: &'static str, cause: &str) -> Note {
         let message = format!("browsers refuse the certificate in the Secret {}, because it {cause}", self.name);
         Note::warning(Stage::Certificate, reason, message)
@@ -164,13 +165,13 @@ impl KeyPair {
 /// The contents of the Secret in which the cluster keeps its certificate for a host.
 #[derive(Default)]
 pub struct ClusterCertificate {
-    /// `None` until the cluster has made the certificate.
+    /// `None` until the cluster has issued the certificate.
     pub pair: Option<KeyPair>,
     /// The row with the ACME challenge response, while an order is in progress.
     pub challenge: Option<EncodedRow>,
 }
 
-/// The row in the data `challenge` of the cluster's Secret for a host; `None` if it is not the challenge of that host.
+/// The row stored under `challenge` in a host's cluster-managed Secret; `None` if it is not that host's challenge.
 #[must_use]
 pub fn challenge_row(host: &str, json: &[u8]) -> Option<EncodedRow> {
     let row = Row::from_json(json).ok()?;

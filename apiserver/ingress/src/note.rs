@@ -17,7 +17,7 @@ pub struct Note {
     pub backend: Option<String>,
     /// The reason of its event, such as `HostTaken`.
     pub reason: &'static str,
-    /// What is wrong, and how to fix it. It names no object of another team.
+    /// What is wrong, and how to fix it. It never mentions another tenant's objects.
     pub message: String,
     /// Whether requests fail because of it.
     pub is_fatal: bool,
@@ -47,7 +47,7 @@ impl Note {
         Note { stage, host: None, backend: None, reason, message, is_fatal: true }
     }
 
-    /// A note about something that lets requests pass.
+    /// A note about something that does not make requests fail.
     #[must_use]
     pub fn warning(stage: Stage, reason: &'static str, message: String) -> Note {
         Note { is_fatal: false, ..Note::fatal(stage, reason, message) }

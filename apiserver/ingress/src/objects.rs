@@ -1,4 +1,5 @@
-//! Reads the Services, EndpointSlices, Secrets and ConfigMaps that the gateway's routes refer to.
+//! Reads the Services, EndpointSlices, Secrets and ConfigMaps that the routes of the gateway (minipod's built-in
+//! ingress proxy) refer to.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,7 +24,7 @@ use crate::{
     sites::ReferencedObjects,
 };
 
-/// The annotation of a Service with the namespaces that may use it as their external auth server, or `*`.
+/// The Service annotation that lists the namespaces that may use it as their external auth ("login") server, or `*`.
 pub const LOGIN_SERVER_FOR: &str = "minipod.dev/login-server-for";
 
 /// The data of a ConfigMap.
@@ -91,7 +92,7 @@ impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ReferencedObjects for ObjectR
     }
 }
 
-/// A Service that routes lead to.
+/// A Service that routes forward to.
 #[derive(Debug, Default)]
 pub struct BackendService {
     /// Empty if the Service cannot be read.
@@ -121,7 +122,7 @@ impl BackendService {
         self.spec.ports.iter().filter(|port| port.protocol == Protocol::TCP)
     }
 
-    /// The TCP port that a backend names.
+    /// The TCP port that a backend refers to.
     pub(crate) fn port(&self, wanted: &ServiceBackendPort) -> Option<&ServicePort> {
         let is_wanted = |port: &&ServicePort| match wanted.name.as_str() {
             "" => port.port == wanted.number,
@@ -138,7 +139,8 @@ pub struct BackendSlice {
     pub content: EndpointSlice,
     /// From the annotation on the slices of a workload that scales to zero (sleep depth `Stop`).
     pub wake_timeout_s: Option<u32>,
-    /// From the annotation that the slices have if some requests do not keep their workload awake.
+    /// From the annotation that lists the requests that do not count as activity, and so do not keep an idle workload
+    /// from being paused or scaled to zero.
     pub sleep: Option<ServiceSleep>,
 }
 
@@ -151,7 +153,7 @@ impl BackendSlice {
         Some(BackendSlice { content, wake_timeout_s: sleep::wake_timeout_of(meta), sleep: ServiceSleep::of(meta) })
     }
 
-    /// The number that the endpoints have for the TCP port with this name.
+    /// The endpoints' port number for the TCP port with this name.
     pub(crate) fn target_port(&self, name: &str) -> Option<u16> {
         let named = self.content.ports.iter().filter(|port| port.name == name && port.protocol == Protocol::TCP);
         named.filter_map(|port| u16::try_from(port.port()).ok()).find(|number| *number != 0)

@@ -1,5 +1,5 @@
-//! The Service through which clients inside the cluster, such as a tunnel daemon, reach the gateway and the Ingresses
-//! it serves.
+//! The Service through which clients inside the cluster, such as a tunnel daemon, reach the gateway (minipod's built-in
+//! ingress proxy) and the Ingresses it serves.
 
 use minipod_api_types::EndpointSlice;
 use minipod_proto::{Kind, v1::Document};

@@ -6,15 +6,15 @@ use minipod_routing::route::HASHES;
 
 use crate::text::quoted;
 
-/// The highest cost of bcrypt. All teams share the gateway, and one check at this cost takes about a second.
+/// The maximum bcrypt cost. All tenants share the ingress proxy, and one check at this cost takes about a second.
 const BCRYPT_COST: u32 = 14;
-/// The key of a Secret's data with the file of `htpasswd`.
+/// The Secret key that holds the `htpasswd` file.
 const FILE_KEY: &str = "auth";
 
 /// The value of the annotation `auth-secret-type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecretType {
-    /// The key `auth` has a file of `htpasswd`.
+    /// The `auth` key holds an `htpasswd` file.
     File,
     /// Each key is a user, and its value is the hash.
     Map,
@@ -25,7 +25,7 @@ pub enum SecretType {
 pub struct Passwords {
     /// The hash of each user who can log in.
     pub users: BTreeMap<String, String>,
-    /// The first reason why a user cannot log in. It has no part of a hash or of a password.
+    /// The first reason why a user cannot log in. It contains no part of a hash or of a password.
     pub problem: Option<String>,
 }
 
@@ -62,7 +62,7 @@ impl Passwords {
         }
     }
 
-    /// As in nginx, the first line of a user counts.
+    /// As in nginx, the first entry for a user wins.
     fn add(&mut self, user: &str, hash: &str) {
         if user.len() > 256 || user.contains(|letter: char| letter.is_control() || letter == '\u{fffd}') {
             self.complain("a user's name must have at most 256 bytes of visible UTF-8".to_owned());

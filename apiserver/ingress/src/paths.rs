@@ -9,7 +9,7 @@ use regex::Regex;
 
 use crate::text::percent_encoded;
 
-/// The longest path of a rule, after its encoding.
+/// The maximum length of a rule's path, after percent-encoding.
 const PATH_BYTES: usize = 1_024;
 /// A path of the type `Prefix` is a pattern only with one of these characters. A dot alone is common in plain paths.
 pub(crate) const REGEX_METACHARACTERS: [char; 12] = ['(', ')', '[', ']', '{', '}', '|', '*', '+', '?', '$', '\\'];
@@ -17,9 +17,9 @@ pub(crate) const REGEX_METACHARACTERS: [char; 12] = ['(', ')', '[', ']', '{', '}
 /// The precedence of a path among those of its host. The smaller rank comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// The locations and rewrites of a snippet.
+    /// The locations and rewrites of an nginx snippet annotation.
     Snippet,
-    /// The redirect of `/` that the annotation `app-root` asks for.
+    /// The redirect of `/` from the `app-root` annotation.
     AppRoot,
     /// A path of the type `Exact`.
     Exact,
@@ -29,7 +29,7 @@ pub enum Rank {
     DefaultBackend,
 }
 
-/// The path of a rule, in the form that the gateway matches.
+/// The path of a rule, in the form that the gateway (the built-in ingress proxy) matches.
 #[derive(Debug, Clone)]
 pub struct Path {
     /// The matcher for request paths.
@@ -146,7 +146,7 @@ impl Path {
         }
     }
 
-    /// The attribute `Path` of a cookie that a browser sends with all requests for this path.
+    /// The `Path` attribute with which a browser sends a cookie on all requests for this path.
     pub fn cookie_path(&self) -> &str {
         let start = self.start.split(';').next().unwrap_or_default();
         if !self.is_pattern() && start == self.start {

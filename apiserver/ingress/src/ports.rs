@@ -1,11 +1,13 @@
-//! Decides whether the gateway gets the nodes' ports 80 and 443, and what the status of an Ingress lists.
+//! Decides whether the gateway (minipod's built-in ingress proxy) gets the nodes' ports 80 and 443, and what the status
+//! of an Ingress lists.
 
 use minipod_api_types::{IngressLoadBalancerIngress, IngressPortStatus};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT};
 
 use crate::note::{Note, Stage};
 
-/// The annotation of the ConfigMap [`minipod_routing::HOSTS`] with the ports that the gateway has, such as `80,443`.
+/// The annotation on the [`minipod_routing::HOSTS`] ConfigMap that lists the ports that the gateway holds, such as
+/// `80,443`.
 pub const ANNOTATION: &str = "minipod.dev/gateway-ports";
 /// The ports that the gateway wants.
 const PORTS: [u16; 2] = [HTTP_PORT, HTTPS_PORT];
@@ -31,12 +33,12 @@ pub fn annotation(held: &[u16]) -> String {
 pub struct GatewayPorts {
     /// The ports to record as the gateway's.
     pub held: Vec<u16>,
-    /// Each port that a Service has, with the key of that Service.
+    /// Each port that a Service occupies, with the key of that Service.
     pub withheld: Vec<(u16, String)>,
 }
 
 impl GatewayPorts {
-    /// The gateway keeps the `recorded` ports while it has routes. It gets another port only while no Service asks for
+    /// The gateway keeps the `recorded` ports while it has routes. It gets another port only while no Service requests
     /// it. `competitor` returns the key of such a Service.
     pub fn decide(
         recorded: &[u16],
@@ -53,7 +55,7 @@ impl GatewayPorts {
         ports
     }
 
-    /// The notes for an Ingress of this namespace.
+    /// The diagnostics for an Ingress in this namespace.
     pub fn notes(&self, namespace: &str) -> impl Iterator<Item = Note> {
         self.withheld.iter().map(move |(port, service)| {
             let holder = match service.split_once('/') {

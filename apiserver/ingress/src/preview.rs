@@ -18,7 +18,7 @@ use crate::{
     sites::{self, ReferencedObjects, SiteDecision, SiteInputs},
 };
 
-/// Whether a note is about a missing object, which may come a moment after its Ingress.
+/// Whether a note is about a missing object, which may be created a moment after its Ingress.
 #[must_use]
 pub fn is_about_missing_object(note: &Note) -> bool {
     matches!(note.reason, "ServiceMissing" | "AuthSecretMissing" | "HeadersMissing")

@@ -1,4 +1,5 @@
-//! Reads the administrator's gateway settings from the ConfigMap [`minipod_routing::SETTINGS`].
+//! Reads the administrator's settings for the gateway (minipod's built-in ingress proxy) from the ConfigMap
+//! [`minipod_routing::SETTINGS`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +10,7 @@ use minipod_routing::table::{LogFormat, Range};
 
 use crate::text::{self, quoted};
 
-/// A node cannot give itself a label of this domain, or of a domain below it.
+/// A node cannot give itself a label in this domain or its subdomains.
 pub const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 /// The keys that this module reads.
 const KEYS: [&str; 9] = [
@@ -23,7 +24,7 @@ const KEYS: [&str; 9] = [
     "outside-backends",
     "shared-gateways",
 ];
-/// The keys for certificates. The task for certificates reads all but the first.
+/// The certificate keys. The API server's certificate task reads all but the first.
 const CERTIFICATE_KEYS: [&str; 12] = [
     "default-certificate",
     "private-domains",
@@ -46,15 +47,15 @@ const MAX_DEFAULT_CERTIFICATES: usize = 20;
 pub struct Settings {
     /// The proxies whose `X-Forwarded-*` headers the gateway trusts.
     pub trusted_proxies: Vec<Range>,
-    /// The senders whose connections begin with a header of the PROXY protocol.
+    /// The senders whose connections begin with a PROXY protocol header.
     pub proxy_protocol: Vec<Range>,
     /// The format of the access log.
     pub access_log: Option<LogFormat>,
-    /// The header `Strict-Transport-Security` of the hosts that ask for HTTPS.
+    /// The `Strict-Transport-Security` header for hosts that request HTTPS.
     pub hsts: Hsts,
-    /// `NAMESPACE/NAME` of the Services that all namespaces may use as their external auth server.
+    /// `NAMESPACE/NAME` of the Services that all namespaces may use as their external auth ("login") server.
     pub auth_servers: BTreeSet<String>,
-    /// The list of the namespaces whose backends may have `hostNetwork`.
+    /// The namespaces whose backends may use `hostNetwork`.
     pub host_network_namespaces: String,
     /// The nodes that run a gateway.
     pub nodes: NodeChoice,
@@ -87,7 +88,7 @@ pub enum Hsts {
     Always(String),
 }
 
-/// Whether the text is a value of RFC 6797, section 6.1.
+/// Whether a string is a valid HSTS header value (RFC 6797, section 6.1).
 fn is_hsts(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let mut parts = text.split(';').map(|part| part.trim_matches(' '));

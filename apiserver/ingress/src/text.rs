@@ -6,10 +6,10 @@ use minipod_routing::{route::VARIABLES, table::Range};
 
 /// How many characters of a value a message shows.
 const SHOWN: usize = 100;
-/// The longest value of a header that an annotation may set.
+/// The maximum length of a header value that an annotation may set.
 const HEADER_BYTES: usize = 4_096;
 
-/// The text in quotes, with its control characters escaped, and cut if it is long.
+/// The text in quotes, with its control characters escaped, and truncated if it is long.
 pub(crate) fn quoted(text: &str) -> String {
     match text.char_indices().nth(SHOWN) {
         Some((end, _)) => format!("{:?}...", &text[..end]),
@@ -29,7 +29,7 @@ pub(crate) fn is_name(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_label)
 }
 
-/// Whether the text is the host of a site: a name, a wildcard, or empty.
+/// Whether the text is a valid virtual host: a DNS name, a wildcard, or empty.
 pub(crate) fn is_host(text: &str) -> bool {
     text.is_empty() || (text.len() <= 253 && is_name(text.strip_prefix("*.").unwrap_or(text)))
 }
@@ -62,12 +62,12 @@ pub(crate) fn is_authority(text: &str) -> bool {
     is_port && is_name(&name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase().replace('_', "-"))
 }
 
-/// Whether the text can be a part of a URL, and has no other variables than [`VARIABLES`].
+/// Whether the text can be part of a URL, and uses only [`VARIABLES`].
 pub(crate) fn is_url_text(text: &str) -> bool {
     is_header_value(text) && !text.contains([' ', '"', '<', '>', '\\']) && has_known_variables(text)
 }
 
-/// Whether the text has no other variables than [`VARIABLES`].
+/// Whether the text uses no variables other than [`VARIABLES`].
 pub(crate) fn has_known_variables(text: &str) -> bool {
     let goes_on = |rest: &str| rest.starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_');
     text.match_indices('$').all(|(start, _)| {
@@ -77,12 +77,12 @@ pub(crate) fn has_known_variables(text: &str) -> bool {
     })
 }
 
-/// The end of a message about a text with variables.
+/// The suffix of an error message about a value with variables.
 pub(crate) fn known_variables() -> String {
     format!("with no other variables than {}", VARIABLES.join(" "))
 }
 
-/// Replaces the variables of ingress-nginx for the namespace, the Service and the port of a backend.
+/// Substitutes ingress-nginx's variables for a backend's namespace, Service and port.
 pub(crate) fn with_names(text: &str, [namespace, service, port]: [&str; 3]) -> String {
     text.replace("$namespace", namespace).replace("$service_name", service).replace("$service_port", port)
 }
@@ -93,12 +93,12 @@ pub(crate) fn own_key(text: &str, namespace: &str) -> Option<String> {
     is_name(name).then(|| format!("{namespace}/{name}"))
 }
 
-/// Whether a list names a namespace, or has `*`.
+/// Whether a list contains a namespace, or `*`.
 pub(crate) fn lists_namespace(list: &str, namespace: &str) -> bool {
     items(list).any(|item| item == "*" || item == namespace)
 }
 
-/// The bytes that a value takes in a row.
+/// A value's size in a routing table row, in bytes.
 pub(crate) fn json_bytes(value: &impl serde::Serialize) -> usize {
     serde_json::to_vec(value).map_or(0, |json| json.len())
 }
@@ -118,7 +118,7 @@ pub(crate) fn percent_encoded(text: &str, additional: &[u8]) -> String {
     encoded
 }
 
-/// The items of a list with commas or line breaks between them.
+/// The items of a list separated by commas or line breaks.
 pub(crate) fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty())
 }

@@ -1,4 +1,5 @@
-//! Tests the ingress-nginx annotations, except those for authentication.
+//! Tests the ingress-nginx annotations, except those for authentication. A route's `guards` are its access rules, and a
+//! *note* is a diagnostic about an Ingress.
 
 use minipod_routing::{
     route::{Canary, Forward, Protocol, RateLimit, RequestPart, StickyCookie},

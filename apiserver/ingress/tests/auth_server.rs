@@ -1,4 +1,4 @@
-//! Tests sharing one external auth server between namespaces.
+//! Tests sharing one external auth ("login") server between namespaces. `door` is the name of its Service.
 
 use minipod_routing::route::HeaderEdit;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Basic and external authentication.
+//! Tests basic and external authentication for Ingresses. A route's `guards` are its access rules.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Tests which TLS certificate a host gets.
+//! Tests which TLS certificate the gateway (the built-in ingress proxy) serves for a site (a virtual host). A *note* is
+//! a diagnostic about an Ingress.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -151,7 +152,7 @@ enum Signer {
     Known,
 }
 
-/// Gives the cluster a certificate until 2031, whose name is the host.
+/// Adds a cluster-managed certificate that is named after the host and valid until 2031.
 fn issue(world: &mut World, host: &str, signer: Signer) {
     let [key, ca_key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
     let mut ca = rcgen::CertificateParams::default();

@@ -41,7 +41,7 @@ fn only_own_pods_and_allowed_outside_addresses_get_requests() {
     }
 }
 
-/// The endpoints for the port 80, and the reason of the note. The pods of the namespace have 10.42.1.0/24.
+/// The endpoints for port 80, and the reason in the note (diagnostic). The namespace's pods are in 10.42.1.0/24.
 fn resolve(service: Option<&Json>, endpoints: &[Json]) -> (Vec<String>, Option<&'static str>) {
     let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "http", "port": 8080}]);
     let slice = |endpoint| read_slice(json!({"ports": ports, "endpoints": [endpoint]}));

@@ -1,4 +1,6 @@
-//! Tests `minictl why`: breaks one part of a healthy cluster at a time, and checks the first failing step.
+//! Tests `minictl why`: breaks one part of a healthy cluster at a time, and checks the first failing step. The gateway
+//! is the built-in ingress proxy, a *site* is a virtual host in its routing table, and a *note* is a diagnostic about
+//! an Ingress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -322,7 +324,7 @@ fn policies_see_the_gateway_as_a_pod_of_kube_system() {
         let wrong = world.first_wrong(URL);
         assert_eq!(wrong.is_empty(), passes, "{key} {fields}: {wrong}");
 
-        // The rule that the step shows must help.
+        // The NetworkPolicy rule that the step suggests must fix the problem.
         if let Some((_, advice)) = wrong.split_once("Add to spec.") {
             let (field, rule) = advice.split_once(": ").expect("a field and a rule");
             world.policy(&format!("{key}-2"), &format!("podSelector: {{}}, {field}: [{rule}]"));

@@ -1,4 +1,6 @@
-//! Gateways and their routes: the conditions, the precedence, and the limits between teams.
+//! Tests Gateways and their routes: conditions, precedence, and isolation between tenants (teams). A *shared* Gateway
+//! serves on the nodes' ports 80 and 443 alongside the Ingresses. An *inner port* is the target port on the proxies
+//! that is allocated for a Gateway port.
 
 use std::{borrow::Cow, collections::BTreeMap, net::Ipv4Addr};
 
@@ -74,7 +76,7 @@ impl World {
         })
     }
 
-    /// The reasons of the conditions at a JSON pointer, with spaces between them.
+    /// The reasons of the conditions at a JSON pointer, separated by spaces.
     fn reasons(&mut self, text: &str, pointer: &str) -> String {
         let status = self.status(text);
         let conditions = status.pointer(&format!("{pointer}/conditions")).and_then(Json::as_array);

@@ -1,5 +1,6 @@
-//! Compares the gateway's choice of a rule with that of ingress-nginx. A `guard` is an access rule, such as a source
-//! range.
+//! Compares the rule that the gateway (the built-in ingress proxy) chooses with the one that ingress-nginx would
+//! choose. A `guard` is an access rule, such as a source range. A `stored` Ingress was last written by an earlier
+//! minipod version.
 
 use std::{cmp::Reverse, collections::HashMap};
 
@@ -45,7 +46,7 @@ struct Nginx {
 }
 
 impl Nginx {
-    /// `None` if nginx refuses the configuration, because it has a location twice. The oldest rule comes first.
+    /// `None` if nginx rejects the configuration because of a duplicate location. The oldest rule comes first.
     fn new(rules: &[Rule]) -> Option<Nginx> {
         let not_found = Rule { path: "/", path_type: "Prefix", guard: None, ..rules[0] };
         let mut kept = vec![rules.iter().copied().find(|it| it.path == "/" && !it.is_exact()).unwrap_or(not_found)];

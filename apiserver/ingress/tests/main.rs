@@ -1,5 +1,5 @@
-//! Tests of the computed routing table. They read the rows as a gateway does, and choose routes with the gateway's own
-//! code.
+//! Tests of the computed routing table. They read the rows as a gateway (the built-in ingress proxy) does, and choose
+//! routes with the gateway's own code.
 
 // Helpers.
 mod world;

@@ -1,4 +1,4 @@
-//! The gateway's own Service.
+//! Tests the Service through which in-cluster clients reach the gateway (the built-in ingress proxy).
 
 use minipod_apiserver_ingress::{gateway_api::service::NodeGateway, own_service::next_write};
 

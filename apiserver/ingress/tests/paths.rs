@@ -1,4 +1,4 @@
-//! Compares the paths of rules with the gateway's choice of a route.
+//! Checks that this crate's path matching agrees with the route that the gateway (the built-in ingress proxy) chooses.
 
 use minipod_api_types::PathType;
 use minipod_apiserver_ingress::paths::Path;

@@ -1,5 +1,6 @@
-//! Hosts, paths, default backends and classes. The first tests have the cases of Kubernetes' conformance suite for
-//! ingress controllers. Its case for the spread of requests is in `endpoints.rs`.
+//! Tests how the gateway (the built-in ingress proxy) handles hosts, paths, default backends and classes. The first
+//! tests cover the cases in Kubernetes' Ingress conformance suite, whose load balancing case is in `endpoints.rs`. A
+//! *note* is a diagnostic about an Ingress.
 
 use minipod_api_types::{Ingress as StoredIngress, ParsedContent};
 use minipod_routing::class::{Classes, IS_DEFAULT};

@@ -1,4 +1,5 @@
-//! The administrator's settings, and the ports of the nodes.
+//! Tests the administrator's settings for the gateway (the built-in ingress proxy), and which of the nodes' ports it
+//! gets.
 
 use minipod_apiserver_ingress::{
     ports::{self, GatewayPorts},

@@ -1,4 +1,5 @@
-//! The options for a whole host, internal classes, and the Ingresses that an earlier version has stored.
+//! Tests the options that apply to a whole site (virtual host), internal IngressClasses (those with their own
+//! addresses), and `stored` Ingresses, which an earlier minipod version wrote.
 
 use minipod_routing::route::{Action, Protocol};
 use serde_json::json;
@@ -130,10 +131,10 @@ fn the_requests_for_an_alias_never_fall_to_a_site_without_its_access_rule() {
     let annotations = [("server-alias", &*names.join(",")), ("allowlist-source-range", &*ranges)];
     world.add("a/main", &annotations, &spec(&["h/ Prefix web"])).add("a/all", &[], &spec(&["/ Prefix open"]));
     let table = world.add("a/canary", &[("canary", "true")], &spec(&["n10/ Prefix next"])).table();
-    // The last name is above the limit of the namespace.
+    // The last name exceeds the namespace's limit.
     table.expect(&[("n10/", "a/web"), ("n98/", "404"), ("other/", "a/open")]);
 
-    // Now the Ingress itself is above a limit.
+    // Now the Ingress itself exceeds a limit.
     let rules: Vec<String> = names.iter().map(|name| format!("h/{name} Prefix web")).collect();
     world.remove("a/main").add("a/main", &annotations, &spec(&rules.iter().map(String::as_str).collect::<Vec<_>>()));
     world.table().expect(&[("h/n10", "503"), ("n10/n10", "503"), ("n98/n10", "503"), ("other/", "a/open")]);

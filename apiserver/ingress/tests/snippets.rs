@@ -1,4 +1,4 @@
-//! Headers, and the snippets that the gateway supports.
+//! Tests header annotations, and the ingress-nginx snippets that the built-in ingress proxy supports.
 
 use minipod_routing::route::HeaderEdit::{Add, Remove, Set};
 

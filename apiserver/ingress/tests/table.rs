@@ -32,19 +32,19 @@ const HOSTS: [&str; 10] = ["h1.x", "h2.x", "h3.x", "h4.x", "www.h1.x", "h5.y", "
 const SERVICES: [&str; 3] = ["one", "two", "door"];
 const LISTENER: &str = "{name: web, protocol: HTTP, port: 80, allowedRoutes: {namespaces: {from: All}}}";
 
-/// A world, and a builder that gets each of its changes as the API server's task gives them.
+/// A test cluster, and a table builder that receives each of its changes as it would in the API server.
 #[derive(Default)]
 struct Follower {
     world: World,
     builder: TableBuilder,
     table: GatewayTable,
-    /// The records as the builder's plans have left them.
+    /// The host ownership records that result from the builder's plans.
     records: HostRecords,
     has_new_records: bool,
     /// The address of the one pod of each Service that has any.
     pods: BTreeMap<String, Ipv4Addr>,
     is_port_taken: bool,
-    /// The rows that an agent has got by the table's history, and their version.
+    /// The rows that a node agent has received through the table's change history, and their version.
     sent: (BTreeMap<String, Bytes>, usize),
 }
 
@@ -109,7 +109,7 @@ impl Follower {
 
     /// Applies the last change, and compares the result with a full recomputation.
     fn check(&mut self, context: &str) {
-        // The first decision stores the records, and the second one plans with them.
+        // The first computation stores the records, and the second one plans with them.
         self.world.table();
         let mut whole = self.world.table().decision;
         self.round();
@@ -176,7 +176,7 @@ impl Follower {
         self.set(&key, || exists.then(read), rng.u8(0..10) == 0);
     }
 
-    /// Adds the rarer relations between Ingresses, so that the random changes meet them in a short run.
+    /// Adds the rarer relations between Ingresses, so that the random changes exercise them in a short run.
     fn add_rare_ingresses(&mut self) {
         let plain = (ENFORCED, "true");
         for (key, rule, annotation) in [
@@ -298,8 +298,8 @@ fn put<T>(rng: &mut Rng, map: &mut BTreeMap<String, T>, key: &str, value: T) {
     map.extend((rng.u8(0..4) > 0).then(|| (key.to_owned(), value)));
 }
 
-/// Two of these fill a namespace. It has three hosts of its own, and an unknown access rule that keeps their rows
-/// small.
+/// Two of these reach a namespace's size limit. Each has three hosts of its own, and an unknown access rule that keeps
+/// their rows small.
 fn large_ingress(key: &str, shared_host: &str, created_s: i64) -> Ingress {
     let ranges = ["192.0.2.1"; 4_000].join(",");
     let annotations = [(ENFORCED, "true"), ("allowlist-source-range", &*ranges), ("enable-modsecurity", "true")];

@@ -1,4 +1,6 @@
-//! The test fixture: an in-memory cluster, and the routing table computed from it.
+//! The test fixture: an in-memory cluster, and the routing table computed from it for the gateway (the built-in ingress
+//! proxy). A *site* is the table's row for one virtual host, a *note* is a diagnostic, and an *orphan* is an Ingress
+//! whose class does not exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -53,7 +55,7 @@ pub fn spec(rules: &[&str]) -> Json {
 pub struct World {
     pub ingresses: Vec<Ingress>,
     pub orphans: Vec<Ingress>,
-    /// Whether an earlier version has stored the next Ingresses.
+    /// Whether Ingresses added from now on count as stored by an earlier minipod version.
     pub is_before_upgrade: bool,
     pub has_hsts_default: bool,
     pub api_objects: Vec<ApiObject>,
@@ -61,7 +63,7 @@ pub struct World {
     /// The data of the ConfigMap with the settings.
     pub settings: BTreeMap<String, String>,
     created_s: i64,
-    /// The data of the ConfigMap with the host records.
+    /// The data of the ConfigMap with the host ownership records.
     pub records: BTreeMap<String, String>,
     /// The seconds since [`NOW_S`].
     pub elapsed_s: i64,
@@ -103,7 +105,7 @@ impl ReferencedObjects for Stored {
     }
 }
 
-/// The name of an annotation without a slash gets the prefix of ingress-nginx.
+/// An annotation name without a slash gets the ingress-nginx prefix.
 pub fn read_ingress(key: &str, annotations: Pairs<'_>, spec: &Json, created_s: i64) -> Ingress {
     let (namespace, name) = key.split_once('/').expect("a key");
     let prefixed = |name: String| if name.contains('/') { name } else { format!("{PREFIX}{name}") };
@@ -137,7 +139,7 @@ impl World {
         Settings { has_hsts_default: self.has_hsts_default, ..Settings::read(&self.settings).0 }
     }
 
-    /// The table after the write of the host records.
+    /// The table after the host records are stored.
     pub fn table(&mut self) -> Table {
         self.decide(true)
     }
@@ -204,7 +206,7 @@ impl World {
     }
 }
 
-/// The table for the Ingress `a/shop` with these annotations, which leads `shop.example` to the Service `web`.
+/// The table for the Ingress `a/shop` with these annotations, which routes `shop.example` to the Service `web`.
 pub fn shop_with(annotations: Pairs<'_>) -> Table {
     World::default().add("a/shop", annotations, &spec(&["shop.example/ Prefix web"])).table()
 }

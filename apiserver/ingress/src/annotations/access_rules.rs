@@ -1,5 +1,5 @@
-//! Parses the annotations for *access rules*, which keep clients out: source ranges, rate limits and authentication.
-//! The routing table calls them `guards`.
+//! Parses the ingress-nginx annotations for *access rules*, which restrict clients: source ranges, rate limits and
+//! authentication. The routing table of the gateway (minipod's built-in ingress proxy) calls them `guards`.
 
 use minipod_api_types::ServiceBackendPort;
 use minipod_routing::{
@@ -45,14 +45,14 @@ pub(crate) struct ExternalOptions {
     pub header_map: Option<String>,
 }
 
-/// The server that `auth-url` names.
+/// The server that `auth-url` points to.
 #[derive(Debug, PartialEq)]
 pub(crate) enum AuthServer {
-    /// A Service. One of another namespace needs a grant.
+    /// A Service. If it is in another namespace, access to it must be granted.
     Service(BackendRef),
-    /// The backend of a route of this host.
+    /// The backend behind one of this host's routes.
     Host(String),
-    /// The backend of a route of the request's host.
+    /// The backend behind a route on the request's own host.
     SameHost,
 }
 
@@ -81,7 +81,7 @@ fn allowed_ranges(text: &str) -> Parsed<Vec<Range>> {
     if ranges.is_empty() { Err("at least one range, such as 192.0.2.0/24".to_owned()) } else { Ok(ranges) }
 }
 
-/// Of two limits, the one that allows fewer requests in a minute counts.
+/// If two limits are set, the one that allows fewer requests per minute applies.
 fn rate(reader: &mut Reader, exempt: Vec<Range>) -> Option<RateLimit> {
     let multiplier = reader.guard("limit-burst-multiplier", number).filter(|it| *it > 0).unwrap_or(BURST_MULTIPLIER);
     let limits = [("limit-rps", 60), ("limit-rpm", 1)].map(|(name, in_a_minute)| {

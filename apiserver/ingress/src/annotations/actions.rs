@@ -32,7 +32,7 @@ pub(super) fn redirect(reader: &mut Reader) -> Option<Redirect> {
     stated.or(if has_url { reader.essential("rewrite-target", |url| rewrite_to_url(url, 302)) } else { None })
 }
 
-/// The redirect of a rewrite. nginx keeps the request's query, unless the target ends with `?`.
+/// The redirect for a rewrite to a URL. nginx keeps the request's query, unless the target ends with `?`.
 pub(super) fn rewrite_to_url(target: &str, status: u16) -> Parsed<Redirect> {
     let query = if target.contains('?') { "&$args" } else { "$is_args$args" };
     let url = target.strip_suffix('?').map_or_else(|| format!("{target}{query}"), str::to_owned);
@@ -85,7 +85,7 @@ pub(super) fn forward(reader: &mut Reader) -> Forward {
 }
 
 pub(super) fn rewrite_target(text: &str) -> Parsed<String> {
-    // The gateway merges this slash with one at the start of the group.
+    // The gateway (the built-in ingress proxy) merges this slash with one at the start of the capture group.
     let slash = if text.starts_with('$') { "/" } else { "" };
     let target = format!("{slash}{}", text::percent_encoded(text, b"\"<>`"));
     let has_only_groups = target.split('$').skip(1).all(|rest| rest.starts_with(|next| matches!(next, '1'..='9')));
@@ -121,7 +121,7 @@ fn token(text: &str) -> Parsed<String> {
     checked(text, text::is_token(text), "a name of letters, digits, dashes and underscores")
 }
 
-/// The text between the variables is the same for all requests, so it does not count.
+/// The literal text between the variables is the same for all requests, so it is not hashed.
 fn hashed_parts(text: &str) -> Parsed<Vec<RequestPart>> {
     let part = |rest: &str| {
         let name = rest.trim_start_matches('{').split(|it: char| !it.is_ascii_alphanumeric() && it != '_').next()?;
@@ -176,7 +176,7 @@ pub(super) fn canary(reader: &mut Reader) -> Option<Canary> {
         ..Canary::default()
     };
 
-    // An Ingress with an invalid value stays a canary, without requests. Otherwise it could take all requests.
+    // An Ingress with an invalid value remains a canary, but receives no traffic. Otherwise it could receive all of it.
     let mut is_canary = false;
     reader.essential("canary", |text| {
         is_canary = boolean(text) != Ok(false);

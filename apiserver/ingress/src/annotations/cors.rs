@@ -11,7 +11,7 @@ const HEADERS: &str = "DNT, Keep-Alive, User-Agent, X-Requested-With, If-Modifie
 const MAX_AGE_S: u32 = 1_728_000;
 
 pub(super) fn read(reader: &mut Reader) -> Option<Cors> {
-    // An invalid list must not let all origins in, so it does not get the default.
+    // An invalid list must not allow all origins, so it does not fall back to the default.
     let has_origins = reader.has("cors-allow-origin");
     let origins = reader.option("cors-allow-origin", origins).or_else(|| (!has_origins).then(|| vec!["*".to_owned()]));
     let origins = origins.unwrap_or_default();

@@ -5,10 +5,10 @@ use std::{iter::Peekable, str::Chars};
 use super::reader::Parsed;
 use crate::text::quoted;
 
-/// The longest snippet. Each host of an Ingress repeats its rules.
+/// The maximum snippet size. Its rules are repeated for each of the Ingress's hosts.
 const SNIPPET_BYTES: usize = 16 << 10;
 
-/// A name with its arguments, and perhaps a block.
+/// A directive name with its arguments and an optional block.
 pub(super) struct Directive {
     words: Vec<String>,
     pub block: Option<Vec<Directive>>,

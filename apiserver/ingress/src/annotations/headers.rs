@@ -11,8 +11,8 @@ use crate::text::{self, quoted};
 const FRAMING: [&str; 8] =
     ["connection", "content-length", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
-/// The maximum number of headers in one annotation or ConfigMap. For each request, a gateway compares each with all
-/// others.
+/// The maximum number of headers in one annotation or ConfigMap. For each request, the ingress proxy compares each with
+/// all others.
 const HEADERS: usize = 100;
 /// The size limit for the names and values in one ConfigMap. They are read for every Ingress that references it, in
 /// each computation.
@@ -34,14 +34,14 @@ pub(crate) fn of_map(
     data.iter().map(|(name, value)| edit(name, value)).collect()
 }
 
-/// The name of a header, in lower case.
+/// Validates a header name, and returns it in lower case.
 pub(super) fn name(text: &str) -> Parsed<String> {
     let name = text.trim().to_ascii_lowercase();
     let wanted = format!("the name of a header that an Ingress may set instead of {}", quoted(text));
     checked(&name, text::is_token(&name) && !name.contains('*') && !FRAMING.contains(&name.as_str()), &wanted)
 }
 
-/// The value of a header, with variables.
+/// Validates a header value, which may contain variables.
 pub(super) fn value(text: &str) -> Parsed<String> {
     let value = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     let is_valid = text::is_header_value(&value) && text::has_known_variables(&text::with_names(&value, ["-"; 3]));
@@ -70,7 +70,7 @@ pub(super) fn lines(text: &str) -> Parsed<Vec<HeaderEdit>> {
     lines.map(edit).collect()
 }
 
-/// `NAMESPACE/NAME` of a ConfigMap with headers. Those of other namespaces must stay unreadable.
+/// `NAMESPACE/NAME` of a ConfigMap with headers. ConfigMaps in other namespaces must stay unreadable.
 pub(super) fn config_map(text: &str, namespace: &str) -> Parsed<String> {
     text::own_key(text, namespace).ok_or_else(|| "the name of a ConfigMap in the Ingress's namespace".to_owned())
 }

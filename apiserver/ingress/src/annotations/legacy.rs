@@ -29,12 +29,13 @@ const NAMES: [&str; 17] = [
 ];
 const EARLIER_VARIABLES: [&str; 5] = ["escaped_request_uri", "request_uri", "http_host", "scheme", "host"];
 
-/// Whether an older gateway would treat one of the string's variables as literal text.
+/// Whether an older gateway (ingress proxy) would treat one of the string's variables as literal text.
 pub(super) fn has_variable(text: &str) -> bool {
     text.split('$').skip(1).any(|rest| !EARLIER_VARIABLES.iter().any(|name| rest.starts_with(name)))
 }
 
-/// The note for an annotation whose meaning changes with the next write. It is fatal if the Ingress was refused.
+/// The note (diagnostic) for an annotation whose meaning changes with the next write. It is fatal if the earlier
+/// version refused to serve the Ingress.
 pub(super) fn note(annotation: &str, value: &str) -> Option<Note> {
     let was_refused = unknown::was_refused(annotation, value);
     let is_fatal = match annotation.strip_prefix(PREFIX) {

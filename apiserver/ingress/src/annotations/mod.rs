@@ -1,5 +1,5 @@
-//! Parses ingress-nginx annotations, which the built-in gateway supports. `docs/reference/ingress-annotations.md` lists
-//! them.
+//! Parses ingress-nginx annotations, which the gateway (minipod's built-in ingress proxy) supports.
+//! `docs/reference/ingress-annotations.md` lists them.
 //!
 //! | file | what it handles |
 //! |---|---|
@@ -43,27 +43,27 @@ const ALIASES: usize = 100;
 pub(crate) struct Options {
     /// Whether the Ingress is not safe to serve.
     pub is_refused: bool,
-    /// Whether the other Ingresses of its hosts are not safe either.
+    /// Whether the other Ingresses on its hosts are unsafe to serve too.
     pub closes_hosts: bool,
     /// Whether this is a legacy Ingress: an earlier version stored it, and no client has written it since.
     pub is_stored: bool,
     uses_regex: bool,
     /// Whether the backend of the path `/` terminates TLS (passthrough).
     pub passes_tls: bool,
-    /// More names of its first host.
+    /// Additional names for its first host.
     pub aliases: Vec<String>,
     /// Whether each host also has the name with or without `www.`, which redirects to it.
     pub redirects_www: bool,
     pub headers: Headers,
     /// `NAMESPACE/NAME` of a ConfigMap with more response headers.
     pub header_map: Option<String>,
-    /// The header changes for all routes of its hosts.
+    /// The header changes for all routes on its hosts.
     pub host_headers: Headers,
     /// The locations and rewrites of its snippets.
     pub snippet_rules: Vec<(Path, SnippetAction)>,
     /// Whether the hosts of `spec.tls` redirect to HTTPS.
     pub redirects_tls_hosts: bool,
-    /// Whether all hosts do.
+    /// Whether all hosts redirect to HTTPS.
     pub redirects_all_hosts: bool,
     pub guards: AccessRuleOptions,
     pub cors: Option<Cors>,
@@ -74,7 +74,7 @@ pub(crate) struct Options {
     pub protocol: Option<Protocol>,
     /// The forwarding options, without the backend, protocol and canary. The cookie path may be empty.
     pub forward: Forward,
-    /// Set if the Ingress is a canary. It lacks the source and the backend.
+    /// Set if the Ingress is a canary. Its source and backend are filled in later.
     pub canary: Option<Canary>,
 }
 
@@ -103,7 +103,7 @@ impl Options {
             Some(external) => {
                 let names = &mut external.auth_request.response_headers;
                 names.retain(|name| own.auth_headers.iter().all(|(own, _)| own != name));
-                // A gateway of an earlier version refuses a name with `=`.
+                // An older gateway rejects a name that contains `=`.
                 names.extend(own.auth_headers.iter().map(|(name, source)| format!("{name}={source}")));
             }
             // The app trusts these headers, so no client may send them.
@@ -167,7 +167,7 @@ impl Options {
         self.is_guarded() && !other.is_refused && (self.is_refused || self.guards != other.guards)
     }
 
-    /// Whether the owner wants to keep some clients out.
+    /// Whether the Ingress's owner intends to restrict access.
     pub(crate) fn is_guarded(&self) -> bool {
         self.is_refused || self.guards != AccessRuleOptions::default()
     }

@@ -15,7 +15,7 @@ use crate::{
 /// The last sentence of a note about an annotation that disables the Ingress.
 pub(crate) const REFUSED: &str = "Until then the gateway answers 503 for this Ingress";
 
-/// A value, or a description of what was expected.
+/// The parsed value, or a description of what was expected.
 pub(super) type Parsed<T> = Result<T, String>;
 
 pub(super) struct Reader<'a> {
@@ -34,7 +34,7 @@ pub(super) struct AnnotationFindings {
     pub is_https_only: bool,
 }
 
-/// Whether an annotation is meant for the gateway or for another ingress controller.
+/// Whether an annotation is meant for the gateway (minipod's built-in ingress proxy) or for another ingress controller.
 pub(crate) fn is_for_routes(annotation: &str) -> bool {
     unknown::is_of_controller(annotation) || annotation == legacy::RESPONSE_HEADERS
 }
@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
         self.rest.contains_key(name)
     }
 
-    /// Takes an annotation without which the routes are still safe. An empty value counts as absent.
+    /// Consumes an annotation without which the routes are still safe. An empty value counts as absent.
     pub fn option<T>(&mut self, name: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Option<T> {
         let value = self.rest.remove(name).filter(|value| !value.is_empty())?;
         let note = |wanted| {
@@ -72,14 +72,14 @@ impl<'a> Reader<'a> {
         parse(value).map_err(note).ok()
     }
 
-    /// Takes an annotation without which a backend would get other requests than its owner wants.
+    /// Consumes an annotation without which the backend would receive different requests than its owner intends.
     pub fn essential<T>(&mut self, name: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Option<T> {
         let value = self.rest.remove(name).filter(|value| !value.is_empty())?;
         parse(value).map_err(|wanted| self.refuse(Stage::Route, &problem(name, value, wanted))).ok()
     }
 
-    /// Takes an annotation that keeps clients out. An empty value may be a mistake in a template, so `parse` gets it
-    /// too.
+    /// Consumes an *access rule*: an annotation that restricts clients. An empty value may be a mistake in a template,
+    /// so `parse` gets it too.
     pub fn guard<T>(&mut self, name: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Option<T> {
         let value = self.rest.remove(name)?;
         parse(value).map_err(|wanted| self.refuse(Stage::Guard, &problem(name, value, wanted))).ok()
@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
         self.found.notes.push(Note::fatal(stage, reason, format!("{problem}. {REFUSED}")));
     }
 
-    /// Takes a snippet. The error of `parse` names a directive that the gateway does not support.
+    /// Consumes a snippet. The error of `parse` names a directive that the gateway does not support.
     pub fn snippet<T: Default>(&mut self, name: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> T {
         self.rest.remove(name).map_or_else(|| Ok(T::default()), parse).unwrap_or_else(|cause| {
             let problem = format!("the gateway cannot follow the annotation {PREFIX}{name} at {cause}");
@@ -158,7 +158,7 @@ fn problem(name: &str, value: &str, wanted: String) -> String {
     format!("the annotation {} has the value {}: write ", full_name(name), quoted(value)) + &wanted
 }
 
-/// Reads the spellings that ingress-nginx accepts.
+/// Parses a boolean in any spelling that ingress-nginx accepts.
 pub(super) fn boolean(text: &str) -> Parsed<bool> {
     match text {
         "true" | "True" | "TRUE" | "t" | "T" | "1" => Ok(true),

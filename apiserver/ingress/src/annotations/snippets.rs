@@ -1,5 +1,5 @@
-//! Translates the directives of an ingress-nginx snippet into headers and rules. Any unsupported directive is an error,
-//! because it may restrict access.
+//! Translates the directives of an ingress-nginx snippet into headers and rules for the gateway (minipod's built-in
+//! ingress proxy). Any unsupported directive is an error, because it may restrict access.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -16,7 +16,7 @@ use crate::paths::{Path, REGEX_METACHARACTERS};
 
 /// The maximum number of locations and rewrites in a snippet.
 const RULES: usize = 32;
-/// The prefixes of the directives that tune nginx itself.
+/// The prefixes of directives that only tune nginx itself, and can be ignored.
 const NEEDLESS: [&str; 24] = [
     "access_log",
     "chunked_transfer_encoding",
@@ -60,7 +60,7 @@ pub(super) enum SnippetContext {
 pub(crate) enum SnippetAction {
     Deny(u16),
     Redirect(Redirect),
-    /// The route of this path and query gets the request.
+    /// The request is handed to the route for this path and query.
     Rewrite(String),
 }
 
@@ -106,7 +106,7 @@ fn is_needless(words: &[&str]) -> bool {
         || NEEDLESS.iter().any(|start| words.first().is_some_and(|name| name.starts_with(start)))
 }
 
-/// Whether this Lua only hands on more parts of a long cookie, as the manual of oauth2-proxy advises.
+/// Whether this Lua code only forwards the additional parts of a split cookie, as the oauth2-proxy manual recommends.
 fn only_copies_cookies(lua: &str) -> bool {
     static FORM: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let value = r#""[\w.-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)"#;
@@ -122,7 +122,7 @@ impl Snippet {
         let limits = &mut self.limits;
         match words[..] {
             _ if is_needless(&words) => {}
-            // A location of ingress-nginx sets headers itself, so it inherits none.
+            // In ingress-nginx every location sets its own headers, so it inherits none from the server block.
             ["proxy_set_header" | "grpc_set_header", _, _] if context == SnippetContext::Server => {}
             ["proxy_set_header" | "grpc_set_header", name, value] => self.set_request_header(name, value, context)?,
             _ if context == SnippetContext::AuthRequest => return Err("only proxy_set_header".to_owned()),

@@ -1,13 +1,14 @@
-//! Classifies the Ingress annotations that the gateway does not support, from ingress-nginx and from other controllers.
-//! Ignoring one that restricts access would be unsafe.
+//! Classifies the Ingress annotations that the gateway (minipod's built-in ingress proxy) does not support, from
+//! ingress-nginx and from other controllers. Ignoring an *access rule*, an annotation that restricts clients, would be
+//! unsafe.
 
 use crate::text;
 
-/// The prefix of the annotations of ingress-nginx.
+/// The ingress-nginx annotation prefix.
 pub(super) const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
 const ALLOW_HTTP: &str = "kubernetes.io/ingress.allow-http";
-/// The domains of the annotations of ingress controllers. Each includes its subdomains.
+/// The annotation domains of ingress controllers, including their subdomains.
 const CONTROLLER_DOMAINS: [&str; 12] = [
     "ingress.kubernetes.io",
     "nginx.org",
@@ -50,7 +51,7 @@ const ACCESS_RULE_WORDS: [&str; 22] = [
 ];
 /// These values turn an access rule off.
 const OFF: [&str; 3] = ["", "false", "off"];
-/// As [`CONTROLLER_DOMAINS`], but an earlier version has served their Ingresses.
+/// Like [`CONTROLLER_DOMAINS`], but an earlier minipod version served Ingresses with these annotations.
 const LATER_DOMAINS: [&str; 8] = [
     "traefik.io",
     "traefik.containo.us",
@@ -61,7 +62,8 @@ const LATER_DOMAINS: [&str; 8] = [
     "bunkerweb.io",
     "tailscale.com",
 ];
-/// As [`ACCESS_RULE_WORDS`], for other controllers than ingress-nginx. An earlier version has served their Ingresses.
+/// Like [`ACCESS_RULE_WORDS`], for controllers other than ingress-nginx. An earlier minipod version served Ingresses
+/// with these annotations.
 const LATER_WORDS: [&str; 10] =
     ["internal", "private", "limit", "deny", "block", "clientca", "entrypoints", "matcher", "httpallow", "listenports"];
 /// The prefixes of the annotations that tune nginx itself. Requests and responses are the same without them.
@@ -112,15 +114,15 @@ const ADVICE: [(&str, &str); 18] = [
 /// The effect of an annotation in its own controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// It asks for something that the gateway does anyway.
+    /// It requests something that the gateway does anyway.
     Usual,
     /// It tunes the controller.
     Needless,
-    /// It keeps plain HTTP away from the backend.
+    /// It blocks unencrypted HTTP.
     HttpsOnly,
-    /// It may keep clients away from its Ingress.
+    /// It may restrict access to its Ingress.
     AccessRule,
-    /// It may keep clients away from all Ingresses of its hosts.
+    /// It may restrict access to all Ingresses on its hosts.
     HostAccessRule,
     Other,
 }
@@ -159,7 +161,7 @@ pub(super) fn effect(annotation: &str, value: &str) -> Effect {
         ALLOW_HTTP if value == "false" => Effect::HttpsOnly,
         "router.tls" | ALLOW_HTTP => Effect::Usual,
         _ if NEEDLESS.iter().any(|start| name.starts_with(start)) => Effect::Needless,
-        // Some charts have this name of another controller, for WebSockets. ingress-nginx ignores it.
+        // Some charts use this name, which comes from another controller, for WebSockets. ingress-nginx ignores it.
         "nginx.ingress.kubernetes.io/server-snippets" => {
             if ["allow", "auth", "deny", "return"].iter().any(|word| value.contains(word)) {
                 Effect::AccessRule

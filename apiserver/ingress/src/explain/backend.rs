@@ -1,5 +1,6 @@
-//! The `service`, `endpoints` and `policy` steps of `minictl why`: whether the gateway finds pods for a route, and
-//! whether NetworkPolicies let it connect to them.
+//! The `service`, `endpoints` and `policy` steps of `minictl why`: whether the gateway (the built-in ingress proxy on
+//! each node) finds pods for a route, and whether NetworkPolicies let it connect to them. `notes` are the diagnostics
+//! recorded with the routing table.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -20,7 +21,7 @@ use minipod_routing::{
 use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::note::{Note, Stage};
 
-/// The numbers of endpoints and of gateways for which the step `policy` checks each connection.
+/// The maximum numbers of endpoints and gateways whose connections the `policy` step checks.
 const MAX_ENDPOINTS: usize = 50;
 const MAX_GATEWAYS: usize = 10;
 /// Every namespace has this label with its name.
@@ -108,7 +109,7 @@ fn check(
     policy(facts, namespace, &endpoints, gateways, steps);
 }
 
-/// The policies that refuse connections in one direction, and the endpoints that they cut off.
+/// The policies that deny connections in one direction, and the endpoints that they cut off.
 #[derive(Default)]
 struct PolicyDenials<'a> {
     policies: BTreeSet<&'a str>,
@@ -123,7 +124,7 @@ impl<'a> PolicyDenials<'a> {
         self.policies.extend(policies);
     }
 
-    /// Adds a step if there are refusals. The rule that would help has the field `field` and the peers `peers`.
+    /// Adds a step if any connection is denied. `field` and `peers` describe the NetworkPolicy rule to suggest.
     fn tell(&self, facts: &ExplanationInputs, effect: &str, field: &str, peers: &str, steps: &mut Steps) {
         let Some(port) = self.endpoints.first().map(SocketAddr::port) else { return };
         let readable: Vec<_> = self.policies.iter().filter(|key| (facts.may_read)(Kind::NetworkPolicy, key)).collect();

@@ -1,4 +1,6 @@
-//! The `certificate` step of `minictl why`: which certificate a client gets, and whether the client can accept it.
+//! The `certificate` step of `minictl why`: which certificate a client gets, and whether the client can accept it. A
+//! *site* is a virtual host in the ingress proxy's routing table, and a *note* is a diagnostic recorded with that
+//! table.
 
 use minipod_proto::{Kind, v1::Time};
 use minipod_routing::{
@@ -17,7 +19,8 @@ use crate::{
 /// A user gets a warning when their own certificate expires within this time, in seconds.
 const SOON_S: i64 = 7 * 24 * 3_600;
 
-/// Adds the step for a client that asks `site` for `host`. A certificate that clients refuse gets the result `worst`.
+/// Adds the step for a client that requests `host` from `site`. A certificate that clients reject gets the result
+/// `worst`.
 pub(super) fn check(
     facts: &ExplanationInputs,
     site: &Site,
@@ -85,7 +88,7 @@ fn leaf_of(facts: &ExplanationInputs, name: &str) -> Option<LeafCertificate> {
     }
 }
 
-/// As [`check`], for the listener of a Gateway. `shared` is the host's site at the nodes' ports.
+/// As [`check`], for a Gateway's listener. `shared` is the host's site on the nodes' ports 80 and 443.
 pub(super) fn check_listener(
     facts: &ExplanationInputs,
     listener: &Listener,

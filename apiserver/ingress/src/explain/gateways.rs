@@ -1,4 +1,6 @@
-//! The `minictl why` steps for the objects of the Gateway API, and for a request that a Gateway serves.
+//! The `minictl why` steps for Gateway API objects, and for a request that a Gateway serves. They read the ingress
+//! proxy's routing table, in which a *site* is the row for one virtual host, and a *note* is a diagnostic about an
+//! object.
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Bound};
 
@@ -78,7 +80,8 @@ pub(super) fn object(facts: &ExplanationInputs, source: &Source, steps: &mut Ste
         let start = format!("{SITE_PREFIX}{}/", gateway.key());
         let has_route = |site: Site| site.routes.iter().any(|route| route.source == key);
 
-        // A route learns nothing about another team's Gateway that does not accept it. Its own notes say why.
+        // A route's owner must learn nothing about another tenant's Gateway that rejects the route. The route's own
+        // notes say why.
         let text = gateway.to_string();
         let is_closed = facts.table.notes.contains_key(&text)
             && !(facts.may_read)(Kind::Custom, &text)
@@ -200,7 +203,7 @@ pub(super) fn shared_url(facts: &ExplanationInputs, url: &RequestUrl, site: &Sit
     }
 }
 
-/// The sites of the listener that gets a URL, the most specific first.
+/// The sites of the listener that receives a URL, the most specific first.
 fn sites_for<'a>(
     facts: &'a ExplanationInputs,
     listener: &'a Listener,
@@ -216,7 +219,7 @@ fn is_visible(facts: &ExplanationInputs, port: &Port, url: &RequestUrl) -> bool 
     sources.iter().chain([&gateway_of(port).to_string()]).any(|source| (facts.may_read)(Kind::Custom, source))
 }
 
-/// Traces a request through the Gateways that name its host, or that have it as their address. Without any such
+/// Traces a request through the Gateways that list its host, or that have it as their address. Without any such
 /// Gateway, it adds no step and returns `None`. Otherwise it returns their addresses. `has_default` says whether an
 /// Ingress receives the requests for all other hosts.
 pub(super) fn own_url(
@@ -270,7 +273,7 @@ pub(super) fn own_url(
     (!gateways.is_empty()).then_some(addresses)
 }
 
-/// Explains the routes that name the URL's host. Returns whether there is one.
+/// Explains the routes that list the URL's host. Returns whether there is one.
 fn unserved_routes(facts: &ExplanationInputs, url: &RequestUrl, steps: &mut Steps) -> bool {
     let mut found = 0;
     for stored in facts.view.list(Kind::Custom, "") {
@@ -290,7 +293,7 @@ fn unserved_routes(facts: &ExplanationInputs, url: &RequestUrl, steps: &mut Step
     found > 0
 }
 
-/// `shared` is the site at the nodes' ports that has led the request to the Gateway.
+/// `shared` is the site on the nodes' ports 80 and 443 that routed the request to the Gateway.
 fn through_port(facts: &ExplanationInputs, port: &Port, url: &RequestUrl, shared: Option<&Site>, steps: &mut Steps) {
     let Some(listener) = port.listener(&url.host) else {
         return steps.wrong("listener", format!("no listener at port {} has the host {}", port.number, url.host));

@@ -21,16 +21,16 @@ const TEXT_CHARS: usize = 800;
 /// Maximum number of names in one sentence.
 const MAX_NAMES: usize = 5;
 
-/// All that an explanation may use.
+/// The data that an explanation may use.
 pub struct ExplanationInputs<'a> {
-    /// The objects of the cluster.
+    /// The cluster's objects.
     pub view: &'a dyn ClusterView,
-    /// The gateways' routing table.
+    /// The routing table of the gateways (the built-in ingress proxies). A *site* is its row for one virtual host.
     pub table: &'a GatewayTable,
     /// The current time.
     pub now: Time,
     /// Whether the caller may read the object with this key. For [`Kind::Custom`] the key is a formatted `Source`. No
-    /// step names an object of another team.
+    /// step reveals another tenant's objects.
     pub may_read: &'a dyn Fn(Kind, &str) -> bool,
 }
 
@@ -46,7 +46,7 @@ impl<'a> ExplanationInputs<'a> {
         }
     }
 
-    /// The notes of an Ingress that apply to one of its hosts.
+    /// The notes (diagnostics) of an Ingress that apply to one of its hosts.
     pub(super) fn notes(&self, key: &str, host: &str) -> Vec<&'a Note> {
         let all = self.table.notes.get(key).into_iter().flatten();
         all.filter(|note| note.host.as_deref().is_none_or(|its| its == host)).collect()
@@ -112,7 +112,7 @@ impl Steps {
     }
 }
 
-/// The first names with commas, and the number of the others.
+/// Lists the first few names, separated by commas, and counts the rest.
 pub(super) fn listed<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
     let mut names = names.into_iter();
     let first: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();

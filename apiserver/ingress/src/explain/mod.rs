@@ -1,5 +1,7 @@
 //! Implements `minictl why` for URLs, Ingresses and Gateways: traces a request from the nodes to the pods, and says for
-//! each step whether the request passes. All functions are pure. The route comes from the same code as in a gateway.
+//! each step whether the request passes. All functions are pure. The route is chosen by the same code as in the gateway
+//! (the built-in ingress proxy). A *site* is a virtual host in its routing table, and a *note* is a diagnostic about an
+//! object.
 //!
 //! | module | its steps |
 //! |---|---|
@@ -47,7 +49,7 @@ const MAX_ROUTES: usize = 100;
 /// Maximum length of a URL, in bytes.
 const URL_BYTES: usize = 8_192;
 
-/// The parts of a URL that choose a route.
+/// The parts of a URL that determine a route.
 #[derive(Debug)]
 pub struct RequestUrl {
     is_https: bool,
@@ -60,7 +62,7 @@ pub struct RequestUrl {
 /// Why a string is not a valid request URL.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidUrlError {
-    /// It has this number of bytes.
+    /// It is too long. Holds its length in bytes.
     #[error("url: {0} bytes, want at most {most}", most = URL_BYTES)]
     TooLong(usize),
     /// It lacks the scheme or the host.
@@ -69,7 +71,7 @@ pub enum InvalidUrlError {
 }
 
 impl RequestUrl {
-    /// Reads a URL.
+    /// Parses a URL.
     ///
     /// # Errors
     /// When the text is too long, or not an HTTP or HTTPS URL.
@@ -145,7 +147,8 @@ fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site
             let notes = facts.notes(&route.source, &site.host);
             route::check(site, route, &notes, &mut steps);
 
-            // The request fails only because of the notes of its own route. Others may be about another path.
+            // The notes count as failures only if this route rejects the request. Otherwise they may be about another
+            // path.
             let worst = if route.action == Action::Refuse { StepResult::Fails } else { StepResult::Warning };
             steps.notes(&notes, Stage::Route, worst);
             route::unserved_claims(facts, &url.host, &all_sources, StepResult::Warning, &mut steps);

@@ -1,4 +1,5 @@
-//! The `address` and `listener` steps of `minictl why`: which nodes run a gateway, and at which ports.
+//! The `address` and `listener` steps of `minictl why`: which nodes run a gateway (the built-in ingress proxy), and on
+//! which ports. `notes` are the diagnostics for the object being explained.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -13,7 +14,7 @@ use minipod_routing::HTTP_PORT;
 use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::note::{Note, Stage};
 
-/// Maximum number of different problems of nodes that a step lists.
+/// The maximum number of distinct node problems that a step lists.
 const MAX_PROBLEMS: usize = 5;
 
 /// Adds both steps. Returns the addresses from which the running gateways connect to pods.
@@ -31,7 +32,7 @@ pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], s
         match gateway_of(node) {
             Ok(gateway) => {
                 running.push(format!("{} ({})", node.name(), node.address("InternalIP").unwrap_or("no address")));
-                // The step `listener` has the problem of a gateway that lacks a port.
+                // If a gateway lacks a port, the `listener` step reports its problem instead.
                 if !gateway.problem.is_empty() && ports.iter().all(|port| gateway.ports.contains(&(*port).into())) {
                     troubled.entry(&gateway.problem).or_default().push(node.name());
                 }

@@ -1,5 +1,6 @@
 //! The `route` and `guard` steps of `minictl why`: which rule of which Ingress or route receives a request, and which
-//! clients its access rules admit.
+//! clients its access rules admit. A *site* is a virtual host in the routing table of the gateway (the built-in ingress
+//! proxy), a *note* is a diagnostic about an object, and a *claim* is an Ingress's request for a hostname.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
@@ -127,7 +128,8 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
     steps.add("route", verdict, format!("{}{tests} ({owner}) {}", host_text(&site.host), action_text(&route.action)));
 }
 
-/// Lists the routes of shared Gateways that requested a host but did not get it.
+/// Lists the routes of shared Gateways (those that serve on the nodes' ports 80 and 443) that requested a host but did
+/// not get it.
 pub(super) fn refused_routes(facts: &ExplanationInputs, host: &str, steps: &mut Steps) {
     let refusals = facts.table.notes.iter().filter_map(|(key, notes)| {
         let note = notes.iter().find(|note| note.host.as_deref() == Some(host))?;
@@ -178,7 +180,7 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &
 /// Adds the step for a host without a site, or with a site of which the caller may read nothing.
 pub(super) fn no_site(host: &str, site: Option<&Site>, steps: &mut Steps) {
     let advice = format!("minictl expose deployment/NAME --host {host}");
-    // A site without routes only keeps an unused host from another namespace.
+    // A site without routes only reserves an unused host, so that its requests do not reach another namespace.
     match site.filter(|site| !site.routes.is_empty()) {
         None if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() => {
             steps.wrong("route", format!("the URL has the address {host}, but the gateway's routes need a host name"));
@@ -204,8 +206,8 @@ pub(super) fn unknown_ingress(facts: &ExplanationInputs, ingress: &IngressSummar
     ingress.class_problem(facts.view).unwrap_or_else(too_new)
 }
 
-/// Adds the reasons why Ingresses that name a host have no route there. `served` has the Ingresses with such routes.
-/// Returns whether it has found a reason.
+/// Adds the reasons why Ingresses that list a host have no route there. `served` holds the Ingresses that do. Returns
+/// whether it found a reason.
 pub(super) fn unserved_claims(
     facts: &ExplanationInputs,
     host: &str,

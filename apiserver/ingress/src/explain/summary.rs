@@ -1,5 +1,5 @@
 //! Reads the class and hosts of an Ingress for `minictl why`. The routing table has no information about Ingresses that
-//! the gateway does not serve.
+//! the gateway (minipod's ingress proxy) does not serve.
 
 use std::collections::BTreeSet;
 

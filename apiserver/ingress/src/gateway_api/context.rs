@@ -1,5 +1,5 @@
-//! The working state while the Gateway API objects are translated into the routing table. It also resolves their
-//! references to Services and Secrets.
+//! The working state while the Gateway API objects are translated into the routing table of the gateway (minipod's
+//! built-in proxy). It also resolves their references to Services and Secrets.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -29,12 +29,12 @@ pub(super) struct GatewayApiContext<'a> {
     pub objects: &'a mut dyn ReferencedObjects,
     inputs: GatewayApiInputs<'a>,
     known_labels: HashMap<&'a str, BTreeMap<String, String>>,
-    /// By their namespace.
+    /// The ReferenceGrants, by namespace.
     grants: HashMap<&'a str, Vec<&'a GrantSpec>>,
     /// The name of a BackendTLSPolicy, by the key of its Service.
     tls_policies: HashMap<String, &'a str>,
     pub budget: Budget<'a>,
-    /// The ports of the Gateways so far, by namespace.
+    /// The number of Gateway ports so far, by namespace.
     pub ports: HashMap<&'a str, usize>,
     pub decision: SiteDecision,
 }
@@ -67,7 +67,7 @@ impl<'a> GatewayApiContext<'a> {
         }
     }
 
-    /// The notes of an object. The table has an entry for each object that the gateway serves.
+    /// The notes (diagnostics) of an object. The table has an entry for each object that the gateway serves.
     pub fn notes(&mut self, source: &Source) -> &mut Vec<Note> {
         self.decision.notes.entry(source.to_string()).or_default()
     }
@@ -100,7 +100,7 @@ impl<'a> GatewayApiContext<'a> {
         Err(ConditionFailure::new(NOT_PERMITTED, message))
     }
 
-    /// The backend that a route names, and the protocol that its port states.
+    /// The backend that a route references, and the protocol that its port declares.
     pub fn backend(&mut self, route: &Source, spec: &BackendSpec) -> Result<(BackendRef, Protocol), ConditionFailure> {
         let to = &spec.reference;
         check_kind(to, "Service").map_err(|message| ConditionFailure::new("InvalidKind", message))?;

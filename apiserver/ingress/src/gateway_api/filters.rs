@@ -8,10 +8,10 @@ use crate::text::{self, quoted};
 
 /// The message framing and hop-by-hop headers.
 const FRAMING: [&str; 6] = ["connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade"];
-/// The default of the Gateway API.
+/// The Gateway API's default.
 const CORS_MAX_AGE_S: u64 = 5;
 
-/// Why the gateway cannot apply a filter.
+/// Why the built-in proxy cannot apply a filter.
 pub(super) enum FilterError {
     /// The string describes a valid value.
     Value(String),
@@ -28,11 +28,11 @@ impl From<String> for FilterError {
 /// The combined effect of several filters.
 #[derive(Clone, Default)]
 pub(super) struct Filters {
-    /// The number of segments of the rule's prefix, if that is its only match.
+    /// The number of segments in the rule's path prefix, if that is its only match.
     prefix: Option<usize>,
     edits: ActionWithHeaderEdits,
     redirect: Option<Relocation>,
-    /// Without its backend.
+    /// The forwarding options, without the backend.
     pub forward: Forward,
     pub cors: Option<Cors>,
 }
@@ -57,7 +57,7 @@ impl Filters {
         Ok(filters)
     }
 
-    /// These filters, and then those of a backend.
+    /// These filters, followed by a backend's.
     pub fn with_those_of_backend(&self, additional: &[Filter]) -> Result<Filters, FilterError> {
         let mut filters = self.clone();
         additional.iter().try_for_each(|filter| filters.add(filter))?;
@@ -67,7 +67,7 @@ impl Filters {
         Ok(filters)
     }
 
-    /// `action` with the changes of headers. A redirect replaces it.
+    /// Wraps `action` in the header changes. A redirect replaces it.
     pub fn around(&self, action: Action) -> Action {
         let action = self.redirect.clone().map_or(action, |redirect| Action::Relocate(Box::new(redirect)));
         if self.edits == ActionWithHeaderEdits::default() {

@@ -10,7 +10,7 @@ use super::GatewayApiOutcome;
 
 /// The maximum number of Gateway ports in a cluster. Their records fill half of a ConfigMap.
 pub(super) const MAX_PORTS: usize = 10_000;
-/// Has a line `UID PORT INNER` for each port.
+/// Holds one `UID PORT INNER` line per port.
 const RECORDS_KEY: &str = "ports";
 /// Holds the most recently allocated inner port.
 const LAST_KEY: &str = "last";
@@ -24,7 +24,7 @@ pub struct InnerPorts {
 }
 
 impl InnerPorts {
-    /// Reads the ConfigMap's data. It drops invalid lines, and the second line with an inner port.
+    /// Parses the ConfigMap's data. Drops invalid lines, and lines that repeat an inner port.
     #[must_use]
     pub fn read(data: &BTreeMap<String, String>) -> InnerPorts {
         let mut seen = HashSet::new();
@@ -39,7 +39,8 @@ impl InnerPorts {
         }
     }
 
-    /// No records. For a cluster that has lost its ConfigMap: `used` are the ports to which the Services still lead.
+    /// Empty allocations, for a cluster that has lost its ConfigMap. `used` holds the ports that the Services still
+    /// target.
     pub fn after(used: impl Iterator<Item = u16>) -> InnerPorts {
         InnerPorts { given: BTreeMap::new(), last: used.filter(|port| INNER_PORTS.contains(port)).max().unwrap_or(0) }
     }

@@ -1,4 +1,5 @@
-//! Validates a Gateway and its listeners.
+//! Validates a Gateway and its listeners. In lower case, *gateway* means the built-in proxy on each node that
+//! implements them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,9 +32,9 @@ pub struct Gateway {
     pub(super) uid: String,
     pub(super) accepted: Condition,
     pub(super) listeners: Vec<Listener>,
-    /// Whether its ports 80 and 443 also get requests from those of the nodes.
+    /// Whether the Gateway is *shared*: its ports 80 and 443 also receive requests from the same ports on the nodes.
     pub(super) is_shared: bool,
-    /// The address that its spec asks for.
+    /// The address that its spec requests.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) infrastructure: Infrastructure,
     /// Set if the Gateway is shared, and its Service has source ranges.
@@ -48,12 +49,12 @@ pub(super) struct Listener {
     /// The kinds of routes that may attach.
     pub kinds: Vec<ApiKind>,
     pub namespaces: Namespaces,
-    /// Why it gets no connections at all.
+    /// Why the listener accepts no connections at all.
     pub refusal: Option<ConditionFailure>,
     pub conflict: Option<ConditionFailure>,
     /// The first reference that is not resolved.
     pub unresolved: Option<ConditionFailure>,
-    /// Whether it terminates TLS without a usable certificate. It still keeps its hosts from other listeners.
+    /// Whether it terminates TLS without a usable certificate. Its hosts still do not fall through to other listeners.
     pub lacks_certificate: bool,
     pub attached_routes: usize,
 }
@@ -135,7 +136,8 @@ impl Gateway {
         }
     }
 
-    /// The rows of its ports, without their inner ports. A Gateway that is not accepted has none.
+    /// The routing table rows for its ports, without their inner ports (the target ports on the proxies). A Gateway
+    /// that is not accepted has none.
     pub(super) fn ports(&self) -> Vec<Port> {
         let mut by_number: BTreeMap<u16, Vec<rows::Listener>> = BTreeMap::new();
         for listener in self.listeners.iter().filter(|it| self.accepted.is_true && it.refusal.is_none()) {
@@ -267,7 +269,7 @@ impl Listener {
     }
 }
 
-/// A field that the gateway must not ignore.
+/// Finds an unsupported field that is unsafe to ignore.
 fn unsupported_value(gateway: &GatewaySpec, spec: &ListenerSpec, mode: Mode) -> Option<String> {
     let checks_clients = gateway.tls.frontend.is_some() || spec.tls.frontend_validation.is_some();
     if !text::is_name(&spec.name) || !text::is_host(&spec.hostname) || spec.port == 0 {

@@ -18,13 +18,13 @@ const PATTERN: &str = "RegularExpression";
 const FULL_MATCH_PREFIX: &str = "(?-i:";
 const FULL_MATCH_SUFFIX: &str = ")$";
 
-/// The precedence of the Gateway API. The lowest rank wins.
+/// A match's precedence according to the Gateway API. The lowest rank wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     sort: MatchKind,
     /// For HTTP: the length of the path, and whether it has a method. For gRPC: the lengths of service and method.
     lengths: Reverse<(usize, usize)>,
-    /// The numbers of headers and of parameters.
+    /// The numbers of header and query parameter matches.
     counts: Reverse<(usize, usize)>,
 }
 
@@ -72,7 +72,7 @@ impl Match {
         Ok(Match { rank: Rank { sort, lengths: Reverse(lengths), counts }, path, conditions })
     }
 
-    /// The number of segments of a prefix.
+    /// The number of segments in a path prefix.
     pub fn prefix_segments(&self) -> Option<usize> {
         let PathMatch::Prefix(prefix) = &self.path else { return None };
         Some(prefix.split('/').filter(|segment| !segment.is_empty()).count())
@@ -83,7 +83,7 @@ fn whole(pattern: &str) -> String {
     [FULL_MATCH_PREFIX, pattern, FULL_MATCH_SUFFIX].concat()
 }
 
-/// The user's part of a pattern.
+/// A regex as the user wrote it, without the wrapper.
 pub(super) fn as_written(pattern: &str) -> &str {
     pattern.strip_prefix(FULL_MATCH_PREFIX).and_then(|rest| rest.strip_suffix(FULL_MATCH_SUFFIX)).unwrap_or(pattern)
 }
@@ -93,7 +93,7 @@ pub(super) fn is_whole(pattern: &str) -> bool {
     minipod_routing::matching::pattern(as_written(pattern)).is_ok()
 }
 
-/// All patterns of a route.
+/// All regexes in a route.
 pub(super) fn patterns(route: &Route) -> impl Iterator<Item = &str> {
     let of_path = if let PathMatch::Pattern(text) = &route.path { Some(text.as_str()) } else { None };
     let values = route.conditions.iter().flat_map(|it| it.headers.iter().chain(&it.query));
@@ -146,7 +146,7 @@ fn grpc_path(call: &GrpcMethod) -> Result<PathMatch, String> {
     let GrpcMethod { service, method, .. } = call;
     let part = |pattern: &str| if pattern.is_empty() { "[^/]+".to_owned() } else { format!("(?:{pattern})") };
     Ok(match call.r#type.as_str() {
-        // Users match the service and method as whole strings, but the gateway matches them as parts of the path.
+        // Users match the service and method as whole strings, but the proxy matches them as parts of the path.
         PATTERN => {
             let [service, method] = [service, method].map(|it| part(it.trim_start_matches('^').trim_end_matches('$')));
             PathMatch::Pattern(whole(&format!("/{service}/{method}")))

@@ -48,10 +48,10 @@ use crate::{
     sites::{HOST_PENDING, ReferencedObjects, SharedHost, SiteDecision},
 };
 
-/// All that a decision depends on, beside the [`ReferencedObjects`].
+/// All inputs to the translation, besides the [`ReferencedObjects`].
 #[derive(Clone, Copy)]
 pub struct GatewayApiInputs<'a> {
-    /// All objects of the Gateway API, the [oldest first](ApiObject::sort).
+    /// All Gateway API objects, [oldest first](ApiObject::sort).
     pub objects: &'a [&'a ApiObject],
     /// The labels of a namespace.
     pub labels_of: &'a dyn Fn(&str) -> BTreeMap<String, String>,
@@ -68,14 +68,13 @@ pub struct GatewayApiOutcome {
     classes: HashMap<String, Condition>,
     /// The Gateways of the accepted classes.
     pub gateways: BTreeMap<Source, Gateway>,
-    /// The conditions of each route, for each of these Gateways that it names.
+    /// The conditions of each route, for each of these Gateways that it references.
     routes: HashMap<Source, Vec<(ParentRef, Vec<Condition>)>>,
-    /// The hosts that shared Gateways want at the nodes' ports.
+    /// The hosts that shared Gateways request on the nodes' ports.
     pub shared_hosts: Vec<SharedHost>,
 }
 
-/// Decides the sites of the listeners, and the conditions. The rows of the ports come from
-/// [`GatewayApiOutcome::add_ports`].
+/// Computes the listeners' sites, and the conditions. [`GatewayApiOutcome::add_ports`] adds the port rows.
 pub fn decide<'a>(
     inputs: &GatewayApiInputs<'a>,
     objects: &'a mut dyn ReferencedObjects,
@@ -116,7 +115,8 @@ pub fn decide<'a>(
 }
 
 impl GatewayApiOutcome {
-    /// Gives a condition to each route that has not got one of its [`GatewayApiOutcome::shared_hosts`].
+    /// Sets a condition on each route that was denied one of its [`GatewayApiOutcome::shared_hosts`], according to the
+    /// diagnostics in `notes`.
     pub fn note_refused_hosts(&mut self, notes: &BTreeMap<String, Vec<Note>>) {
         for (route, parents) in &mut self.routes {
             let notes = notes.get(&route.to_string()).into_iter().flatten();
@@ -134,7 +134,8 @@ impl GatewayApiOutcome {
         }
     }
 
-    /// Adds the rows of the ports that have their inner port. Without such a port, no gateway needs the other rows.
+    /// Adds the rows for the ports whose inner (target) port is allocated. Without such a port, no proxy needs the
+    /// other rows.
     pub fn add_ports(&self, inner_ports: &InnerPorts, decision: &mut SiteDecision) {
         let mut rows = Vec::new();
         for gateway in self.gateways.values() {

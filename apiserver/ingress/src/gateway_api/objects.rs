@@ -26,7 +26,7 @@ pub struct ApiObject {
     pub generation: i64,
     created_s: i64,
     pub(super) spec: Spec,
-    /// Empty if it has a field of a wrong type.
+    /// Empty if a field has the wrong type.
     pub status: GatewayApiStatus,
 }
 
@@ -86,7 +86,7 @@ impl ApiObject {
         }
     }
 
-    /// Sorts objects as the Gateway API does for a tie: the oldest first, and then by `NAMESPACE/NAME`.
+    /// Sorts objects as the Gateway API does to break a tie: the oldest first, and then by `NAMESPACE/NAME`.
     pub fn sort(objects: &mut [&ApiObject]) {
         objects.sort_by_cached_key(|object| (object.created_s, object.source.key()));
     }
@@ -103,7 +103,7 @@ impl ApiObject {
         if let Spec::Class(spec) = &self.spec { Some(&spec.controller_name) } else { None }
     }
 
-    /// The Gateways that a route names.
+    /// The Gateways that a route references.
     pub fn parents(&self) -> impl Iterator<Item = Source> {
         let parents = if let Spec::Route(spec) = &self.spec { &spec.parent_refs[..] } else { &[] };
         parents.iter().filter_map(|parent| parent.gateway(&self.source.namespace))
@@ -116,7 +116,7 @@ impl ApiObject {
         rules.iter().flat_map(|rule| &rule.backend_refs).any(|backend| backend.reference.name == service)
     }
 
-    /// The hosts that a route names.
+    /// The hosts that a route lists.
     #[must_use]
     pub fn hosts(&self) -> &[String] {
         if let Spec::Route(spec) = &self.spec { &spec.hostnames } else { &[] }
@@ -237,10 +237,10 @@ pub(super) struct RouteSpec {
     pub parent_refs: Vec<ParentRef>,
     pub hostnames: Vec<String>,
     pub rules: Vec<RuleSpec>,
-    /// See [`size`](super::size).
+    /// An upper bound on the route's size in the routing table. See [`size`](super::size).
     #[serde(skip)]
     pub bytes: usize,
-    /// The patterns that do not compile. Only a route within its limits gets this check, and only once.
+    /// The regexes that do not compile. They are checked only once, and only if the route is within its limits.
     #[serde(skip)]
     pub invalid_patterns: OnceLock<HashSet<String>>,
 }
@@ -262,7 +262,7 @@ pub(super) struct ParentRef {
 }
 
 impl ParentRef {
-    /// The Gateway that a route of this namespace names; `None` for a parent of another kind.
+    /// The Gateway that a route in this namespace references; `None` for a parent of another kind.
     pub fn gateway(&self, namespace: &str) -> Option<Source> {
         let is_gateway = self.group.as_ref().is_none_or(|group| group == GROUP)
             && self.kind.as_ref().is_none_or(|kind| kind == ApiKind::Gateway.name());

@@ -83,7 +83,7 @@ pub(super) fn attach<'a>(
     if refusal.is_none() && !positions.is_empty() {
         let bytes = rules.bytes();
         for (listener, host) in wanted() {
-            // Other teams can fill a site. The route must still work in its other sites.
+            // Other tenants can fill a site. The route must still work in its other sites.
             match context.budget.take_of_site(&format!("{}/{host}", listener.row.name), bytes) {
                 Ok(()) => {
                     sites.0.entry((listener.row.name.clone(), host.to_owned())).or_default().extend(rules.routes())
@@ -179,7 +179,7 @@ fn listeners_for<'a>(
     Ok(found.into_iter().map(|(index, _)| index).collect())
 }
 
-/// The route's hosts that have a name in common with the listener's. A route without hosts has the empty one.
+/// The route's hostnames that intersect the listener's. A route without hostnames has the empty one.
 fn hosts_at<'a>(spec: &'a RouteSpec, listener: &'a Listener) -> impl Iterator<Item = &'a str> {
     let own = &listener.row.host;
     let hosts: BTreeSet<&str> =
@@ -187,7 +187,8 @@ fn hosts_at<'a>(spec: &'a RouteSpec, listener: &'a Listener) -> impl Iterator<It
     hosts.into_iter().filter(move |host| text::is_host(host) && (covers(own, host) || covers(host, own)))
 }
 
-/// The hosts that a route needs at the nodes' ports.
+/// The hosts that a route needs on the nodes' ports 80 and 443, which a *shared* Gateway serves alongside the
+/// Ingresses.
 fn shared_hosts(route: &Source, spec: &RouteSpec, gateway: &Gateway, listener: &Listener) -> Vec<SharedHost> {
     let row = &listener.row;
     let port_of_nodes = if row.mode == Mode::Http { HTTP_PORT } else { HTTPS_PORT };

@@ -1,4 +1,4 @@
-//! Translates the rules of a Gateway API route into routes of the gateway's routing table.
+//! Translates the rules of a Gateway API route into routing table entries for the gateway (minipod's built-in proxy).
 //!
 //! A rule with a filter or a backend that the gateway cannot use keeps its requests, and answers them with an error.
 //! Otherwise they would fall through to another rule, which may lack access restrictions.
@@ -21,7 +21,7 @@ use crate::{endpoints::BackendRef, sites::ReachedLimit, text::quoted};
 /// The size allowed for the key and names of a site (the table row of one hostname).
 const SITE_NAME_BYTES: usize = 300;
 
-/// The routes for one object, before they get their sites.
+/// The routes for one object, before they are assigned to sites.
 #[derive(Default)]
 pub(super) struct Rules {
     routes: Vec<Ranked>,
@@ -42,12 +42,12 @@ struct Ranked {
 
 /// The response for a rule or a backend that does not work.
 fn failure(source: &Source, cause: &str) -> Action {
-    // Clients of gRPC read 503 as UNAVAILABLE, which the Gateway API asks for.
+    // gRPC clients map 503 to UNAVAILABLE, which the Gateway API requires.
     Action::Fail { status: if source.kind == ApiKind::GrpcRoute { 503 } else { 500 }, cause: cause.to_owned() }
 }
 
 impl Rules {
-    /// The rules of a route for this number of sites.
+    /// Translates the rules of a route that appears in this many sites.
     pub fn read(
         context: &mut GatewayApiContext<'_>,
         source: &Source,
@@ -65,13 +65,13 @@ impl Rules {
         Ok(rules)
     }
 
-    /// Only the references of a route that gets no requests.
+    /// Only resolves the references, for a route that receives no requests.
     pub fn unused(context: &mut GatewayApiContext<'_>, source: &Source, spec: &RouteSpec) -> Rules {
         let backends = spec.rules.iter().flat_map(|rule| &rule.backend_refs);
         Rules { unresolved: backends.filter_map(|it| context.backend(source, it).err()).collect(), ..Rules::default() }
     }
 
-    /// The bytes that the routes take in one site.
+    /// The size of the routes in one site, in bytes.
     pub fn bytes(&self) -> usize {
         self.routes.iter().map(|it| serde_json::to_vec(&it.route).map_or(0, |json| json.len() + 1)).sum()
     }

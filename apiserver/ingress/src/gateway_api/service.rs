@@ -1,6 +1,7 @@
-//! The Service and the EndpointSlice that give a Gateway its address. The endpoints are the nodes' gateways. So the
-//! address gets all that a Service has: a name in DNS, a virtual IP from the address pool, NetworkPolicies, quotas and
-//! third-party load balancers.
+//! The Service and the EndpointSlice that give a Gateway its address. The endpoints are the gateways (the built-in
+//! proxies) on the nodes, at an *inner port* that is allocated for each Gateway port. The address thus gets every
+//! Service feature: a DNS name, a virtual IP from the address pool, NetworkPolicies, quotas and third-party load
+//! balancers.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -23,7 +24,7 @@ use super::{
 
 /// The label of both objects. Its value is the Gateway's name, if that fits into a label.
 const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
-/// These annotations list the keys that have come from `spec.infrastructure`, so that they can be removed again.
+/// These annotations list the keys that were copied from `spec.infrastructure`, so that they can be removed again.
 const COPIED_LABELS: &str = "minipod.dev/copied-labels";
 const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
 /// The name suffix of both objects.
@@ -41,7 +42,7 @@ pub enum LoadBalancerProvider {
     Absent,
     /// The cluster's pool of virtual IPs.
     Pool,
-    /// Another controller, such as MetalLB or that of a cloud.
+    /// Another controller, such as MetalLB or a cloud provider's.
     ThirdParty,
 }
 
@@ -109,7 +110,7 @@ impl Gateway {
         self.accepted.is_true
     }
 
-    /// Compares the stored objects with the name of [`name_for`] to those that an accepted Gateway needs.
+    /// Compares the stored objects named by [`name_for`] to those that an accepted Gateway needs.
     #[must_use]
     pub fn plan(
         &self,
@@ -167,7 +168,7 @@ impl Gateway {
 
     /// The stored spec with the fields that the gateway sets.
     fn spec(&self, balancer: LoadBalancerProvider, ports: &[(u16, u16)], stored: &ServiceSpec) -> ServiceSpec {
-        // A shared Gateway has the addresses of the Ingresses, and would waste one of the pool.
+        // A shared Gateway uses the same addresses as the Ingresses, so a pool address would be wasted.
         let is_balanced = balancer != LoadBalancerProvider::Absent && !self.is_shared;
         let has_node_ports = is_balanced && balancer == LoadBalancerProvider::ThirdParty;
         let port = |&(number, inner): &(u16, u16)| {
@@ -232,7 +233,7 @@ impl Gateway {
         }
     }
 
-    /// The stored object or a new one, with the metadata that it must have.
+    /// The stored object or a new one, with the required metadata. A `Document` is a JSON-encoded object.
     fn document(&self, stored: Option<&Document>, kind: Kind, name: &str, labels: &[(&str, &str)]) -> Document {
         let Source { namespace, name: gateway, .. } = &self.source;
         let mut document = stored.cloned().unwrap_or_else(|| {
@@ -263,7 +264,7 @@ impl Gateway {
     }
 }
 
-/// Replaces the entries with the `old_keys` by `new`. Returns the new keys with commas between them.
+/// Replaces the entries with the `old_keys` by `new`. Returns the new keys as a comma-separated list.
 fn copy(
     new: &BTreeMap<String, String>,
     old_keys: Option<String>,

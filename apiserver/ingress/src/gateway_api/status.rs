@@ -1,4 +1,5 @@
-//! The conditions of the Gateway API, and their stored form. A write keeps what other controllers have written.
+//! The conditions of the Gateway API, and their stored form. A write keeps what other controllers have written. A
+//! *shared* Gateway serves on the nodes' ports 80 and 443 alongside the Ingresses.
 
 use std::net::IpAddr;
 
@@ -23,7 +24,7 @@ pub const PROGRAMMED: &str = "Programmed";
 pub(super) const RESOLVED_REFS: &str = "ResolvedRefs";
 pub(super) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 const CONFLICTED: &str = "Conflicted";
-/// Only a route of a shared Gateway has this condition, and only while it lacks a host at the nodes' ports.
+/// Only a route of a shared Gateway has this condition, and only while it is denied a host on the nodes' ports.
 pub(super) const HAS_HOSTS: &str = "minipod.dev/HasHosts";
 /// Only a shared Gateway has this condition, and only while its Service has source ranges, which it ignores.
 const LIMITS_CLIENTS: &str = "minipod.dev/LimitsClients";
@@ -86,7 +87,7 @@ impl ConditionFailure {
         ConditionFailure { reason, message }
     }
 
-    /// One problem with the reason of the first, and the first messages.
+    /// Combines several failures into one, with the first reason and the first few messages.
     pub(super) fn joined(all: &[ConditionFailure]) -> Option<ConditionFailure> {
         let mut messages: Vec<&str> = Vec::new();
         for problem in all {
@@ -145,7 +146,7 @@ pub struct StoredCondition {
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GatewayApiStatus {
-    /// Of a class or a Gateway.
+    /// The conditions of a GatewayClass or a Gateway.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<StoredCondition>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -297,7 +298,7 @@ impl GatewayApiStatus {
         }
     }
 
-    /// The status of a Gateway that minipod has served, and whose class is gone or invalid.
+    /// The status of a Gateway that minipod used to serve, and whose class is gone or invalid.
     #[must_use]
     pub fn without_class(&self, object: &ApiObject, now: &str) -> GatewayApiStatus {
         let message =

@@ -1,4 +1,5 @@
-//! Resolves an Ingress's access rules (`guards`): looks up basic auth passwords and the external auth server.
+//! Resolves an Ingress's access rules (`guards`): looks up basic auth passwords and the external auth ("login") server.
+//! A *site* is a virtual host in the routing table, and its *draft* holds its rules while the table is being built.
 
 use minipod_routing::{
     path::normalise,
@@ -92,7 +93,7 @@ fn may_ask(context: &mut SiteContext<'_>, requester: &Ingress, server: &BackendR
     server.names()[0] == requester.namespace || auth_server::is_granted(context, server, &requester.namespace)
 }
 
-/// The headers in a ConfigMap; `None` if it is missing or invalid. ingress-nginx refuses such a route too.
+/// The headers in a ConfigMap; `None` if it is missing or invalid. ingress-nginx rejects such a route too.
 pub(super) fn headers_in(
     context: &mut SiteContext<'_>,
     ingress: &Ingress,
@@ -111,7 +112,7 @@ pub(super) fn headers_in(
     None
 }
 
-/// The backend of the route for a host and a path, and the protocol that its Ingress states.
+/// The backend of the route for a host and a path, and the protocol that its Ingress specifies.
 fn server_behind<'a>(
     context: &mut SiteContext<'_>,
     requester: &Ingress,
@@ -128,7 +129,7 @@ fn server_behind<'a>(
     let found = site.and_then(|site| site.placed.iter().find(|it| it.path.fits(&path))).map(|it| it.candidate);
     let found = found.filter(|it| match &it.rule.target {
         _ if it.rule.path.rank == Rank::DefaultBackend => false,
-        // Any namespace can take a free host name, and must not become the auth server by that alone.
+        // Any namespace can claim an unowned hostname, and must not become the auth server by that alone.
         Target::Service(server) if context.inputs.settings.auth_servers.contains(&server.service) => true,
         _ => it.ingress.namespace == requester.namespace,
     });
@@ -156,7 +157,7 @@ fn server_behind<'a>(
     }
 }
 
-/// The protocol of a backend: the stated one, else that of the `appProtocol` of the Service's port.
+/// A backend's protocol: the `stated` one, or else the Service port's `appProtocol`.
 pub(super) fn protocol(context: &mut SiteContext<'_>, stated: Option<Protocol>, backend: &BackendRef) -> Protocol {
     stated.unwrap_or_else(|| {
         let service = context.objects.service(&backend.service);

@@ -55,8 +55,8 @@ pub(super) fn site<'a>(
     empty
 }
 
-/// The draft that chooses the certificate of an alias. Without a Secret of its own, it takes its host's if that covers
-/// the alias.
+/// The draft (a site under construction) from which an alias's certificate is chosen. An alias without its own Secret
+/// uses its host's, if that certificate covers the alias.
 pub(super) fn draft<'a>(
     context: &mut SiteContext<'a>,
     ingress: &'a Ingress,

@@ -42,8 +42,8 @@ pub(super) fn behind_name<'a>(context: &mut SiteContext<'_>, backend: &'a Backen
     server.filter(|it| is_granted(context, it, backend.names()[0])).map_or(Cow::Borrowed(backend), Cow::Owned)
 }
 
-/// Whether the Ingress of an auth server gets its path at the host of another namespace, such as `/oauth2`. The host's
-/// owner agrees by an `auth-url` below that path.
+/// Whether an auth server's Ingress may serve its path, such as `/oauth2`, on another namespace's host. The host's
+/// owner consents by setting an `auth-url` under that path.
 pub(super) fn is_guest(
     context: &mut SiteContext<'_>,
     guest: &Ingress,
@@ -67,7 +67,7 @@ pub(super) fn is_guest(
             Some(AuthServer::Service(it)) => {
                 it.service == server.service && is_granted(context, server, &owner.namespace)
             }
-            // The owner has named no Service, so any namespace could offer its own.
+            // The owner has specified no Service, so any namespace could offer its own.
             Some(AuthServer::SameHost) => context.inputs.settings.auth_servers.contains(&server.service),
             Some(AuthServer::Host(_)) | None => false,
         }

@@ -1,5 +1,5 @@
-//! Limits the share of the routing table that one namespace can use, because every node's gateway keeps the whole table
-//! in memory.
+//! Limits the share of the routing table that one namespace can use, because every node's gateway (ingress proxy) keeps
+//! the whole table in memory. A *site* is the table row with one host's routes.
 
 use std::collections::HashMap;
 
@@ -34,7 +34,7 @@ pub(crate) enum ReachedLimit {
 pub struct NamespaceUsage {
     pub(crate) bytes: usize,
     pub(crate) patterns: usize,
-    /// How often a limit of the namespace has refused something.
+    /// How many times one of the namespace's limits has rejected something.
     pub(crate) refusals: usize,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn route_bytes(ingress: &Ingress, rule: &Rule) -> usize {
         Target::Snippet(SnippetAction::Redirect(redirect)) => redirect.location.len(),
         _ => 0,
     };
-    // JSON may double the path by its escapes, and a cookie repeats it.
+    // JSON escaping may double the path's length, and a session cookie repeats it.
     FIELD_BYTES + ingress.route_bytes + backend + 3 * rule.path.identity().1.len()
 }
 

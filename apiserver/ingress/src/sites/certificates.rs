@@ -82,8 +82,8 @@ pub(super) fn default(context: &mut SiteContext<'_>) -> Option<String> {
     })
 }
 
-/// Serves a Secret of the setting `default-certificate`, if it covers the host. An expired one serves too, because the
-/// API server's clock may be wrong.
+/// Serves a Secret from the `default-certificate` setting, if it covers the host. It is served even if it has expired,
+/// because the API server's clock may be wrong.
 fn of_default_secret(context: &mut SiteContext<'_>, secret: &str, host: &str, owners: &[String]) -> Option<String> {
     let unusable = |cause: &str| {
         let message = format!("the Secret {secret} of the gateway's setting default-certificate {cause}");
@@ -118,7 +118,7 @@ fn ask_for(context: &mut SiteContext<'_>, name: &str, owners: &[String]) {
     context.decision.uncertified_hosts.entry(name.to_owned()).or_default().extend(owners.iter().cloned());
 }
 
-/// Asks for the cluster's certificate for `name`, which is the host or its wildcard, and serves it if it exists.
+/// Requests a cluster-managed certificate for `name`, which is the host or its wildcard, and serves it if it exists.
 fn managed_certificate_for(context: &mut SiteContext<'_>, name: &str, host: &str, owners: &[String]) -> Option<String> {
     ask_for(context, name, owners);
     let issued = context.objects.cluster_certificate(name)?;
@@ -138,8 +138,8 @@ fn serve(context: &mut SiteContext<'_>, host: &str, pair: &KeyPair) -> String {
     pair.name.clone()
 }
 
-/// Adds the certificate of a Secret to the table. It does so also if browsers will refuse the certificate, because its
-/// owner may have clients that trust only this one.
+/// Adds a Secret's certificate to the routing table, even if browsers will reject it, because its owner may have
+/// clients that trust only this one. The error is a diagnostic for that owner.
 fn use_secret<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, host: &str, secret: &str) -> Result<(), Note> {
     let unusable = |reason, cause: &str| {
         let message = format!("the gateway shows a certificate from the cluster, because the Secret {secret} {cause}");

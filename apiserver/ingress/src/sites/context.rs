@@ -1,5 +1,6 @@
-//! The inputs, result and working state of one computation of *sites*, the virtual hosts in the gateway's routing
-//! table.
+//! The inputs, result and working state of one computation of *sites*, the virtual hosts in the routing table of the
+//! gateway (minipod's built-in ingress proxy). A *source* identifies the Ingress or Gateway API object that a route
+//! comes from, and a *note* is a diagnostic about it.
 
 use std::{
     borrow::Cow,
@@ -44,11 +45,11 @@ pub trait ReferencedObjects {
 pub struct SiteDecision {
     /// The JSON of each row by its key, without the rows of backends. Empty without routes.
     pub rows: BTreeMap<Arc<str>, Bytes>,
-    /// The backends that the rows name, by name.
+    /// The backends that the rows reference, by name.
     pub backends: BTreeMap<String, UsedBackend>,
     /// The notes of each Ingress by its key, and of each Gateway and route by its source.
     pub notes: BTreeMap<String, Vec<Note>>,
-    /// The Ingresses and routes that contribute to a site at the nodes' ports.
+    /// The Ingresses and routes that contribute to a site on the nodes' ports 80 and 443.
     pub served: BTreeSet<String>,
     /// The hosts that need a certificate from the cluster, with the keys of their Ingresses.
     pub uncertified_hosts: BTreeMap<String, BTreeSet<String>>,
@@ -59,7 +60,7 @@ pub struct SiteDecision {
 }
 
 impl SiteDecision {
-    /// Notes that the routes of `source` need a backend.
+    /// Records that the routes of `source` need a backend.
     pub(crate) fn use_backend(&mut self, source: &str, backend: &BackendRef) {
         let unused = || UsedBackend { backend: backend.clone(), sources: Vec::new() };
         let used = self.backends.entry(backend.name.clone()).or_insert_with(unused);
@@ -69,7 +70,7 @@ impl SiteDecision {
     }
 }
 
-/// A backend that routes lead to.
+/// A backend that routes forward to.
 pub struct UsedBackend {
     /// The Service and its port.
     pub backend: BackendRef,
@@ -88,7 +89,8 @@ pub(super) struct Candidate<'a> {
 pub(super) struct PlannedRoute<'a> {
     pub candidate: Candidate<'a>,
     pub path: Cow<'a, Path>,
-    /// The Ingress whose access rules the route has. `None`: it refuses all requests.
+    /// The Ingress whose access rules (such as authentication) apply to the route. With `None`, it rejects all
+    /// requests.
     pub guarded_by: Option<&'a Ingress>,
     /// Whether the route exists only to enforce an access rule.
     pub is_added: bool,
@@ -105,7 +107,7 @@ impl<'a> PlannedRoute<'a> {
     }
 }
 
-/// The rules of one host. All are of one namespace, or of its auth server.
+/// A site under construction: the rules for one host. All come from one namespace, or from its external auth server.
 #[derive(Default)]
 pub(super) struct SiteDraft<'a> {
     /// The Ingresses other than canaries, the oldest first.
@@ -116,7 +118,7 @@ pub(super) struct SiteDraft<'a> {
     pub placed: Vec<PlannedRoute<'a>>,
     /// The rules of canaries.
     pub canaries: Vec<Candidate<'a>>,
-    /// An Ingress above a limit, or with an unknown access rule for the whole host. The site then serves nothing.
+    /// An Ingress that exceeds a limit, or has an unknown access rule for the whole host. The site then serves nothing.
     pub closed_by: Option<&'a Ingress>,
     /// The host requests of the one Gateway that gets the host, if no Ingress has it.
     pub shared: Vec<&'a SharedHost>,
@@ -140,7 +142,7 @@ pub(super) struct SiteContext<'a> {
     pub objects: &'a mut dyn ReferencedObjects,
     pub inputs: SiteInputs<'a>,
     pub budget: Budget<'a>,
-    /// The Secrets whose certificates the budget has counted.
+    /// The Secrets whose certificates are already charged to their namespace's size limit.
     pub counted_secrets: BTreeSet<String>,
     /// The hosts whose last chosen certificate is one that browsers trust.
     pub trusted_hosts: BTreeSet<String>,
@@ -164,7 +166,7 @@ impl<'a> SiteContext<'a> {
         }
     }
 
-    /// Notes that the table needs a backend. Returns its name.
+    /// Records that the table needs a backend. Returns its name.
     pub fn use_backend(&mut self, ingress: &Ingress, backend: &BackendRef) -> String {
         self.decision.use_backend(&ingress.key, backend);
         backend.name.clone()

@@ -1,7 +1,8 @@
 //! Orders the rules of a host, so that every request that ingress-nginx would protect with an access rule (a `guard`)
 //! meets that rule or is rejected.
 //!
-//! The gateway follows Kubernetes' path semantics. ingress-nginx differs in two ways:
+//! The gateway (minipod's built-in ingress proxy) follows Kubernetes' path semantics. ingress-nginx differs in two
+//! ways:
 //!
 //! - It treats `ImplementationSpecific` as `Prefix`, so `/a` does not match `/ab`.
 //! - After one rewrite or `use-regex`, every path of the host is a case-insensitive regex (a *pattern*) for the start
@@ -32,9 +33,9 @@ use crate::{
     text::{describe_host, quoted},
 };
 
-/// The position of a rule among the patterns of ingress-nginx. The number orders the rules with the same text.
+/// A rule's position in ingress-nginx's regex order. The number is a tie-breaker for rules with the same path.
 type Position<'a> = (Reverse<(usize, &'a str)>, u8);
-/// That number for a rule which ingress-nginx drops, because an older one has its text and its type.
+/// The tie-breaker for a rule that ingress-nginx drops, because an older one has the same path and type.
 const REPEATED: u8 = 2;
 
 #[derive(Clone, Copy)]
@@ -46,7 +47,7 @@ struct Location<'a> {
 }
 
 impl<'a> Location<'a> {
-    /// The rule as ingress-nginx reads it at a host with patterns. `None` if it never gets a request there.
+    /// The rule as ingress-nginx interprets it on a host with patterns. `None` if it never gets a request there.
     fn pattern(&self) -> Option<&'a Rule> {
         let rule = self.candidate.rule;
         match rule.text.as_str() {
@@ -68,7 +69,7 @@ fn is_text_prefix(path: &Path) -> bool {
     matches!(&path.test, PathMatch::Pattern(text) if text.starts_with("(?-i)"))
 }
 
-/// Fills `draft.placed`.
+/// Fills `draft.placed`, the ordered routes of the site (virtual host) under construction.
 pub(super) fn order_routes<'a>(
     context: &mut SiteContext<'a>,
     host: &str,
@@ -158,7 +159,7 @@ fn locations<'a>(candidates: &[Candidate<'a>]) -> Vec<Location<'a>> {
     candidates.iter().enumerate().map(location).collect()
 }
 
-/// Makes a pattern of a path that looks like one, if ingress-nginx does so.
+/// Treats a path that looks like a regex as one, if ingress-nginx does.
 fn read_literal(context: &mut SiteContext<'_>, host: &str, location: &mut Location<'_>, has_patterns: bool) {
     let Candidate { ingress, rule } = location.candidate;
     let path = quoted(&rule.text);
@@ -179,7 +180,7 @@ fn read_literal(context: &mut SiteContext<'_>, host: &str, location: &mut Locati
     context.note(ingress, note.at_host(host));
 }
 
-/// Of two rules of a class with the same path, only the first stays.
+/// If two rules in one IngressClass have the same path, only the first is kept.
 fn drop_repeated(context: &mut SiteContext<'_>, host: &str, own: &mut Vec<Location<'_>>, is_mixed: bool) {
     let mut seen = HashSet::new();
     own.retain(|&Location { candidate: Candidate { ingress, rule }, position, .. }| {
@@ -213,7 +214,7 @@ fn note_hidden(context: &mut SiteContext<'_>, host: &str, own: &[Location<'_>]) 
     }
 }
 
-/// `/ab` keeps the backend of `/a`, and gets the access rules of the rule above `/a`.
+/// A request for `/ab` still goes to the backend of `/a`, but gets the access rules of the parent path's rule.
 fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     let mut prefixes = HashMap::new();
     for it in own.iter().filter(|it| it.candidate.rule.path.rank > Rank::Exact && it.position.1 != REPEATED) {
@@ -281,7 +282,8 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
     placed
 }
 
-/// The route of a rule, after one for its paths that lie outside of its own pattern, such as `/a` of `/a/`.
+/// A rule's route, preceded if necessary by one for the paths that it matches but its regex does not, such as `/a` for
+/// the rule `/a/`.
 fn routes_of<'a>(location: &Location<'a>, all: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     let candidate @ Candidate { ingress, rule } = location.candidate;
     let is_stricter = |other: &Ingress| other.options.is_stricter_than(&ingress.options);

@@ -1,6 +1,7 @@
-//! Merges Ingresses into the rows of the gateway's routing table. A *site* is the row for one hostname (a virtual
-//! host). All Ingresses of a site are in one namespace, and a site refers only to objects in that namespace, to an
-//! external auth server that it was granted, or to the cluster-managed certificate for its host.
+//! Merges Ingresses into the rows of the routing table of the gateway (minipod's built-in ingress proxy). A *site* is
+//! the row for one hostname (a virtual host), and a *draft* is a site under construction. A *note* is a diagnostic for
+//! an Ingress's owner. All Ingresses of a site are in one namespace, and a site refers only to objects in that
+//! namespace, to an external auth server that it was granted, or to the cluster-managed certificate for its host.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -50,21 +51,21 @@ use crate::{
 
 /// The reason of the note on a host whose ownership record is not stored yet.
 pub const HOST_PENDING: &str = "HostPending";
-/// One year. It lacks `includeSubDomains`, because other machines may serve the names below a host.
+/// One year. It lacks `includeSubDomains`, because other machines may serve a host's subdomains.
 const HSTS: &str = "max-age=31536000";
 
-/// All that a decision depends on, beside the [`ReferencedObjects`].
+/// All inputs to the computation, besides the [`ReferencedObjects`].
 #[derive(Clone, Copy)]
 pub struct SiteInputs<'a> {
     /// The Ingresses of the gateway's classes, the [oldest first](Ingress::sort).
     pub ingresses: &'a [&'a Ingress],
     /// The [Ingresses whose class does not exist](Ingress::into_orphan).
     pub orphans: &'a [&'a Ingress],
-    /// The hosts that Gateways want.
+    /// The hosts that Gateways request on the nodes' ports 80 and 443.
     pub shared_hosts: &'a [SharedHost],
     /// The stored host ownership records. The gateway serves no host without one.
     pub records: &'a HostRecords,
-    /// The plan for these Ingresses. It has the reasons why they lack records.
+    /// The host ownership plan for these Ingresses, which says why some hosts lack records.
     pub plan: &'a HostPlan,
     /// The administrator's settings.
     pub settings: &'a Settings,
@@ -247,7 +248,7 @@ fn with_tls<'a>(context: &mut SiteContext<'a>, draft: &SiteDraft<'a>, mut site: 
     encode(&Row::Site(site))
 }
 
-/// The rows of a host and of its aliases. A host with rules of its own is no alias.
+/// The rows of a host and of its aliases. A host with rules of its own is not treated as an alias.
 fn rows_of<'a>(
     context: &mut SiteContext<'a>,
     host: &str,
@@ -283,7 +284,7 @@ fn rows_of<'a>(
     rows
 }
 
-/// Notes the hosts that an Ingress does not get, unless it is their auth server.
+/// Adds notes for the hosts that an Ingress is denied, unless it is their auth server.
 fn add_to_foreign_hosts<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: &mut SiteDrafts<'a>) {
     let records = context.inputs.records;
     for (host, rules) in ingress.hosts.iter().filter(|(host, _)| records.owner(host) != Some(&ingress.namespace)) {

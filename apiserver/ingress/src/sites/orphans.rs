@@ -1,5 +1,6 @@
-//! Blocks the paths of *orphans*: Ingresses whose IngressClass does not exist. That class may have been internal, or
-//! the Ingress may have access rules, so its requests must not fall through to a shorter path of another Ingress.
+//! Blocks the paths of *orphans*: Ingresses whose IngressClass does not exist. That class may have been limited to
+//! internal addresses, or the Ingress may have access restrictions, so its requests must not fall through to a shorter
+//! path of another Ingress.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,8 +18,8 @@ fn path_of(rule: &Rule) -> (&str, bool) {
     (&rule.text, rule.is_exact)
 }
 
-/// An orphan counts only at the served hosts of its own namespace. It leaves alone the paths that a served Ingress has
-/// too, such as its copy for another class.
+/// Adds the orphans to the virtual hosts under construction (`drafts`), but only to served hosts in their own
+/// namespace. Paths that a served Ingress also has, such as the orphan's copy for another class, are left alone.
 pub(super) fn add<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>) {
     let mut paths: HashMap<&str, HashSet<(&str, bool)>> = HashMap::new();
     for &ingress in context.inputs.orphans.iter().filter(|orphan| orphan.options.canary.is_none()) {

@@ -1,4 +1,6 @@
-//! Builds the routes of a site (a virtual host in the gateway's routing table) from its Ingress rules.
+//! Builds the routes of a site (a virtual host in the ingress proxy's routing table) from the Ingress rules collected
+//! in its *draft*. `guards` are access rules such as authentication, and a *note* is a diagnostic for an Ingress's
+//! owner.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -25,7 +27,7 @@ pub(super) const CANARY_UNUSED: &str = "CanaryUnused";
 /// cert-manager answers ACME challenges below this path, before the host has a valid certificate.
 const ACME_PATH: &str = "/.well-known/acme-challenge/";
 
-/// The rules of the canaries that no route has taken yet, by the identity of their path.
+/// The canary rules that are not attached to a route yet, by path identity.
 type Canaries<'a> = BTreeMap<(u8, &'a str), Candidate<'a>>;
 
 /// A route that answers 503.
@@ -34,7 +36,7 @@ fn refusal(ingress: &Ingress, path: PathMatch) -> Route {
     Route { source: ingress.key.clone(), path, guards, ..Route::default() }
 }
 
-/// The changes of headers for all routes of a host. As in ingress-nginx, only one Ingress can make them.
+/// The header changes for all of a host's routes. As in ingress-nginx, only one Ingress can set them.
 fn host_headers<'a>(draft: &SiteDraft<'a>) -> Option<&'a Headers> {
     let options = draft.members.iter().map(|&(ingress, _)| &ingress.options).filter(|options| !options.is_refused);
     options.map(|options| &options.host_headers).find(|headers| **headers != Headers::default())
@@ -51,7 +53,7 @@ pub(super) fn snippet_bytes(context: &mut SiteContext<'_>, draft: &SiteDraft<'_>
     bytes
 }
 
-/// For the rewrite of a snippet: its target, and the plan of the route that has this path.
+/// For a snippet's rewrite: its target, and the planned route that matches that target.
 fn after_rewrite<'a, 'b>(
     draft: &'b SiteDraft<'a>,
     placed: &PlannedRoute<'a>,
@@ -213,7 +215,8 @@ fn forward(context: &mut SiteContext<'_>, candidate: Candidate<'_>, backend: &Ba
     forward
 }
 
-/// A canary's requests pass the access rules of the main route. So a canary with other access rules gets no requests.
+/// A canary's requests pass the access rules of the main route. So a canary with different access rules gets no
+/// requests.
 fn join_canary(
     context: &mut SiteContext<'_>,
     host: &str,

@@ -1,5 +1,6 @@
 //! Routes hosts on the nodes' ports 80 and 443 to *shared* Gateways, which the administrator lists in the settings.
-//! Such a Gateway's namespace must own each host, as an Ingress's namespace must.
+//! Such a Gateway's namespace must own each host, as an Ingress's namespace must. A *site* is a virtual host in the
+//! routing table, and a *draft* is a site under construction.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,7 @@ use crate::{
 #[derive(Debug, PartialEq)]
 pub struct SharedHost {
     pub(crate) gateway: Source,
-    /// The source of the route.
+    /// Identifies the route object.
     pub(crate) route: String,
     pub(crate) host: String,
     /// Whether its listener terminates TLS, and has no certificate of its own.
@@ -35,7 +36,7 @@ pub(super) fn add<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>
         let namespace = requested.gateway.namespace.as_str();
         let host = requested.host.as_str();
         let (reason, cause) = if inputs.records.owner(host) == Some(namespace) {
-            // The wildcard of an Ingress keeps its names from the routes of other teams.
+            // An Ingress's wildcard reserves the names that it covers against other tenants' routes.
             let is_foreign = requested.route.split('/').next() != Some(namespace);
             let wildcard = wildcard_of(host).filter(|it| is_foreign && inputs.records.owner(it) == Some(namespace));
             let has_ingress = |name: &str| {
@@ -59,7 +60,7 @@ pub(super) fn add<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>
     }
 }
 
-/// The site for a host that a Gateway has got.
+/// The site for a host that was assigned to a Gateway.
 pub(super) fn site(context: &mut SiteContext<'_>, host: &str, draft: &SiteDraft<'_>) -> Option<Site> {
     let gateway = draft.shared.first()?.gateway.key();
     let mut uncertified = draft.shared.iter().filter(|it| it.needs_certificate).map(|it| it.route.clone()).peekable();

@@ -28,7 +28,7 @@ use crate::{
 /// Something that several groups can contribute to or depend on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
-    /// A member of the group, or an object for which it has notes.
+    /// A member of the group, or an object for which it has notes (diagnostics).
     Source(String),
     Row(Arc<str>),
     /// A backend, by its name.
@@ -39,16 +39,16 @@ pub(super) enum Topic {
     Uncertified(String),
     /// Such a host, and a source that gets the events of its certificate.
     UncertifiedFor(String, String),
-    /// An object that the decision has read.
+    /// An object that the group's computation read.
     Object(ObjectKey),
 }
 
-/// The nodes and the ports at which the gateways listen.
+/// The nodes and ports on which the gateways (the built-in ingress proxies) listen.
 #[derive(Default, PartialEq)]
 pub struct GatewayPlacement {
     /// The ports that the gateway should have.
     pub ports: GatewayPorts,
-    /// The ports that the datastore records as the gateway's. A gateway takes no other port.
+    /// The ports that the datastore records as the gateway's. A gateway binds no other port.
     pub recorded_ports: Vec<u16>,
     /// The nodes that run a gateway; `None`: all.
     pub nodes: Option<BTreeSet<String>>,
@@ -60,15 +60,15 @@ pub struct ResolvedBackend {
     pub row: Bytes,
     /// The note for the routes that use it.
     pub note: Option<Note>,
-    /// The addresses in its slices, also the refused ones.
+    /// All addresses in its EndpointSlices, including rejected ones.
     pub addresses: Vec<Ipv4Addr>,
 }
 
 /// Keeps a [`GatewayTable`](super::GatewayTable) up to date. After some changes, the caller takes these steps:
 ///
 /// 1. [`decide_gateways`](Self::decide_gateways), if the [Gateways are stale](Self::has_stale_gateways).
-/// 2. [`plan_hosts`](Self::plan_hosts) and [`set_hosts`](Self::set_hosts), if there are
-///    [new claims](Self::has_new_host_claims) or new records.
+/// 2. [`plan_hosts`](Self::plan_hosts) and [`set_hosts`](Self::set_hosts), if there are [new host
+///    claims](Self::has_new_host_claims) or new host ownership records.
 /// 3. [`decide`](Self::decide).
 /// 4. [`set_backend`](Self::set_backend) for each [stale backend](Self::take_stale_backends).
 /// 5. [`publish`](Self::publish).
@@ -82,14 +82,14 @@ pub struct TableBuilder {
     pub(super) settings: Settings,
     pub(super) placement: GatewayPlacement,
     pub(super) object_cache: HashMap<ObjectKey, CachedObject>,
-    /// The keys of the members that have each link.
+    /// For each link (a reason to share a group), the keys of the members that have it.
     pub(super) links: Index<MemberLink, String>,
 
     pub(super) groups: BTreeMap<GroupId, Group>,
-    /// The number of all groups with members so far. It gives each one a new id.
+    /// The number of groups with members formed so far, from which new ids are derived.
     pub(super) formed_groups: GroupId,
     pub(super) topics: Index<Topic, GroupId>,
-    /// The sum over all groups.
+    /// Each namespace's usage of its limits, summed over all groups.
     pub(super) spent: HashMap<String, NamespaceUsage>,
     /// The namespaces that have reached a limit.
     pub(super) full_namespaces: HashSet<String>,
@@ -170,33 +170,33 @@ impl TableBuilder {
         }
     }
 
-    /// Notes that an EndpointSlice of this Service has changed.
+    /// Records that an EndpointSlice of this Service has changed.
     pub fn note_endpoints(&mut self, service: &str) {
         self.stale_backends.extend(names_below(&self.backends, format!("{service}:")).cloned());
     }
 
-    /// Notes that a pod has got or lost an address.
+    /// Records that a pod gained or lost an address.
     pub fn note_address(&mut self, address: Ipv4Addr) {
         self.stale_backends.extend(self.backends_by_address.get(address).cloned());
     }
 
-    /// Notes that any endpoint may have changed.
+    /// Records that any endpoint may have changed.
     pub fn note_all_endpoints(&mut self) {
         self.stale_backends.extend(self.backends.keys().cloned());
     }
 
-    /// Notes that any Service, Secret or ConfigMap may have changed.
+    /// Records that any Service, Secret or ConfigMap may have changed.
     pub fn note_all_objects(&mut self) {
         self.object_cache.clear();
         self.mark_all_stale();
     }
 
-    /// Notes that an input of [`TableBuilder::decide_gateways`] has changed.
+    /// Records that an input of [`TableBuilder::decide_gateways`] has changed.
     pub fn note_gateways(&mut self) {
         self.has_stale_gateways = true;
     }
 
-    /// Makes the next steps decide all groups again.
+    /// Marks all groups for recomputation.
     pub fn mark_all_stale(&mut self) {
         self.stale_members.extend(self.ingresses.keys().cloned().chain([SHARED_HOSTS.to_owned()]));
         (self.has_stale_gateways, self.has_stale_common) = (true, true);
@@ -211,13 +211,13 @@ impl TableBuilder {
             || !self.stale_backends.is_empty()
     }
 
-    /// Whether the objects of the Gateway API need a new decision.
+    /// Whether the Gateway API objects must be translated again.
     #[must_use]
     pub fn has_stale_gateways(&self) -> bool {
         self.has_stale_gateways
     }
 
-    /// Whether the Ingresses and Gateways ask for other hosts than at the last [`TableBuilder::set_hosts`].
+    /// Whether the Ingresses and Gateways request different hosts than at the last [`TableBuilder::set_hosts`].
     #[must_use]
     pub fn has_new_host_claims(&self) -> bool {
         self.has_new_host_claims
@@ -229,7 +229,7 @@ impl TableBuilder {
         self.ingresses.values().any(|ingress| !ingress.is_orphan)
     }
 
-    /// Whether a route leads to a Service of this namespace.
+    /// Whether a route forwards to a Service in this namespace.
     #[must_use]
     pub fn has_backends_in(&self, namespace: &str) -> bool {
         names_below(&self.backends, format!("{namespace}/")).next().is_some()
@@ -244,7 +244,7 @@ impl TableBuilder {
     }
 }
 
-/// All that [`HostPlan`] reads of an Ingress, beside its key.
+/// Everything that [`HostPlan`] reads from an Ingress, besides its key.
 fn aged_claims(ingress: &Ingress) -> (i64, Vec<&str>) {
     (ingress.created_ms, ingress.claims().collect())
 }

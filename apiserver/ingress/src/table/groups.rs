@@ -1,5 +1,6 @@
 //! Partitions Ingresses into *groups* whose members can affect each other, and computes each group's routing table
-//! rows. Together, the groups give the same result as one computation over all Ingresses.
+//! rows. Together, the groups give the same result as one computation over all Ingresses. A *site* is the row for one
+//! virtual host. A *topic* is anything that groups contribute to or depend on, such as a row or a Secret.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,13 +25,14 @@ pub(super) type GroupId = u64;
 pub(super) const GATEWAY_API: GroupId = 0;
 /// The group for [`sites::decide_common`]. It has no members.
 pub(super) const COMMON: GroupId = 1;
-/// The key of the member that stands for the hosts of all shared Gateways. All other members are Ingresses.
+/// The key of the member that stands for the hosts of all shared Gateways (those on the nodes' ports 80 and 443). All
+/// other members are Ingresses.
 pub(super) const SHARED_HOSTS: &str = "";
 
 /// A reason for which two members can affect each other. Members with the same link are in one group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemberLink {
-    /// Both name this host.
+    /// Both refer to this host.
     Host(String),
     /// Both are in this namespace. This link counts only while the namespace has a `DefaultBackend` link or has reached
     /// a limit, in which case the ages of all its Ingresses decide which of them are served.
@@ -42,7 +44,7 @@ pub(super) enum MemberLink {
 pub(super) struct Group {
     pub members: Vec<String>,
     pub decision: SiteDecision,
-    /// The objects that the decision has read.
+    /// The objects that the computation read.
     objects: BTreeSet<ObjectKey>,
 }
 
@@ -71,7 +73,7 @@ impl Group {
 }
 
 impl TableBuilder {
-    /// Translates all objects of the Gateway API, which have the [oldest first](ApiObject::sort).
+    /// Translates all Gateway API objects, which must be sorted [oldest first](ApiObject::sort).
     pub fn decide_gateways(
         &mut self,
         objects: &[&ApiObject],
@@ -133,7 +135,7 @@ impl TableBuilder {
         decided.filter_map(|(_, group)| group.decision.changes_at_s).min()
     }
 
-    /// Performs a change of one member, and keeps its links in the index.
+    /// Applies a change to one member, and updates its links in the index.
     pub(super) fn change_member(&mut self, key: &str, change: impl FnOnce(&mut TableBuilder)) {
         self.links_of(key).into_iter().for_each(|link| self.links.set(link, key.to_owned(), false));
         change(self);
@@ -144,7 +146,7 @@ impl TableBuilder {
     /// Empty for a member that is gone.
     fn links_of(&self, key: &str) -> Vec<MemberLink> {
         if key == SHARED_HOSTS {
-            // The wildcard of an Ingress keeps its names from the routes of other teams.
+            // An Ingress's wildcard reserves the names that it covers against other tenants' routes.
             let hosts = self
                 .shared_hosts
                 .iter()
@@ -238,9 +240,9 @@ impl TableBuilder {
         self.groups.remove(&id).inspect(|group| self.count_group(id, group, false))
     }
 
-    /// Adds a group to the index and to the sums of the namespaces, or takes it out of both. A Secret that several
-    /// groups name counts several times. So a sum may reach a limit too early, and the namespace then becomes one
-    /// group, which counts exactly.
+    /// Adds a group to the index and to the per-namespace totals, or removes it from both. A Secret that several groups
+    /// reference is counted several times, so a total may reach a limit too early. The namespace then becomes one
+    /// group, for which the count is exact.
     fn count_group(&mut self, id: GroupId, group: &Group, is_present: bool) {
         for topic in group.topics() {
             self.topics.set(topic.clone(), id, is_present);

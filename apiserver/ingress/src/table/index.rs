@@ -1,4 +1,4 @@
-//! A map with several values for a key.
+//! An ordered multimap.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl<K: Ord + Clone, V: Ord + Default> Index<K, V> {
         self.get(key).next().is_some()
     }
 
-    /// The keys in their order, from `first` on. A key comes once for each of its values.
+    /// The keys in order, starting at `first`. A key appears once for each of its values.
     pub fn keys_from(&self, first: K) -> impl Iterator<Item = &K> {
         self.0.range((first, V::default())..).map(|(key, _)| key)
     }

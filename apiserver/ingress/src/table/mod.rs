@@ -1,5 +1,5 @@
-//! Maintains the gateway's routing table incrementally: the work for a change is proportional to the change, not to the
-//! size of the cluster.
+//! Maintains the routing table of the gateway (minipod's built-in ingress proxy) incrementally: the work for a change
+//! is proportional to the change, not to the size of the cluster.
 //!
 //! Ingresses that can affect each other form a *group*, and [`crate::sites`] computes each group separately. An index
 //! records which groups are involved in each *topic*, such as a table row or a Secret that they read. It maps a change
@@ -30,25 +30,26 @@ pub use publish::TableUpdate;
 
 use crate::note::Note;
 
-/// How many row changes a table remembers. A node's session that is further behind sends the whole table.
+/// How many row changes a table remembers. A node that is further behind is sent the whole table.
 const CHANGE_HISTORY_LEN: usize = 10_000;
 
-/// All that this API server has decided about the Ingresses and Gateways.
+/// Everything that this API server has computed from the Ingresses and Gateways.
 #[derive(Clone, Default)]
 pub struct GatewayTable {
     /// The JSON of each [`minipod_routing::table::Row`], by its key. Empty in a cluster without routes.
     pub rows: BTreeMap<Arc<str>, Bytes>,
-    /// The last changes of `rows`.
+    /// The most recent changes to `rows`.
     pub history: RowHistory,
-    /// Whether the gateways may listen at port 80.
+    /// Whether the gateways may listen on port 80.
     pub has_http: bool,
-    /// Whether the gateways may listen at port 443.
+    /// Whether the gateways may listen on port 443.
     pub has_https: bool,
     /// The nodes that run a gateway; `None`: all.
     pub nodes: Option<BTreeSet<String>>,
-    /// The notes of each Ingress that the gateway serves, by its key. An Ingress without findings has an empty list.
+    /// The notes (diagnostics) of each Ingress that the gateway serves, by its key. An Ingress without findings has an
+    /// empty list.
     pub notes: BTreeMap<String, Vec<Note>>,
-    /// The hosts that need a certificate from the cluster, with the keys of the Ingresses that name them. The empty
+    /// The hosts that need a certificate from the cluster, with the keys of the Ingresses that list them. The empty
     /// host stands for the default certificate, which each cluster with a route needs.
     pub uncertified_hosts: Arc<BTreeMap<String, BTreeSet<String>>>,
 }
@@ -78,10 +79,10 @@ impl GatewayTable {
     }
 }
 
-/// The keys of the rows that have changed last.
+/// The keys of the most recently changed rows.
 #[derive(Clone, Default)]
 pub struct RowHistory {
-    /// The number of all changes so far.
+    /// The total number of changes so far.
     pub version: usize,
     keys: VecDeque<Arc<str>>,
 }

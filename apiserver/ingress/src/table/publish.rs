@@ -1,5 +1,6 @@
-//! Writes pending changes to the gateway's routing table. Each affected entry is rebuilt from the groups of Ingresses
-//! that contribute to it.
+//! Writes pending changes to the ingress proxy's routing table. Each affected entry (a *topic*) is rebuilt from the
+//! groups of Ingresses that contribute to it. A *source* is an Ingress or a Gateway API object, and its *notes* are
+//! diagnostics.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::{
 /// The effects of [`TableBuilder::publish`].
 #[derive(Default)]
 pub struct TableUpdate {
-    /// Whether more than notes has changed.
+    /// Whether anything besides notes has changed.
     pub has_changes: bool,
     /// Each Ingress and each object of the Gateway API whose result may have changed, with its new notes.
     pub sources: Vec<(String, Vec<Note>)>,
@@ -30,7 +31,7 @@ impl TableBuilder {
         self.topics.get(topic).map(|id| &self.groups[id].decision)
     }
 
-    /// Whether an Ingress or a route contributes to a site at the nodes' ports.
+    /// Whether an Ingress or a route contributes to a virtual host on the nodes' ports 80 and 443.
     #[must_use]
     pub fn serves(&self, source: &str) -> bool {
         self.decisions(Topic::Source(source.to_owned())).any(|decision| decision.served.contains(source))
@@ -140,7 +141,7 @@ impl TableBuilder {
 }
 
 /// Adds or removes a host that needs a certificate, or one of its sources. Returns whether that is a change. Only a
-/// change copies the map, which the task for certificates holds too.
+/// change copies the map, which the API server's certificate task holds too.
 fn set_uncertified(table: &mut GatewayTable, host: String, source: Option<String>, is_wanted: bool) -> bool {
     let sources = table.uncertified_hosts.get(&host);
     if sources.is_some_and(|sources| source.as_ref().is_none_or(|source| sources.contains(source))) == is_wanted {
