@@ -9,8 +9,8 @@ use minipod_proto::v1::Time;
 
 use crate::{Problem, ProblemId, ProblemKind, TimeScale, data::DataFacts};
 
-/// After the start of the API server or a jump of its clock, stored states may be stale. Nodes and controllers get at
-/// most this time to correct them.
+/// After the API server starts or its clock jumps, stored states may be stale. Nodes and controllers get at most this
+/// long to correct them.
 pub(crate) const SETTLE_S: i64 = 180;
 
 /// Cluster state that is not in any API object.
@@ -48,11 +48,11 @@ pub(crate) enum Delay {
     /// The state has not lasted long enough.
     #[default]
     TooRecent,
-    /// The same, but no object says when the state has begun.
+    /// The state has not lasted long enough, and no object records when it began.
     Undated,
     /// Another problem explains the state.
     Hidden,
-    /// That problem is resolved, and the state has until this time to clear too.
+    /// The problem that hid the state is resolved, and the state has until this time to clear too.
     RecoversUntil(i64),
 }
 
@@ -67,14 +67,14 @@ pub(crate) struct Evaluation<'a> {
     pub is_warming_up: bool,
     /// Whether this is the tracker's first evaluation, which cannot know how long the states have existed.
     pub is_first: bool,
-    /// Whether a state is no problem only because the API server has just started, or its clock has jumped.
+    /// Whether a state is withheld only because the API server has just started, or its clock has jumped.
     pub holds_back: bool,
     /// The observations from the previous evaluation.
     pub before: &'a BTreeMap<ProblemId, Observation>,
     pub found: BTreeMap<ProblemId, Observation>,
     /// The failures that are too recent to be problems, from [`Evaluation::report_early`].
     pub early_reports: BTreeMap<ProblemId, Problem>,
-    /// The earliest time at which a rule would decide otherwise.
+    /// The earliest time at which a rule's result would change.
     pub next_ms: Option<i64>,
 }
 
@@ -83,7 +83,8 @@ impl Evaluation<'_> {
     /// according to the objects. If that is missing or in the future, the state counts from the first evaluation that
     /// found it.
     ///
-    /// A state that follows one of its counterpart kind inherits that one's start, and keeps its problem open.
+    /// A state that follows one of its counterpart kind (another form of the same failure) inherits that one's start,
+    /// and keeps its problem open.
     pub fn report(&mut self, mut since: Option<Time>, problem: Problem) {
         let mut has_begun = self.has_begun(&problem.id);
         if let Some(kind) = problem.id.kind.counterpart() {
@@ -123,7 +124,7 @@ impl Evaluation<'_> {
         self.found.insert(id, Observation { since_ms, listed, has_begun: true, ..Observation::default() });
     }
 
-    /// As [`Evaluation::report`], for a state that is no problem yet.
+    /// As [`Evaluation::report`], for a state that is not a problem yet.
     pub fn wait(&mut self, id: ProblemId, since: Option<Time>) {
         let is_dated = since.is_some_and(|time| !self.timers.is_ahead(time.unix_ms()))
             || self.before.get(&id).is_some_and(|earlier| earlier.delay == Delay::TooRecent);
@@ -144,7 +145,7 @@ impl Evaluation<'_> {
         self.set_aside(id, Delay::TooRecent);
     }
 
-    /// Whether a state that another problem has hidden still has time to clear. If so, this notes the state.
+    /// Whether a state that another problem has hidden still has time to clear. If so, this records the state.
     pub fn may_recover(&mut self, id: &ProblemId) -> bool {
         let latest_ms = self.timers.now_ms + self.time_scale.ms(SETTLE_S);
         let until_ms = match self.before.get(id).filter(|earlier| !earlier.has_begun).map(|earlier| earlier.delay) {
@@ -161,7 +162,7 @@ impl Evaluation<'_> {
     }
 
     fn set_aside(&mut self, id: ProblemId, delay: Delay) {
-        // The hidden time does not count for a state that is no problem yet.
+        // Time spent hidden does not count for a state that is not a problem yet.
         let observation = self.unlisted(&id, if self.has_begun(&id) { self.since_ms(&id, None) } else { i64::MAX });
         self.found.entry(id).or_insert(Observation { delay, ..observation });
     }
@@ -202,7 +203,7 @@ impl Evaluation<'_> {
         self.before.get(id).is_some_and(|earlier| earlier.has_begun)
     }
 
-    /// The start of a state. A problem keeps the start with which it has begun.
+    /// When a state started. Once a problem is listed, its start time is fixed.
     pub fn since_ms(&self, id: &ProblemId, stored: Option<Time>) -> i64 {
         let now_ms = self.timers.now_ms;
         let stored_ms = stored.map(|time| time.unix_ms()).filter(|ms| !self.timers.is_ahead(*ms));

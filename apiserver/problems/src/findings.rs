@@ -1,5 +1,5 @@
-//! Extracts *findings*, bad states that may become problems, from the status of a single object. These rules read no
-//! other object and no clock, so the tracker caches their results until the object changes.
+//! Extracts *findings*, bad states that become problems if they last, from the status of a single object. These rules
+//! read no other object and no clock, so the tracker caches their results until the object changes.
 
 use minipod_api_types::{
     CronJob, DaemonSet, Deployment, Job, ReplicaSet, ReplicationController, SharedObject, StatefulSet,
@@ -48,11 +48,12 @@ pub(crate) enum Relation {
     Cause,
     /// The finding explains why pods are missing, but not the state of the others.
     Refusal,
-    /// They explain the finding, and so does a lost node.
+    /// The symptoms explain the finding, and so does a lost node.
     Effect,
     /// The finding is a separate problem.
     Independent,
-    /// The finding never becomes a problem, because a node has that problem. It is only reported early.
+    /// The finding never becomes a problem, because a node has that problem. It is shown only as an early report, in
+    /// `minictl check`.
     OfNode,
 }
 
@@ -101,7 +102,7 @@ pub(crate) struct PodCounts {
 }
 
 impl PodCounts {
-    /// `None` for a Job, a CronJob, and an object that is no workload.
+    /// `None` for a Job, a CronJob, and an object that is not a workload.
     pub fn of(workload: &SharedObject) -> Option<PodCounts> {
         let ready = match workload.kind_of()? {
             Kind::Deployment => workload.content::<Deployment>()?.status.ready_replicas,
@@ -180,7 +181,8 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
         (finding.problem.pod, finding.problem.container) = (pod.name, pod.container);
     }
 
-    // This phase can last for weeks, and the pods are no longer those of the failed rollout.
+    // This phase of a rollout (`release` in the API) can last for weeks, and the running pods are not those that
+    // failed.
     if verdict.phase == ReleasePhase::RolledBack {
         finding.relation = Relation::Independent;
     }
@@ -242,7 +244,7 @@ fn of_cron_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Findin
     let has_short_ttl =
         spec.job_template["spec"]["ttlSecondsAfterFinished"].as_i64().is_some_and(|ttl| ttl < SAFE_TTL_S);
 
-    // After a correction of the clock, `lastScheduleTime` is not the time of a run.
+    // After a clock correction, `lastScheduleTime` is not the time of a run.
     let is_sure = !has_short_ttl && !stored.meta().annotations.contains_key(FORMER_TIME);
     let cause = format!("the run of {started} has not succeeded, and its job is gone");
     (is_sure && !has_succeeded).then(|| Finding::new(ProblemKind::JobFailed, subject, &cause, Some(started)))
@@ -277,8 +279,8 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
     (status.phase == Phase::Progressing).then_some(finding)
 }
 
-/// After its first colon, the failure of a Sidecar may quote a termination message or the output of a probe. Only an
-/// exit code stays of that part.
+/// After its first colon, a Sidecar's failure message may quote a termination message or probe output. Only an exit
+/// code is kept from that part.
 fn without_output(failure: &str) -> String {
     let (event, details) = failure.split_once(": ").unwrap_or((failure, ""));
     let code = details.strip_prefix("exit code ").and_then(|rest| rest.split(' ').next()?.parse::<i32>().ok());

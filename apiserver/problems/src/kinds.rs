@@ -1,9 +1,10 @@
-//! The kinds of problems. Alert receivers match on their names, so a name never changes.
+//! The kinds of *problems*: the lasting bad states that `minictl problems` lists. Alert receivers match on their names,
+//! so a name never changes.
 
 /// How soon somebody should act. The more urgent severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Something does not serve, or data is lost.
+    /// Something is down, or data is lost.
     Critical,
     /// The cluster works, but with less redundancy or headroom.
     Warning,
@@ -48,7 +49,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The seconds for which a state must last before it is a problem.
+            /// How many seconds a state must last before it is a problem.
             #[must_use]
             pub fn lasts_s(self) -> i64 {
                 match self {
@@ -67,14 +68,14 @@ macro_rules! kinds {
 }
 
 // Each row has the name, the default severity, and the seconds for which the state must last. With the `early` flag,
-// `minictl check` reports the state before that. The kinds of pods and rollouts lack it, because healthy ones pass
-// through their states.
+// `minictl check` reports the state before that. The pod and rollout kinds lack it, because healthy pods and rollouts
+// pass through those states.
 kinds! {
     /// A node is unreachable, or its machine is off.
     NodeLost Critical 180;
     /// A node's agent reports that the node cannot run pods.
     NodeNotReady Critical 180;
-    /// The pods of some nodes do not reach each other.
+    /// Pods on some nodes cannot reach each other.
     PodNetworkBroken Critical 180;
     /// A node is short of disk space.
     NodeDiskLow Warning 120;
@@ -91,31 +92,31 @@ kinds! {
     /// An alert target (`AlarmTarget`) does not accept messages.
     AlarmTargetFailing Warning 300;
 
-    /// A container fails again and again.
+    /// A container fails repeatedly.
     PodCrashing Warning 120;
     /// A container was OOM-killed.
     PodOutOfMemory Warning 0;
-    /// A node cannot get the image of a container.
+    /// A node cannot pull a container's image.
     PodImageMissing Warning 180;
-    /// No node can take a pod.
+    /// A pod fits on no node.
     PodUnschedulable Warning 300;
-    /// A pod has a node, and its containers do not start.
+    /// A pod is scheduled, but its containers do not start.
     PodNotStarting Warning 600;
-    /// A pod runs, and is not ready.
+    /// A pod is running but not ready.
     PodNotReady Warning 600;
     /// A deleted pod does not terminate.
     PodNotEnding Warning 600;
     /// A pod without a controller has failed.
     PodFailed Warning 60;
-    /// The API server refuses the pods of a workload.
+    /// The API server rejects a workload's pods.
     CannotCreatePods Warning 180;
     /// A workload has no ready pod, and no other kind says why.
     NoReadyPod Critical 600;
     /// A workload that is scaled to zero would get no ready pod on waking.
     CannotWake Critical 120 early;
-    /// The rollout of a Deployment or of a Sidecar has failed.
+    /// The rollout of a Deployment or of a Sidecar (an object that injects a container into pods) has failed.
     ReleaseFailed Warning 0;
-    /// The rollout of a Sidecar waits for pods that it may not change.
+    /// A Sidecar rollout is waiting for pods that it may not update.
     ReleaseStuck Warning 1800 early;
     /// A Job, or the last run of a CronJob, has failed.
     JobFailed Warning 0;
@@ -132,19 +133,19 @@ kinds! {
     ClockOff Warning 300;
     /// A certificate is about to expire, or has expired.
     CertificateExpiring Warning 120;
-    /// A gateway host or an API server cannot get a certificate.
+    /// An Ingress or Gateway host or an API server cannot get a certificate.
     CertificateNotIssued Warning 900;
-    /// The last backup of a plan has failed.
+    /// A backup plan's last backup failed.
     BackupFailed Warning 0 early;
-    /// A plan has made no backup in time.
+    /// A backup plan has not produced a backup on time.
     BackupOverdue Warning 0 early;
-    /// The next backup of a plan cannot work.
+    /// A backup plan's next backup cannot succeed.
     BackupBlocked Warning 300 early;
     /// A suspended plan has skipped backups.
     BackupSuspended Warning 0;
-    /// The check of stored backups has found damage.
+    /// Verification found damage in stored backups.
     BackupDamaged Critical 0;
-    /// The daily maintenance of a backup destination has failed, or does not run.
+    /// The daily maintenance of a backup destination (a node directory or S3 bucket) has failed, or does not run.
     BackupCareFailed Warning 0;
     /// The data of a PersistentVolumeClaim (PVC) is gone.
     ClaimLost Critical 0;
@@ -152,23 +153,23 @@ kinds! {
     ClaimNearlyFull Warning 300;
     /// A PVC's standby copy (its replica on a second node) is stale or missing.
     ClaimCopyOld Warning 300 early;
-    /// A plan works, and a PVC that it covers has no good backup.
+    /// A backup plan works, but a PVC that it covers has no good backup.
     ClaimNotBackedUp Warning 0;
     /// A volume move, or the promotion of a standby copy, has failed.
     MoveFailed Warning 0;
-    /// A move waits, and copies nothing.
+    /// A volume move is waiting without copying anything.
     MoveStuck Warning 600 early;
-    /// A promotion waits, and so its application is down.
+    /// A standby copy's promotion is waiting, so its application is down.
     PromotionStuck Critical 60 early;
     /// A restore has failed.
     RestoreFailed Warning 0;
-    /// A restore waits, and copies nothing.
+    /// A restore is waiting without copying anything.
     RestoreStuck Warning 600 early;
     /// After a restore, a PVC lacks its data or its newest data.
     RestoreIncomplete Warning 0 early;
-    /// No node has a loaded image any more.
+    /// No node has a replica of an image from `minictl image load` any more.
     ImageLost Critical 120 early;
-    /// A loaded image has only one copy, although a second node could keep one.
+    /// Such an image has only one replica, although a second node could hold one.
     ImageLacksCopies Warning 900 early;
 }
 
@@ -211,10 +212,10 @@ pub struct TimeScale {
 }
 
 impl TimeScale {
-    /// The times of `docs/reference/problems.md`.
+    /// The thresholds in `docs/reference/problems.md`.
     pub const USUAL: TimeScale = TimeScale { divisor: 1 };
 
-    /// Times that are shorter by this factor. 0 counts as 1.
+    /// Thresholds that are shorter by this factor. 0 counts as 1.
     #[must_use]
     pub fn divided_by(divisor: u32) -> TimeScale {
         TimeScale { divisor: divisor.max(1) }

@@ -1,4 +1,5 @@
-//! Problem rules for nodes, the pod network and the scheduler. Each such problem covers all the pods that it affects.
+//! Problem rules for nodes, the pod network and the scheduler. Each such problem covers all the pods that it affects. A
+//! *problem* is a bad state that has lasted for some time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::{
     problem::{counted, minictl},
 };
 
-/// The conditions that keep new pods from a node, and the resource that each is about.
+/// The conditions that keep new pods off a node, and the resource that each is about.
 const PRESSURES: [(&str, ProblemKind, &str); 3] = [
     ("DiskPressure", ProblemKind::NodeDiskLow, "disk space"),
     ("MemoryPressure", ProblemKind::NodeMemoryLow, "memory"),
@@ -25,7 +26,7 @@ const PRESSURES: [(&str, ProblemKind, &str); 3] = [
 ];
 /// A cause lists at most this many workloads or nodes.
 const MAX_NAMED: usize = 3;
-/// The agents probe a node that has come back within this time. Tests cannot shorten that interval, so
+/// After a node comes back, the other node agents probe it within this time. Tests cannot shorten that interval, so
 /// [`crate::TimeScale`] does not scale it.
 const PROBED_WITHIN_MS: i64 = 45_000;
 
@@ -173,7 +174,7 @@ impl<'a> SuspectNodes<'a> {
         self.report_network(evaluation);
     }
 
-    /// One node behind a firewall makes all nodes complain, so the network has one problem.
+    /// One node behind a firewall makes every node report a failure, so they are combined into one network problem.
     fn report_network(&self, evaluation: &mut Evaluation) {
         let nodes = || self.nodes.values().filter_map(|(stored, _)| stored.as_node());
         let ready = nodes().filter(|node| node.is_ready());
@@ -191,7 +192,7 @@ impl<'a> SuspectNodes<'a> {
             .flat_map(|node| [Some(format!("{}:", node.name())), node.address("InternalIP").map(str::to_owned)]);
         let words: BTreeSet<String> = words.flatten().collect();
 
-        // A node whose peers are all lost cannot tell that from a closed firewall.
+        // A node whose peers are all lost cannot distinguish that from a closed firewall.
         let lost = nodes().filter(|node| is_out_of_contact(node)).count();
         let is_alone = lost > 0 && lost + 1 == all.len();
         cut.retain(|(_, condition)| !is_alone && !names_only(&condition.message, &words));
@@ -211,15 +212,15 @@ impl<'a> SuspectNodes<'a> {
     }
 }
 
-/// Whether the other nodes cannot expect an answer from a node's pods. A machine without its agent has no pod network,
-/// although it may answer at its own address.
+/// Whether the other nodes cannot expect a response from a node's pods. A machine without its agent has no pod network,
+/// although it may respond at its own address.
 fn is_unavailable(node: &Node, evaluation: &mut Evaluation) -> bool {
     let Some(ready) = condition_if_true(node, "Ready") else { return true };
     let since_ms = ready.last_transition_time.map(|time| time.unix_ms()).filter(|ms| !evaluation.timers.is_ahead(*ms));
     since_ms.is_some_and(|since_ms| !evaluation.has_come_ms(since_ms + PROBED_WITHIN_MS))
 }
 
-/// Whether all nodes that an agent cannot reach are among `words`. Its message has `from COUNT nodes: `, and then
+/// Whether all nodes that an agent cannot reach are among `words`. Its message contains `from COUNT nodes: `, and then
 /// `NAME:` or the address of each.
 fn names_only(message: &str, words: &BTreeSet<String>) -> bool {
     let Some((head, list)) = message.split_once(" nodes: ") else { return false };
@@ -262,7 +263,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
         None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
     };
 
-    // Nobody can tell whether the node's other problems are resolved.
+    // It is unknown whether the node's other problems are resolved.
     PRESSURES.iter().for_each(|(_, other, _)| evaluation.hide(id_of(node, *other)));
 
     // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
@@ -271,7 +272,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
         return [kind].into_iter().chain(kind.counterpart()).for_each(|kind| evaluation.hide(id_of(node, kind)));
     }
 
-    // The administrator may uncordon the node while its machine still boots.
+    // The administrator may uncordon the node while its machine is still booting.
     if kind == ProblemKind::NodeLost && evaluation.may_recover(&id_of(node, kind)) {
         return;
     }

@@ -14,14 +14,14 @@ use crate::{ProblemKind, Severity};
 /// The maximum length of a cause, in characters. Several fit into a phone notification.
 const MAX_CAUSE_CHARS: usize = 400;
 
-/// The thing that has a problem.
+/// The object or cluster component that has a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProblemObject {
-    /// The kind of an object, such as `Deployment`, or a part of the cluster, such as `Store`.
+    /// The kind of an object, such as `Deployment`, or a cluster component, such as `Store` (the datastore).
     pub kind: String,
-    /// Empty for a thing of the whole cluster.
+    /// Empty if cluster-scoped.
     pub namespace: String,
-    /// Empty for a part that the cluster has only once.
+    /// Empty for a singleton component.
     pub name: String,
 }
 
@@ -32,7 +32,7 @@ impl ProblemObject {
         ProblemObject { kind: kind.name().to_owned(), namespace: meta.namespace.clone(), name: meta.name.clone() }
     }
 
-    /// A thing without a namespace.
+    /// A cluster-scoped object or component.
     #[must_use]
     pub fn of_cluster(kind: &str, name: &str) -> ProblemObject {
         ProblemObject { kind: kind.to_owned(), namespace: String::new(), name: name.to_owned() }
@@ -57,7 +57,7 @@ impl ProblemObject {
         ProblemObject::controller_of(meta).filter(|owner| owner.kind == wanted.name())
     }
 
-    /// The stored object. `None` for a custom resource, and for a thing that is no object.
+    /// The stored object. `None` for a custom resource, and for a cluster component.
     pub(crate) fn get(&self, view: &dyn ClusterView) -> Option<SharedObject> {
         view.get(Kind::from_name(&self.kind)?, &self.key())
     }
@@ -83,7 +83,7 @@ impl fmt::Display for ProblemObject {
 /// `KIND/OBJECT_KIND/NAMESPACE/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProblemId {
-    /// The thing that has the problem.
+    /// The object or component that has the problem.
     pub object: ProblemObject,
     /// The kind of the problem.
     pub kind: ProblemKind,
@@ -118,7 +118,7 @@ pub struct Problem {
     pub severity: Severity,
     /// The start of the bad state. It is never in the future.
     pub since: Time,
-    /// One sentence on one line, in lower case and without a full stop. It has no output of a container.
+    /// One sentence on one line, in lower case and without a full stop. It never contains container output.
     pub cause: String,
     /// The suggested command, quoted for a shell.
     pub command: String,
@@ -170,7 +170,7 @@ impl Problem {
     }
 }
 
-/// A command line of `minictl`, with `-n` unless the namespace is empty. Each word is quoted for a shell.
+/// A `minictl` command line, with `-n` unless the namespace is empty. Each word is quoted for a shell.
 pub(crate) fn minictl(words: &[&str], namespace: &str) -> String {
     let flag = ["-n", namespace].into_iter().filter(|_| !namespace.is_empty());
     let words: Vec<_> = ["minictl"].into_iter().chain(words.iter().copied()).chain(flag).map(shell_quote).collect();
@@ -191,7 +191,7 @@ fn without_repetition(text: &str) -> String {
     shortened.unwrap_or_else(|| text.to_owned())
 }
 
-/// Causes quote the messages of statuses, which may have several lines and any length.
+/// Causes quote status messages, which may span several lines and be of any length.
 pub(crate) fn one_line(text: &str) -> String {
     let text = without_repetition(text);
     let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());

@@ -19,7 +19,7 @@ use crate::{
     warnings::Warnings,
 };
 
-/// A new tracker needs at most this time to see the failures or the wait that the previous one has seen.
+/// A new tracker needs at most this long to observe the failures or waits that its predecessor had seen.
 const WARM_UP_S: i64 = 900;
 
 /// The result of one evaluation.
@@ -30,18 +30,18 @@ pub struct ProblemReport {
     /// Early reports: failures of certain kinds that are too recent to be problems, for objects without a problem.
     /// Their `since` is not set.
     pub early_reports: Vec<Problem>,
-    /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a state
-    /// was a problem before, perhaps at another API server, then that problem is not resolved. The list is sorted.
+    /// The states that have not lasted long enough, have only just cleared, or that another problem hides. If such a
+    /// state was a problem before, perhaps on another API server, then that problem is not resolved. The list is
+    /// sorted.
     pub unconfirmed: Vec<ProblemId>,
     /// The unconfirmed states that were there at the tracker's first evaluation, and whose start no object records. They
     /// may have lasted for weeks.
     pub unproven: Vec<ProblemId>,
-    /// False for some minutes after the start of the API server or a jump of its clock. Stored states may be stale
-    /// then.
+    /// False for some minutes after the API server starts or its clock jumps. Stored states may be stale then.
     pub is_settled: bool,
-    /// Whether the list lacks a state only because it is not settled.
+    /// Whether a state is withheld from the list only because `is_settled` is false.
     pub holds_back: bool,
-    /// The time at which the list may change although no object and no fact does.
+    /// When the list may change even if none of its inputs does.
     pub reevaluate_at: Option<Time>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Suspects {
     pub warnings: Warnings,
 }
 
-/// Derives the problems from the changes of a cluster.
+/// Derives problems from cluster changes.
 pub struct ProblemTracker {
     time_scale: TimeScale,
     suspects: Suspects,
@@ -80,13 +80,13 @@ impl ProblemTracker {
         matches!(kind, Kind::Pod | Kind::Node | Kind::Event) || findings::KINDS.contains(&kind)
     }
 
-    /// Whether a change of an object of this kind calls for a new evaluation.
+    /// Whether a change to an object of this kind requires a new evaluation.
     #[must_use]
     pub fn follows(kind: Kind) -> bool {
         ProblemTracker::notes(kind) || kind == Kind::PersistentVolumeClaim || data::follows(kind)
     }
 
-    /// Takes the newest state of an object; `None` if the object is gone. The caller may skip states in between.
+    /// Records the latest state of an object; `None` if the object is gone. The caller may skip states in between.
     pub fn note(&mut self, kind: Kind, key: &str, object: Option<&Object>) {
         let Suspects { pods, nodes, findings, warnings } = &mut self.suspects;
         match kind {
@@ -114,7 +114,8 @@ impl ProblemTracker {
         }
     }
 
-    /// Forgets the suspect objects that are gone. After missed changes, the caller notes all present objects next.
+    /// Forgets the suspect objects that are gone. After missing changes, the caller calls this and then passes all
+    /// existing objects to `note`.
     pub fn forget_missing(&mut self, exists: impl Fn(Kind, &str) -> bool) {
         self.suspects.pods.retain(|key, _| exists(Kind::Pod, key));
         self.suspects.nodes.retain(|key| exists(Kind::Node, key));

@@ -1,5 +1,5 @@
-//! Remembers the events that explain a state. A StatefulSet does not say why it lacks a pod, and a pod does not say why
-//! its volume is missing.
+//! Remembers the warning events that explain a bad state, for problem detection. A StatefulSet's status does not say
+//! why it lacks a pod, and a pod's status does not say why its volume is missing.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const REFUSED: &str = "FailedCreate";
 /// The event reasons when a node cannot start or stop a pod.
 const OF_NODES: [&str; 6] =
     ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox", "FailedSync", "FailedKillPod", "FailedUnmount"];
-/// A controller repeats a refused creation every 20 s, and a burst may push some of its events out. Tests cannot
+/// A controller retries a rejected creation every 20 s, and a burst may push some of its events out. Tests cannot
 /// shorten that interval, so [`crate::TimeScale`] does not scale this time.
 const RECENT_MS: i64 = 120_000;
 
@@ -22,7 +22,7 @@ pub(crate) struct Warning {
     pub object: ProblemObject,
     pub message: String,
     pub is_refusal: bool,
-    /// The first of the warnings that have followed each other closely.
+    /// When the current series of closely spaced warnings began.
     pub since_ms: i64,
     last_ms: i64,
 }
@@ -64,8 +64,8 @@ impl Warnings {
         self.0.insert(key, Warning { object, message, is_refusal, since_ms, last_ms });
     }
 
-    /// A warning stays while it can be counted again. That of a suspect pod outlives its event, because a node repeats
-    /// it less and less often.
+    /// Keeps a rejection warning for as long as its event may be aggregated. A failing pod's warning outlives its
+    /// event, because the node repeats it less and less often.
     pub fn forget_old(&mut self, timers: Timers, is_suspect: impl Fn(&ProblemObject) -> bool) {
         const RETENTION_MS: i64 = 3_600_000;
         self.0.retain(|_, warning| match warning.is_refusal {
@@ -78,7 +78,7 @@ impl Warnings {
         self.0.get(&(namespace.to_owned(), uid.to_owned())).map(|warning| warning.message.as_str())
     }
 
-    /// The refused creations, each with the uid of its workload.
+    /// The rejected creations, each with the uid of its workload.
     pub fn refusals(&self) -> impl Iterator<Item = (&str, &Warning)> {
         self.0.iter().filter(|(_, warning)| warning.is_refusal).map(|((_, uid), warning)| (uid.as_str(), warning))
     }

@@ -1,5 +1,6 @@
-//! Chooses which problems to report for a *case*: the pod symptoms and status findings of one workload. One underlying
-//! failure produces one problem, which names the root cause.
+//! Chooses which *problems* (lasting bad states, as listed by `minictl problems`) to report for a *case*: one
+//! workload's pod symptoms, and the bad states found in its status (*findings*). One underlying failure produces one
+//! problem, which states the root cause. A problem has *begun* once it has been listed.
 
 use std::collections::BTreeSet;
 
@@ -100,7 +101,7 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluati
     if roots.is_empty() { effects.into_iter().take(1).map(Candidate::Found).collect() } else { roots }
 }
 
-/// The pods whose symptoms have lasted, by kind.
+/// The pods whose symptoms have lasted long enough, by kind.
 fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluation) -> Vec<Candidate<'a>> {
     let mut candidates = Vec::new();
     let mut counted = BTreeSet::new();
@@ -206,7 +207,7 @@ fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, evaluati
     }
 }
 
-/// The cause that a pod shows, its name, and the container whose log may show more. `None` if the pod is gone.
+/// A pod's failure cause, its name, and the container whose log may show more. `None` if the pod is gone.
 fn read_pod(found: &PodSymptom, warnings: &Warnings, evaluation: &Evaluation) -> Option<(String, String, String)> {
     let stored = evaluation.view.get(Kind::Pod, found.key)?;
     let warning = warnings.message(&stored.meta().namespace, &found.pod.uid);
@@ -255,7 +256,8 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, evaluation: &
         (has_failed, found.pod.created_ms)
     };
 
-    // A pod that is younger than the failure belongs to a later run. A Job's times have whole seconds.
+    // A pod that is younger than the failure belongs to a later run. A Job's timestamps have a resolution of one
+    // second.
     let is_of_run =
         |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms / 1_000 <= time.seconds);
     let telling = case.symptoms.iter().filter(|found| !is_of_job || is_of_run(found)).max_by_key(rank);

@@ -1,5 +1,6 @@
-//! Groups each workload's pod symptoms and status findings into a *case*, and sets aside those that a node, a
-//! PersistentVolumeClaim (PVC) or the scheduler explains. `choice.rs` turns the rest into problems.
+//! Groups each workload's pod symptoms and *findings* (bad states in its status) into a *case*, and sets aside those
+//! that a node, a PersistentVolumeClaim (PVC) or the scheduler explains. `choice.rs` turns the rest into *problems*,
+//! the lasting failures that `minictl problems` lists.
 
 mod choice;
 
@@ -39,16 +40,16 @@ struct PodSymptom<'a> {
     is_blocked: bool,
 }
 
-/// All that is known about the failures of one workload, Sidecar or other object.
+/// Everything known about the failures of one workload, Sidecar or other object.
 #[derive(Default)]
 struct Case<'a> {
     symptoms: Vec<PodSymptom<'a>>,
     /// The symptoms that belong to the problem of a node, a PVC or the scheduler.
     attributed_elsewhere: Vec<Symptom<'a>>,
     findings: Vec<Finding>,
-    /// A node that is not ready, and has a pod of the workload.
+    /// An unready node that runs one of the workload's pods.
     unready_node: Option<&'a str>,
-    /// Whether another problem explains why the workload does not serve.
+    /// Whether another problem explains why the workload is down.
     is_explained: bool,
 }
 
@@ -59,7 +60,7 @@ enum Blocker {
     LostClaim,
 }
 
-/// Applies the rules of pods, workloads and nodes.
+/// Applies the rules for pods, workloads and nodes.
 pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, evaluation: &mut Evaluation) {
     let mut nodes = SuspectNodes::read(&suspects.nodes, view);
     let mut cases = collect_pods(suspects, &mut nodes, evaluation);
@@ -87,7 +88,7 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, evalua
     nodes.report(evaluation);
 }
 
-/// Sorts the symptoms of pods into cases, and reports the scheduler.
+/// Sorts the symptoms of pods into cases, and reports any scheduler problem.
 fn collect_pods<'a>(
     suspects: &'a Suspects,
     nodes: &mut SuspectNodes<'a>,
@@ -178,7 +179,8 @@ fn first_bad_run(cron_job: &ProblemObject, end: Time, evaluation: &Evaluation) -
     (next_time(stored.spec_json(), first)?.seconds <= end.seconds).then_some(first)
 }
 
-/// If the failed Job is gone, nothing shows its failure while the next run is active.
+/// Keeps a CronJob's problem open while its next run is active, because nothing shows the failure once the failed Job
+/// is gone.
 fn hold_failed_runs(evaluation: &mut Evaluation) {
     let failed = evaluation.before.iter().filter(|(id, _)| id.kind == ProblemKind::JobFailed);
     let held: Vec<ProblemId> = failed
@@ -318,7 +320,7 @@ impl<'a> Case<'a> {
             }
         }
 
-        // The pod replaces one of an unready node, and the other nodes have no capacity for it.
+        // The pod replaces one on an unready node, and the other nodes have no capacity for it.
         let replaced =
             self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_out_of_service(node));
         needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Blocker::Node)

@@ -1,4 +1,5 @@
-//! Problem rules for expiring certificates. One that the cluster renews is reported only once its renewal is overdue.
+//! Problem rules for expiring certificates. One that the cluster renews is reported only once its renewal is overdue. A
+//! `Site` is a host that the built-in ingress proxy serves, and a node's `login` is its client certificate.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::{
 /// The advance notice for a certificate that a user renews. Tools such as cert-manager renew after two thirds of its
 /// lifetime, so the notice is never longer than a quarter of the lifetime.
 const USERS_NOTICE_S: i64 = 14 * DAY_S;
-/// A new CA needs a new cluster.
+/// Replacing the CA requires a new cluster, so the notice is long.
 const CA_NOTICE_S: i64 = 90 * DAY_S;
 
 pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
@@ -52,7 +53,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
         let object = ProblemObject::of(Kind::Node, node.meta());
         let command = "journalctl -u minipod-nodeagent".to_owned();
 
-        // An agent with a wrong clock misjudges the expiry of its client certificate. Agents report a 30-day
+        // A node agent with a wrong clock misjudges the expiry of its client certificate. Agents report a 30-day
         // certificate when 7.5 days are left.
         let is_part_of_other = warnings.clock.is_some() || is_lost(evaluation.view, node.name());
         let since = end.plus_seconds(-15 * DAY_S / 2);
@@ -134,7 +135,7 @@ fn object_and_command(evaluation: &Evaluation, role: &CertificateRole) -> (Probl
             return (ProblemObject::of_cluster("APIServer", own), minictl(&["store", "member", "list"], ""));
         }
         CertificateRole::OfUser(secret) => (named(Kind::Secret, secret), "describe"),
-        // The Secret is in kube-system, where a team cannot see it. A wildcard for several teams belongs to none.
+        // The Secret is in kube-system, where a tenant cannot see it. A wildcard for several tenants belongs to none.
         CertificateRole::OfSite { secret, ingresses, .. } => {
             let mut owners = ingresses.iter().map(|key| named(Kind::Ingress, key));
             match owners.next().filter(|first| owners.all(|other| other.namespace == first.namespace)) {

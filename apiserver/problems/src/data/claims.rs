@@ -1,5 +1,6 @@
 //! Problem rules for PersistentVolumeClaims (PVCs) that have lost their data, or whose backups or standby copy (a
-//! replica on a second node) give less protection than their owner requested.
+//! replica on a second node) give less protection than their owner requested. A PVC's `DataRecord` holds its
+//! replication and backup state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +48,7 @@ impl<'a> Protection<'a> {
 }
 
 pub(super) fn find(evaluation: &mut Evaluation, claims: &[&Claim], protection: &Protection) {
-    // A deleted claim stays while it has pods, and these wait if it is Lost.
+    // A deleted PVC remains while pods use it, and those pods are stuck if it is `Lost`.
     for claim in claims.iter().filter(|claim| claim.is_lost() || claim.meta().deletion_timestamp.is_none()) {
         let data = claim.data();
         let plans = protection.plans_of(claim);
@@ -168,7 +169,7 @@ fn find_missing_backup(
     };
     let problem = problem(ProblemKind::ClaimNotBackedUp, claim, &cause);
 
-    // An attempt writes the claim's record before the plan's status.
+    // A backup attempt writes the PVC's data record before the plan's status.
     let is_open = |plan: &&BackupPlan| plan.status.phase == Phase::Copying && !evaluation.has_begun(&problem.id);
     let is_part_of_other = plans.iter().any(|plan| is_failing(plan) || is_open(plan))
         || all.damaged.contains(claim.namespace())
@@ -181,7 +182,7 @@ fn has_data(claim: &Claim) -> bool {
     claim.node().is_some() && claim.directory() != Directory::NotMade
 }
 
-/// `change` is the claim's entry in [`ClaimChanges`].
+/// `change` is the PVC's entry in [`ClaimChanges`].
 fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord, change: Option<Option<Time>>) {
     let Some(policy) = data.standby_policy() else { return };
     let (state, since) = match &data.standby {
@@ -197,7 +198,7 @@ fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecor
                 return;
             }
         }
-        // No status says when the first copy has begun. A move leaves the claim without a copy at first.
+        // No status records when the initial sync began. After a volume move, the PVC has no standby copy at first.
         None if data.standby_problem.is_empty() && !has_data(claim) => return,
         None if data.standby_problem.is_empty() => ("is missing".to_owned(), None),
         None => ("is missing".to_owned(), change.flatten().or(claim.meta().creation_timestamp)),

@@ -11,7 +11,7 @@ use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::
 
 /// The difference at which two API servers' clocks count as skewed. The node agents use the same limit.
 pub const OFF_SECONDS: i64 = 60;
-/// The cause names this many differences.
+/// The cause lists at most this many differences.
 const NAMED: usize = 3;
 
 pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {

@@ -1,5 +1,5 @@
 //! Problem rules for a backup destination's daily maintenance (`care` in the API), which verifies backups and frees
-//! space.
+//! space. A destination is a node directory or S3 bucket that stores backups.
 
 use std::{cell::LazyCell, collections::BTreeSet};
 

@@ -13,7 +13,7 @@ const RECOVERED_PERCENT: u64 = 70;
 pub struct DataFacts {
     /// The datastore, as this API server sees it.
     pub store: StoreFacts,
-    /// This API server, and then the others that run.
+    /// This API server, followed by the other running ones.
     pub servers: Vec<ApiServerFacts>,
     /// The certificates that the cluster uses or needs.
     pub certificates: Vec<CertificateFacts>,
@@ -22,9 +22,9 @@ pub struct DataFacts {
 /// A failure that is still ongoing.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct OngoingFailure {
-    /// The time of the first failure in a row.
+    /// When the first of the consecutive failures occurred.
     pub since: Time,
-    /// The reason of the last one.
+    /// The reason for the latest failure.
     pub reason: String,
 }
 
@@ -45,7 +45,7 @@ pub struct StoreFacts {
     pub members: Vec<StoreMemberFacts>,
     /// Why the datastore counts as full or nearly full.
     pub fullness: Option<OngoingFailure>,
-    /// Whether the API servers refuse new objects for lack of space.
+    /// Whether the API servers reject new objects for lack of space.
     pub refuses_objects: bool,
 }
 
@@ -93,13 +93,13 @@ pub struct ApiServerFacts {
 pub struct CertificateFacts {
     /// Its purpose.
     pub role: CertificateRole,
-    /// The validity period; `None` if a gateway host has no certificate.
+    /// The validity period; `None` if a host of the gateway (the built-in ingress proxy) has no certificate.
     pub validity: Option<CertificateValidity>,
     /// Why the cluster cannot get a new certificate for a gateway host.
     pub failure: Option<OngoingFailure>,
 }
 
-/// The time in which a certificate is valid, in seconds since 1970.
+/// A certificate's validity period, in seconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateValidity {
     /// The first second.

@@ -22,7 +22,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
             let problem = Problem::new(ProblemKind::ImageLost, object, &cause, command);
             report_unless(evaluation, comes_back, lack.last_transition_time, problem);
         } else if let Some(lack) = image.false_condition(REDUNDANT) {
-            // One copy is all that a cluster of one node can have, and a cordoned node gets no copy.
+            // A single-node cluster can have only one replica, and a cordoned node gets none.
             let able = || nodes.iter().filter(|node| can_hold_replicas(node));
             if able().nth(WANTED_COPIES - 1).is_some() {
                 let mut usable = able().filter(|node| node.is_ready() && !node.spec().unschedulable);
@@ -37,8 +37,8 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     }
 }
 
-/// A node that is not ready, and without which a version has too few copies. The image's condition does not show that
-/// yet, because the node may only reboot.
+/// A node that is not ready, and without which a version has too few replicas. The image's condition does not show that
+/// yet, because the node may just be rebooting.
 fn unready_replica_holder<'a>(image: &ClusterImage, nodes: &[&'a Node]) -> Option<&'a str> {
     let able = || nodes.iter().copied().filter(|node| can_hold_replicas(node));
     able().nth(WANTED_COPIES - 1)?;

@@ -1,15 +1,17 @@
-//! The problem rules for PersistentVolumeClaims (PVCs), backups, certificates, images, clocks and the datastore.
+//! The problem rules for PersistentVolumeClaims (PVCs), backups, certificates, images, clocks and the datastore. A
+//! *problem* is a bad state that has lasted for some time. An *early report* shows such a state in `minictl check`
+//! before then.
 //!
 //! | file | covers |
 //! |---|---|
 //! | `store.rs` | the datastore's members, space and snapshots |
 //! | `clocks.rs` | clock skew of nodes and API servers |
-//! | `certificates.rs` | the certificates of gateway hosts, the CA, nodes and API servers |
+//! | `certificates.rs` | the certificates of Ingress hosts, the CA, nodes and API servers |
 //! | `space.rs` | nearly full volumes and disks |
 //! | `plans.rs`, `destinations.rs` | backups, and the daily maintenance of their destinations |
 //! | `claims.rs` | lost PVCs, standby copies (replicas on a second node), and PVCs without a backup |
 //! | `operations.rs` | volume moves, standby promotions and restores |
-//! | `images.rs` | the replicas of cluster images |
+//! | `images.rs` | the replicas of images from `minictl image load` |
 
 mod certificates;
 mod claims;
@@ -79,7 +81,7 @@ fn report_unless(evaluation: &mut Evaluation, is_part_of_other: bool, since: Opt
     report_quietly(evaluation, is_part_of_other, since, problem);
 }
 
-/// Gives an early report of a state that healthy objects also pass through, unless the object is new.
+/// Makes an early report of a state that healthy objects also pass through, unless the object is new.
 fn report_early_if_slow(evaluation: &mut Evaluation, meta: &ObjectMeta, problem: &Problem) {
     let slow_ms =
         meta.creation_timestamp.map(|created| created.unix_ms().saturating_add(evaluation.time_scale.ms(SLOW_S)));
@@ -94,7 +96,8 @@ fn report_quietly(evaluation: &mut Evaluation, is_part_of_other: bool, since: Op
     if is_part_of_other || (store::stops_work(&evaluation.facts.data.store) && !evaluation.has_begun(&problem.id)) {
         evaluation.hide(problem.id);
     } else if problem.id.kind == ProblemKind::ClaimLost || !evaluation.may_recover(&problem.id) {
-        // A copy, a backup or a move needs time after the return of its node or of the datastore. Lost data stays lost.
+        // A standby sync, backup or move needs time to recover after its node or the datastore comes back. Lost data
+        // stays lost.
         evaluation.report(since, problem);
     }
 }
@@ -104,8 +107,8 @@ fn report(evaluation: &mut Evaluation, since: Option<Time>, problem: Problem) {
     report_unless(evaluation, false, since, problem);
 }
 
-/// Reports work that should have finished `limit_s` after `start`. After a start of the API server or a jump of its
-/// clock, the work gets that time again.
+/// Reports work that should have finished `limit_s` after `start`. After the API server starts or its clock jumps, the
+/// work gets that time again.
 fn report_overdue(evaluation: &mut Evaluation, is_part_of_other: bool, start: Time, limit_s: i64, problem: Problem) {
     if evaluation.has_come(start.plus_seconds(limit_s)) {
         let has_had_time = evaluation.has_begun(&problem.id)
@@ -119,7 +122,7 @@ fn report_overdue(evaluation: &mut Evaluation, is_part_of_other: bool, start: Ti
     }
 }
 
-/// A command line of `minictl backup` for the backups of a namespace, or of the cluster for the empty one.
+/// A `minictl backup` command line for a namespace's backups, or for the cluster's if the namespace is empty.
 fn backup_command(words: &[&str], namespace: &str) -> String {
     format!("{} {}", minictl(&[&["backup"], words].concat(), ""), scope_option(namespace))
 }

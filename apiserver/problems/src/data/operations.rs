@@ -1,4 +1,5 @@
-//! Problem rules for volume moves, standby promotions and restores that have failed or are stuck.
+//! Problem rules for volume moves, standby promotions and restores that have failed or are stuck. A *promotion* makes a
+//! PVC's standby copy (its replica on a second node) the primary.
 
 use std::collections::BTreeMap;
 
@@ -108,11 +109,11 @@ fn evaluate(evaluation: &mut Evaluation, operation: &Operation) {
     match status.phase {
         Phase::Succeeded => {}
         Phase::Failed => report(evaluation, status.finished_at, problem(*failed, "has failed")),
-        // The API server replaces its own failed move by a new one of the same name.
+        // The API server replaces its own failed move with a new one of the same name.
         _ if metadata.labels.contains_key(CAUSE) && evaluation.has_begun(&next_try.id) => {
             report(evaluation, None, next_try)
         }
-        // A copy of much data may take any time, and pods that do not start have a problem of their own.
+        // Copying a lot of data may take arbitrarily long, and pods that do not start have a problem of their own.
         Phase::Copying => {}
         Phase::Starting => report_early_if_slow(evaluation, metadata, &problem(*stuck, "still waits")),
         Phase::Waiting | Phase::Switching => {

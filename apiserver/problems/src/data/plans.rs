@@ -1,5 +1,6 @@
 //! Problem rules for backup plans whose backups fail, will fail, are overdue or do not run. A plan has one of these
-//! problems at a time.
+//! problems at a time. A backup plan specifies what to back up, when, and to which *destination* (a node directory or
+//! S3 bucket).
 
 use minipod_proto::{
     Kind,
@@ -10,10 +11,10 @@ use minipod_proto::{
 use super::{DAY_S, backup_command, report, report_overdue};
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
 
-/// The API server repeats a failed backup. A retry within this time, or within so many attempts, may succeed.
+/// The API server retries a failed backup. A retry within this time, or within this many attempts, may succeed.
 const RETRY_S: i64 = 600;
 const ATTEMPTS: u32 = 3;
-/// A single backup may wait this long before it copies.
+/// A one-off backup may wait this long before it starts copying.
 const WAIT_S: i64 = 600;
 
 pub(super) fn find(evaluation: &mut Evaluation, plans: &[BackupPlan], destinations: &[BackupDestination]) {
@@ -49,7 +50,7 @@ fn find_failure(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let why = if status.last_failure.is_empty() { &status.message } else { &status.last_failure };
     let problem = problem(ProblemKind::BackupFailed, plan, &format!("the last backup has failed: {why}"));
 
-    // The due time stays while the attempts fail.
+    // The due time does not advance while attempts fail.
     let times = [status.due_at, status.unfinished_at, status.finished_at].into_iter().flatten();
     let since = times.filter(|time| time.seconds <= evaluation.now.seconds).min_by_key(|time| time.seconds);
     let is_final = match status.phase {

@@ -11,7 +11,7 @@ use super::report_unless;
 use crate::{Problem, ProblemKind, ProblemObject, Severity, evaluation::Evaluation, nodes::is_lost};
 
 pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
-    // Several nodes can mount one claim. The report of a node that is not lost counts first, and then the worst one.
+    // Several nodes can mount one PVC. Prefer a report from a reachable node, and then the worst one.
     let mut of_claims: BTreeMap<&str, (bool, &FullFileSystem)> = BTreeMap::new();
     for node in nodes {
         let Some(warnings) = &node.status().warnings else { continue };

@@ -1,5 +1,5 @@
-//! Describes a pod's symptom, for the cause of a problem. No message includes container output or a termination
-//! message, because alerts send causes outside the cluster.
+//! Describes a pod's symptom, as the cause shown by `minictl problems`. No message includes container output or a
+//! termination message, because alerts send causes outside the cluster. A *streak* is a container's series of failures.
 
 use minipod_api_types::ClusterView;
 use minipod_decisions::{
@@ -35,7 +35,7 @@ pub(crate) fn describe(pod: &Pod, symptom: Symptom, warning: Option<&str>, view:
 pub(crate) fn is_blocked(pod: &Pod, wait: &Wait, view: &dyn ClusterView) -> bool {
     match all_containers(pod).find(|(spec, _)| spec.name == wait.container).map(|(_, status)| waiting(status).0) {
         Some("CreateContainerConfigError" | "CreateContainerError") => true,
-        // An init container that runs may create the missing object.
+        // A running init container may create the missing object.
         Some("") => false,
         _ => needed_config::missing(pod, view).is_some(),
     }
@@ -110,7 +110,7 @@ fn of_wait(
         return format!("container {} cannot get the image {}: {why}", spec.name, spec.image);
     }
 
-    // If a volume or the sandbox is missing, the containers say only that they wait.
+    // If a volume or the pod sandbox is missing, the container statuses say only that they are waiting.
     if container.is_none_or(|(_, status)| !has_begun(status) && waiting(status).1.is_empty())
         && wait.kind == Some(ProblemKind::PodNotStarting)
         && let Some(lack) = needed_config::missing(pod, view).or_else(|| warning.map(str::to_owned))

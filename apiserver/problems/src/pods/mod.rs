@@ -19,7 +19,7 @@ pub(crate) use self::{
 };
 use crate::{ProblemKind, ProblemObject, TimeScale};
 
-/// A pod that does not serve, or has failed lately.
+/// A pod that is not serving, or has failed recently.
 pub(crate) struct SuspectPod {
     pub uid: String,
     /// The pod's controller, or else the pod itself.
@@ -85,7 +85,7 @@ impl SuspectPod {
         })
     }
 
-    /// Replaces times that cannot be used, and drops the streaks that are over. Returns whether symptoms are left.
+    /// Replaces unusable timestamps, and drops the failure streaks that are over. Returns whether any symptoms remain.
     pub fn refresh(&mut self, timers: Timers, is_first_evaluation: bool) -> bool {
         if is_first_evaluation {
             self.streaks.iter_mut().for_each(|streak| streak.guess_past(self.created_ms));
@@ -102,7 +102,7 @@ impl SuspectPod {
     }
 }
 
-/// The injected sidecars with their statuses.
+/// The injected sidecars (`helpers` in the API) with their statuses.
 fn injected_sidecars(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let statuses = pod.status().init_container_statuses.iter();
     statuses.filter_map(|status| Some((pod.spec().helper(&status.name)?.container.as_ref()?, status)))
@@ -112,14 +112,14 @@ fn all_containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStat
     pod_stage::containers(pod).chain(injected_sidecars(pod))
 }
 
-/// The Sidecar or ClusterSidecar that has added this container.
+/// The Sidecar or ClusterSidecar that injected this container.
 fn sidecar_of(pod: &Pod, container: &str) -> Option<Box<ProblemObject>> {
     let (kind, name) = pod.spec().helper(container)?.source.split_once('/')?;
     let namespace = if kind == Kind::Sidecar.name() { pod.namespace() } else { "" };
     Some(Box::new(ProblemObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }))
 }
 
-/// The reason and the message of a container that waits. Both are empty for any other container.
+/// The reason and the message of a waiting container. Both are empty for any other container.
 fn waiting(status: &ContainerStatus) -> (&str, &str) {
     let waiting = status.state.as_ref().and_then(|state| state.waiting.as_ref());
     waiting.map_or(("", ""), |waiting| (&waiting.reason, &waiting.message))

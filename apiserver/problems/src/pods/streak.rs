@@ -22,14 +22,15 @@ const INITIAL_BACKOFF_MS: i64 = 10_000;
 const MAX_BACKOFF_MS: i64 = 300_000;
 /// The minimum number of failures for a crash loop.
 const LOOP_FAILURES: i64 = 3;
-/// The same in a Job. It is above the default `backoffLimit`, so that such a Job has only the problem `JobFailed`.
+/// The minimum for a Job's pod. It is above the default `backoffLimit`, so that such a Job has only the problem
+/// `JobFailed`.
 const JOB_LOOP_FAILURES: i64 = 8;
-/// The minimum total number of a container's failures from which a new tracker draws conclusions.
+/// The minimum total number of a container's failures from which a newly started problem tracker draws conclusions.
 const MANY_FAILURES: i64 = 10;
 /// The consecutive failures before a node reaches its maximum back-off.
 const QUICK_FAILURES: i64 = 6;
 
-/// The failures of a container. The times are those of its node's clock.
+/// A container's failures. The timestamps come from its node's clock.
 #[derive(Clone)]
 pub(crate) struct FailureStreak {
     pub container: String,
@@ -48,7 +49,7 @@ pub(crate) struct FailureStreak {
     /// Whether the process exited on its own in the last failed run. Only then does its log show the cause.
     pub has_ended_itself: bool,
     is_of_job: bool,
-    /// The start of the present run. `None` while the container waits for its restart.
+    /// The start of the current run. `None` while the container waits for its restart.
     running_since_ms: Option<i64>,
     /// The length of a run that ends the streak.
     healthy_run_ms: i64,
@@ -80,7 +81,7 @@ impl FailureStreak {
         }
 
         let earlier = earlier.iter().find(|earlier| earlier.container == status.name);
-        // A night in which the machine was off ends a streak too.
+        // A long gap, such as a machine being off overnight, also ends a streak.
         let goes_on = |earlier: &&FailureStreak| {
             last_ms.saturating_sub(earlier.last_ms) <= earlier.healthy_run_ms + 2 * MAX_BACKOFF_MS
         };
@@ -128,7 +129,7 @@ impl FailureStreak {
         }
     }
 
-    /// Returns whether the streak goes on.
+    /// Returns whether the streak continues.
     pub fn refresh(&mut self, timers: Timers) -> bool {
         if self.running_since_ms.is_some_and(|since_ms| timers.is_ahead(since_ms)) {
             self.running_since_ms = Some(timers.now_ms);
@@ -169,8 +170,8 @@ pub(super) fn restarts_always(pod: &Pod) -> bool {
     pod.spec().restart_policy() == minipod_proto::RestartPolicy::Always
 }
 
-/// The number of failures in a row and the time of the first one, as far as one status shows them. The restart count
-/// does not, because it includes all restarts of the past. But the node's back-off does.
+/// The number of consecutive failures and the time of the first, as far as a single status shows them. They are
+/// inferred from the node's back-off, because the restart count includes all past restarts.
 fn from_status(
     pod: &Pod,
     status: &ContainerStatus,
@@ -193,7 +194,7 @@ fn from_status(
         None => 1,
     };
 
-    // Earlier restarts may be those of the past, so at most five doubled delays count.
+    // Earlier restarts may predate this streak, so at most five doubled delays count.
     let earlier_delays_ms = INITIAL_BACKOFF_MS * ((1 << (in_a_row - 2).clamp(0, 5)) - 1);
     (in_a_row, run_start_ms.saturating_sub(earlier_delays_ms))
 }

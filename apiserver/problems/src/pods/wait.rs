@@ -14,26 +14,26 @@ use minipod_proto::{
 use super::{all_containers, injected_sidecars, is_behind, sidecar_of, streak::restarts_always, waiting};
 use crate::{ProblemKind, ProblemObject};
 
-/// The state of a pod that does not serve.
+/// The state of a pod that is not serving.
 pub(crate) struct Wait {
-    /// `None` if the state is no problem however long it lasts, or belongs to another one.
+    /// `None` if the state never becomes a problem, or belongs to another problem.
     pub kind: Option<ProblemKind>,
-    /// The container that is behind the others; empty if the state is that of the whole pod.
+    /// The container that is holding up the pod; empty if the state concerns the whole pod.
     pub container: String,
     pub sidecar: Option<Box<ProblemObject>>,
     /// Whether the pod has failed, and its controller decides what follows.
     pub has_failed: bool,
     /// The time that the pod's spec allows for probes or for termination.
     pub granted_s: i64,
-    /// The start according to the pod.
+    /// When the wait began, according to the pod.
     stored_ms: i64,
-    /// The start. It is the time of the first evaluation if the stored time is in the future, or is known to be too
-    /// early.
+    /// The effective start. It is the time of the first evaluation if the stored time is in the future, or is known to
+    /// be too early.
     pub since_ms: i64,
 }
 
 impl Wait {
-    /// `None` for a pod that serves, or has finished its work.
+    /// `None` for a pod that is serving, or has finished its work.
     pub fn of(pod: &Pod, before: Option<&Wait>) -> Option<Wait> {
         let mut wait = if pod.is_terminating() {
             Wait::for_end(pod)
@@ -76,7 +76,7 @@ impl Wait {
 
     fn after_end(pod: &Pod) -> Option<Wait> {
         let has_controller = pod.meta().controller().is_some();
-        // Nobody replaces a pod without a controller. That is a loss only if the pod should run for ever.
+        // Nothing replaces a pod without a controller. That matters only if the pod is meant to run forever.
         (pod.phase() == Phase::Failed && (has_controller || restarts_always(pod))).then(|| {
             let kind = (!has_controller).then_some(ProblemKind::PodFailed);
             Wait { has_failed: true, ..Wait::new(kind, [pod.meta().creation_timestamp, changed(pod, "Ready")]) }
@@ -101,7 +101,8 @@ impl Wait {
             return None;
         }
 
-        // The pod's own containers come first, because a proxy is often unready only because its app is.
+        // The pod's own containers come before injected sidecars (`helpers`), because a proxy is often unready only
+        // because its app is.
         let own = pod_stage::containers(pod).filter(|(_, status)| is_behind(pod, status));
         let culprit = own.min_by_key(|(_, status)| waiting(status).1.is_empty());
         let culprit = culprit.or_else(|| injected_sidecars(pod).find(|(_, status)| is_behind(pod, status)));
@@ -123,7 +124,7 @@ impl Wait {
     }
 }
 
-/// The message of a scheduler that has found no node.
+/// The scheduler's message if it found no node.
 pub(super) fn refusal_of_scheduler(pod: &Pod) -> Option<&str> {
     let condition = pod.condition("PodScheduled").filter(|condition| condition.status == "False")?;
     (condition.reason != "SchedulingGated").then_some(&condition.message)
@@ -136,7 +137,7 @@ fn changed(pod: &Pod, condition: &str) -> Option<Time> {
 fn kind_on_node(pod: &Pod, culprit: Option<(&Container, &ContainerStatus)>) -> Option<ProblemKind> {
     let kind = match culprit {
         Some((_, status)) if LACKS_IMAGE.contains(&waiting(status).0) => return Some(ProblemKind::PodImageMissing),
-        // Such a container is covered by its failure streak.
+        // Crash loop detection (`streak.rs`) covers such a container.
         Some((_, status)) if matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError") => return None,
         Some((_, status)) if !waiting(status).0.is_empty() => return Some(ProblemKind::PodNotStarting),
         None if pod.phase() != Phase::Running => return Some(ProblemKind::PodNotStarting),
@@ -148,12 +149,12 @@ fn kind_on_node(pod: &Pod, culprit: Option<(&Container, &ContainerStatus)>) -> O
     restarts_always(pod).then_some(kind)
 }
 
-/// The time that the probes of an unready container allow for its start.
+/// The startup time that an unready container's probes allow.
 fn seconds_to_start((spec, status): (&Container, &ContainerStatus)) -> i64 {
     if status.ready || started_at(status).is_none() {
         return 0;
     }
-    // `minictl compose` makes startup probes that never give up.
+    // `minictl compose` generates startup probes that never give up.
     let startup = spec.startup_probe.iter().filter(|probe| probe.failure_threshold < i32::MAX);
     let attempts_s = |probe: &Probe| i64::from(probe.period_seconds) * i64::from(probe.failure_threshold);
     let delays = spec.startup_probe.iter().chain(&spec.readiness_probe);

@@ -1,4 +1,5 @@
-//! Tests problems end to end, from the scenarios in `testdata` to the alerts that a receiver gets.
+//! Tests problems end to end, from the scenarios in `testdata` to the alerts that a receiver gets. The API calls an
+//! alert an `Alarm`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +18,7 @@ use crate::{Problem, ProblemId, ProblemKind, ProblemReport};
 /// How long the last problem list stays in effect. This is longer than all alerting delays.
 const LAST_LIST_MS: i64 = 7_200_000;
 
-/// The bodies that a target gets while the lists follow each other. Each list has its time.
+/// The request bodies that an alert target receives for a sequence of timestamped problem lists.
 fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> {
     let moment = |ms: i64| Moment { running: Duration::from_millis(ms.unsigned_abs()), wall: Time::from_unix_ms(ms) };
     let mut target = AlarmTarget::default();
@@ -45,7 +46,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
                 sender_heartbeat_age: None,
                 own_heartbeat_age: None,
             }) {
-                // The steps grow, so that a day takes few of them.
+                // The time steps grow, so that simulating a day takes few of them.
                 NotifierStep::Wait(time) => now_ms += (time.as_millis() as i64).max((now_ms - start_ms) / 2),
                 NotifierStep::Save(status) => {
                     target.status = status;

@@ -1,4 +1,5 @@
-//! Runs the problem detection scenarios in `testdata`. `scenario.rs` describes their syntax.
+//! Runs the problem detection scenarios in `testdata`. `scenario.rs` describes their syntax. A *problem* is a bad state
+//! that has lasted for some time.
 
 pub(crate) mod alerts;
 mod scenario;
@@ -21,7 +22,7 @@ const SCENARIOS: [&str; 3] = [
     include_str!("../../testdata/workloads.txt"),
 ];
 
-/// Plays each paragraph with a new cluster, and `last_line` after it. Returns the kinds that were listed.
+/// Runs each paragraph in a new cluster, followed by `last_line`. Returns the kinds that were listed.
 fn play(scenarios: &str, last_line: &str) -> BTreeSet<ProblemKind> {
     let mut kinds = BTreeSet::new();
     let mut failed = Vec::new();

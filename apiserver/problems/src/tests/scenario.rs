@@ -3,17 +3,17 @@
 //!
 //! | line | effect |
 //! |---|---|
-//! | `put KIND NAME YAML` | creates or changes an object; `NOW` is the present time |
+//! | `put KIND NAME YAML` | creates or changes an object; `NOW` is the current time |
 //! | `cond KIND NAME TYPE=STATUS REASON MESSAGE` | sets a condition |
 //! | `event KIND NAME REASON MESSAGE`, `rm KIND NAME` | records an event, removes an object |
 //! | `node NAME ready\|silent\|off` | sets the state of a node (`silent`: unreachable) and of its pods |
 //! | `app KIND NAME REPLICAS` | creates a workload whose status counts its pods |
 //! | `pod NAME OWNER NODE` | creates a pod; `-` is no owner or no node |
 //! | `runs POD`, `ready POD`, `waits POD REASON MESSAGE`, `exits POD CODE REASON`, `fails POD REASON` | changes a pod |
-//! | `crashes POD TIMES RUN REASON` | lets a pod fail after each run, with the delays of a node |
-//! | `+TIME`, `off TIME`, `leader` | lets time pass, boots the API server's machine after a pause, changes the leader |
+//! | `crashes POD TIMES RUN REASON` | lets a pod fail after each run, with a node's back-off |
+//! | `+TIME`, `off TIME`, `leader` | lets time pass, boots the API server's machine after downtime, changes leader |
 //! | `restart`, `age TIME` | restarts only the API server, expects the age of the first problem |
-//! | `skew SECONDS`, `scheduler gone\|back` | shifts the times that objects get, sets a fact |
+//! | `skew SECONDS`, `scheduler gone\|back` | skews the objects' timestamps, disconnects or reconnects the scheduler |
 //! | `= PROBLEM // PROBLEM` | expects problems, each as substrings of its text between `…` |
 //! | `news N` | expects N firing and resolved notifications so far |
 
@@ -29,7 +29,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{ClusterFacts, Problem, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale};
 
-/// Each termination message has this text, and no problem may.
+/// Every termination message contains this text, which must never appear in a problem.
 const SECRET: &str = "hunter2";
 
 pub(super) struct Scenario {
@@ -60,7 +60,7 @@ fn milliseconds(text: &str) -> i64 {
     duration::parse(text).expect("a duration").as_millis() as i64
 }
 
-/// A merge patch of RFC 7386.
+/// Applies a JSON merge patch (RFC 7386).
 fn merge(target: &mut Json, patch: Json) {
     let Json::Object(fields) = patch else { return *target = patch };
     for (name, value) in fields {
@@ -98,7 +98,7 @@ impl Scenario {
         scenario
     }
 
-    /// Plays a line. Its steps are separated by `; `, and the tracker evaluates after each.
+    /// Runs a line. Its steps are separated by `; `, and the tracker evaluates after each.
     pub fn play(&mut self, line: &str) {
         match line.strip_prefix('=') {
             Some(expected) => self.expect(expected.trim()),
@@ -383,7 +383,7 @@ impl Scenario {
         self.set_container(pod, json!({"terminated": end}), false);
     }
 
-    /// The pod waits for its next start at the end.
+    /// Afterwards the pod is waiting for its next restart.
     fn crash(&mut self, pod: &str, times: u32, run: &str, reason: &str) {
         let code = if reason == "OOMKilled" { 137 } else { 3 };
         let mut delay_s = 0;

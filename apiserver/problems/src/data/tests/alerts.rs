@@ -1,4 +1,5 @@
-//! Tests that each problem kind about data and the datastore reaches an alert receiver.
+//! Tests that each problem kind about data and the datastore reaches an alert receiver. In identifiers, `login` is a
+//! node's client certificate, `care` is backup maintenance, and `standby` is a PVC's replica on a second node.
 
 use minipod_cluster_images::{AVAILABLE, REDUNDANT};
 use minipod_proto::{

@@ -1,10 +1,13 @@
+//! Tests the problem rules for backup plans, volume moves and restores, and for the daily maintenance (`care`) of
+//! backup destinations: the node directories and S3 buckets that store backups.
+
 use minipod_proto::data_kinds::{CARE, CareRecord};
 
 use super::{claims::claim, *};
 
 const DAY_S: i64 = 86_400;
 
-/// A daily plan for the destination `a`, which the name `default` also stands for.
+/// A daily backup plan for the backup destination `a`, which is also the `default` one.
 pub fn plan(kind: Kind, spec: &str, status: &str) -> Object {
     let namespace = if kind == Kind::BackupPlan { "shop" } else { "" };
     let defaults = [("schedule", "'0 3 * * *'"), ("destination", "default")];
@@ -84,7 +87,7 @@ fn a_schedule_that_creates_no_backups_is_reported() {
     never.meta_mut().expect("metadata").generation = 1;
     with_plan("", "").put(never).lists("has no next time");
 
-    // A manifest may have the plan before its destination.
+    // A manifest may list the plan before its destination.
     Fixture::new([aged(plan(Kind::BackupPlan, "", ""), 0)]).lists("").pass(300).lists("BackupBlocked");
 }
 

@@ -1,3 +1,6 @@
+//! Tests the problem rules for PVCs (`claim`). A `DataRecord` holds the replication and backup state of a PVC, a
+//! *standby copy* is its replica on a second node, and its *epoch* is the generation number of its data directory.
+
 use minipod_proto::{
     claim_data::{DataRecord, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
     claims::{LOST, SELECTED_NODE},
@@ -25,7 +28,7 @@ pub fn lost(object: &Object) -> Object {
     claim.into()
 }
 
-/// A policy for copies of at most 10 s, and a copy on this node with this age.
+/// Sets a policy that allows a lag of at most 10 s, and adds a standby copy with this node and age.
 fn give_standby(data: &mut DataRecord, copy: Option<(&str, i64)>) {
     let standby = Some(StandbyPolicy { max_age_seconds: 10, ..StandbyPolicy::default() });
     data.policy = Some(Policy { standby, ..Policy::default() });

@@ -1,3 +1,6 @@
+//! Tests the problem rules for the datastore (`store`), API servers, clocks, certificates, and cluster images (from
+//! `minictl image load`). A `Site` is a host that the built-in ingress proxy serves.
+
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT};
 use minipod_proto::v1::{ClockOffset, Condition};
 
@@ -102,7 +105,7 @@ fn persistent_failures_of_any_api_server_are_reported() {
 fn all_clocks_that_differ_are_one_problem() {
     let off = |name: &str, ahead_seconds: i64, age_s: i64| {
         let clock = Some(ClockOffset { ahead_seconds, server: "https://own".into(), since: Some(ago(age_s)) });
-        // An agent whose clock is ahead also thinks that its client certificate is expiring.
+        // A node agent whose clock is ahead also thinks that its client certificate (`login`) is expiring.
         node(name, NodeWarnings { clock, login_end: Some(ago(0)), ..NodeWarnings::default() })
     };
 
@@ -170,7 +173,7 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
     }
 }
 
-/// An image on these nodes, whose condition `lack` has been false for so long.
+/// A cluster image with replicas on these nodes, whose condition `lack` has been false for `age_s`.
 pub fn image(holders: &str, lack: &str, age_s: i64) -> ClusterImage {
     let mut image = ClusterImage::new("docker.io/library/web:1");
     let holders = holders.split_whitespace().map(str::to_owned).collect();

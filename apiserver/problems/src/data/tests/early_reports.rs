@@ -1,3 +1,5 @@
+//! Tests *early reports*: failures that `minictl check` shows before they have lasted long enough to be problems.
+
 use minipod_cluster_images::{AVAILABLE, REDUNDANT};
 use minipod_proto::{
     claim_data::{Policy, StandbyPolicy},
@@ -6,7 +8,7 @@ use minipod_proto::{
 
 use super::{backups::destination, *};
 
-/// A PVC with data that asks for a standby copy, and has none.
+/// A PVC with data that requests a standby copy (a replica on a second node), and has none.
 fn claim(problem: &str, awaits_restore: bool, age_s: i64) -> Object {
     let claim = claims::claim("a", |data| {
         data.policy = Some(Policy { standby: Some(StandbyPolicy::default()), ..Policy::default() });
@@ -25,7 +27,7 @@ fn a_first_evaluation_reports_a_failure_that_is_still_pending() {
         (plan("", "failures: 1, dueAt: @1, lastFailure: disk full"), "the last backup has failed: disk full"),
         (plan("", "dueAt: @86400"), "is overdue"),
         (plan("destination: nas", ""), "destination \"nas\" does not exist"),
-        // This failure is a problem.
+        // This failure is a problem right away, so it gets no early report.
         (plan("schedule: ''", "phase: Failed"), ""),
         (moving("phase: Switching, doneBytes: 7"), "still waits: why"),
         (moving("phase: Starting"), "still waits: why"),

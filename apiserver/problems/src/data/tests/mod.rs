@@ -17,15 +17,15 @@ use minipod_proto::{
 use super::DataFacts;
 use crate::{ClusterFacts, ProblemReport, ProblemTracker, TimeScale};
 
-/// The present is 2026-01-10T00:00:00Z.
+/// The current time is 2026-01-10T00:00:00Z.
 const NOW_S: i64 = 1_768_003_200;
 
-/// The time this many seconds before the present.
+/// The time this many seconds ago.
 fn ago(seconds: i64) -> Time {
     Time::from_unix(NOW_S - seconds, 0)
 }
 
-/// An object with the name `a`, an hour old. `@N` in its YAML stands for the time `N` seconds before the present.
+/// An object with the name `a`, an hour old. `@N` in its YAML stands for the time `N` seconds ago.
 fn object(kind: Kind, namespace: &str, fields: &str) -> Object {
     let mut parts = fields.split('@');
     let mut fields = parts.next().unwrap_or_default().to_owned();
@@ -102,7 +102,8 @@ impl Fixture {
         report
     }
 
-    /// Asserts that the list is empty if `want` is, and otherwise has one problem with all parts between the `*`.
+    /// Asserts that the problem list is empty if `want` is, and otherwise has one problem that contains all of `want`'s
+    /// `*`-separated parts.
     #[track_caller]
     fn lists(&mut self, want: &str) -> &mut Fixture {
         let problems = self.report().problems;
