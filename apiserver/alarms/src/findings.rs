@@ -1,4 +1,5 @@
-//! Selects the problems that one alert target (`AlarmTarget`) is notified about. The API type of an alert is `Alarm`.
+//! Selects the problems (the cluster's lasting bad states) that one alert target (`AlarmTarget`) is notified about. The
+//! API type of an alert is `Alarm`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,7 +25,7 @@ pub struct ProblemSnapshot<'a> {
     pub unconfirmed: &'a [String],
     /// Whether the list is complete, so that all other problems are resolved.
     pub is_certain: bool,
-    /// A problem as the team of a namespace sees it, if it concerns that team.
+    /// A problem as a namespace's users see it, if it concerns them.
     pub in_namespace: fn(&Problem, &str) -> Option<Problem>,
 }
 
@@ -40,14 +41,14 @@ pub struct LogSource {
 /// The list of problems for one target. The default is a list that is not known yet.
 #[derive(Debug, Default)]
 pub struct TargetProblems {
-    /// The problems that the target wants, each as a new alert.
+    /// The problems that the target subscribes to, each as a new alert.
     pub(crate) wanted: Vec<Alarm>,
     /// The problems below the target's severity. They fire no alert, but update the description of one that is firing.
     pub(crate) below_threshold: Vec<Alarm>,
     /// The ids of all unresolved alerts. An alert is not resolved just because its problem became less severe.
     pub(crate) lasting: HashSet<String>,
     pub(crate) is_certain: bool,
-    /// By the id of the alert. Empty unless the target asks for logs.
+    /// Keyed by alert id. Empty unless the target requests logs.
     pub(crate) logs: HashMap<String, LogSource>,
 }
 

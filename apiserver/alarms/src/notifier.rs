@@ -1,8 +1,9 @@
 //! The state machine with which one API server delivers alerts to one alert target (`AlarmTarget`).
 //!
 //! Only one API server, the target's *sender*, stores and sends alerts. It stores a message's alerts before sending,
-//! and marks them as announced afterwards, so a new sender loses no message and repeats at most one. The *summary* that
-//! each server writes periodically shows that it is alive.
+//! and marks them as announced afterwards, so a new sender loses no message and repeats at most one. Each server
+//! periodically writes a *summary* record to the datastore, which serves as its liveness heartbeat. Alerts (`Alarm`)
+//! are about *problems*, the cluster's lasting bad states.
 //!
 //! A server that cannot reach the datastore cannot know whether it is the sender. It alerts only about that outage.
 
@@ -21,7 +22,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(5);
 const RETRY_UNITS: u32 = 30;
 /// The longest `Retry-After` that is honoured.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
-/// A server alerts about a datastore outage after this many units. An election or a restart takes less.
+/// A server alerts about a datastore outage after this many units of `groupSeconds`. An election or a restart takes
+/// less.
 const OUTAGE_UNITS: u32 = 6;
 /// The kind of that alert. The list of problems has this kind too.
 const STORE_DOWN: &str = "StoreDown";
@@ -31,25 +33,25 @@ const FULL_STORE_SENDER_GRACE: Duration = Duration::from_secs(600);
 /// The inputs for one step.
 #[derive(Clone, Copy)]
 pub struct NotifierInputs<'a> {
-    /// The present time.
+    /// The current time.
     pub now: Moment,
     /// The target, as the cache has it.
     pub target: &'a AlarmTarget,
     /// The problems.
     pub findings: &'a TargetProblems,
-    /// The revision of the target's Secret, or why the Secret is of no use.
+    /// The revision of the target's Secret, or why the Secret is unusable.
     pub secret: Result<i64, &'a str>,
     /// Whether the cache has lost its connection to the datastore.
     pub lacks_store: bool,
-    /// Whether the datastore refuses new objects.
+    /// Whether the datastore rejects new objects.
     pub is_store_full: bool,
-    /// The age of the summary of the server that the target names as its sender; `None` if there is no summary.
+    /// The time since the target's recorded sender last wrote its summary; `None` if it has none.
     pub sender_heartbeat_age: Option<Duration>,
     /// The same for this server. The servers of a cluster without nodes write no summaries.
     pub own_heartbeat_age: Option<Duration>,
 }
 
-/// The thing to do next.
+/// The next action.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NotifierStep {
     /// Wait this long, or until the list of problems or the target changes.
@@ -68,9 +70,9 @@ pub enum SaveOutcome {
     Stored,
     /// Another server has written the status, or the target is gone.
     Overtaken,
-    /// The read has succeeded and the write has failed, as in a full datastore.
+    /// The read succeeded but the write failed, as in a full datastore.
     Unwritten,
-    /// The read has failed.
+    /// The read failed.
     Unreachable,
 }
 
@@ -106,7 +108,7 @@ pub struct Notifier {
     /// A sender counts as gone when it has written nothing for this long.
     grace: Duration,
     stage: Stage,
-    /// The status that this server has read or written last.
+    /// The status that this server last read or wrote.
     stored: AlarmTargetStatus,
     /// The current delivery results. The current alerts are in `tracker`.
     status: AlarmTargetStatus,
@@ -118,7 +120,7 @@ pub struct Notifier {
     retry: Retry,
     /// This server does not take over from another sender before this time.
     defers_until: Duration,
-    /// Changes wait for this time, so that a flood of problems needs few writes.
+    /// Changes are not saved before this time, so that a flood of problems needs few writes.
     next_save: Duration,
     next_heartbeat: Duration,
     is_unreachable: bool,
@@ -182,7 +184,7 @@ impl Notifier {
         Duration::from_secs(self.settings.0.group_seconds.unwrap_or(DEFAULT_GROUP_SECONDS).max(1).into())
     }
 
-    /// The heartbeat interval; `None` for a target that receives alerts.
+    /// The ping interval of a heartbeat target; `None` for a target that receives alerts.
     fn heartbeat(&self) -> Option<Duration> {
         let spec = &self.settings.0;
         let seconds = spec.heartbeat_seconds.unwrap_or(DEFAULT_HEARTBEAT_SECONDS).max(1);
@@ -250,7 +252,7 @@ impl Notifier {
         let sender = self.stored.sender.clone();
         let alarms = self.tracker.alarms.clone();
         let status = AlarmTargetStatus { sender, alarms, ..self.status.clone() };
-        // Without summaries, the servers would take an idle target from each other again and again.
+        // Without summaries, the servers would keep taking over an idle target from each other.
         let claims =
             status != self.stored || inputs.own_heartbeat_age.is_some() || self.tracker.due(self.unit()).is_some();
         if claims { AlarmTargetStatus { sender: self.id.clone(), ..status } } else { status }
@@ -271,7 +273,7 @@ impl Notifier {
         let lacks_store = inputs.lacks_store || self.is_unreachable;
         self.lacks_store_since = lacks_store.then(|| self.lacks_store_since.unwrap_or(now));
         if lacks_store {
-            // The sender needs a moment after the datastore's return to write its summary.
+            // The sender needs a moment after the datastore recovers to write its summary.
             self.defers_until = now.running + self.grace;
         }
         if self.heartbeat().is_some() || !inputs.target.spec.namespaces.is_empty() {

@@ -18,9 +18,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 16 << 10;
 const SHOWN_BYTES: usize = 300;
-/// Shorter parts of a URL are not redacted: they are no secret, and would match within most words.
+/// Shorter parts of a URL are not redacted: they are not secret, and would match within most words.
 const LEAST_HIDDEN_BYTES: usize = 3;
-/// healthchecks.io has given this response, with the status 200, for a check that does not exist.
+/// healthchecks.io has been seen to send this response, with the status 200, for a check that does not exist.
 const UNKNOWN_CHECK: &str = "OK (not found)";
 
 /// The contents of a target's Secret.
@@ -48,7 +48,7 @@ pub struct Delivery {
 pub struct DeliveryFailure {
     /// One sentence, which is the same for each attempt that fails in the same way.
     pub reason: String,
-    /// The things that an administrator can do.
+    /// What an administrator can do about it.
     pub advice: &'static str,
     /// The value of the `Retry-After` header.
     pub retry_after: Duration,
@@ -138,10 +138,10 @@ impl Receiver {
 
     fn unreachable(&self, cause: &str) -> DeliveryFailure {
         let (cause, advice) = if cause.contains("not valid for name") {
-            // The rest of this text lists the host and its other names.
+            // The rest of this error message lists the host and its other names.
             ("its certificate is for another host", "use a host name that the receiver's certificate has")
         } else if cause.contains("certificate") {
-            // The rest of the text about an expired certificate has the present time.
+            // The rest of the error for an expired certificate contains the current time.
             let short = cause.split(": verification time").next().unwrap_or(cause);
             (short, "give the certificate of a private CA with --ca-file, and check the clock of the API server")
         } else if cause.contains("InvalidContentType") {
@@ -168,7 +168,8 @@ impl Receiver {
         let mut parts: Vec<String> = whole.into_iter().chain(fragments).flat_map(both_forms).collect();
         parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES);
 
-        // A short part may be within a longer one, whose rest would then stay.
+        // Redact longer parts first: a short part may occur within a longer one, whose remainder would then stay
+        // visible.
         parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
         let hidden = parts.iter().fold(text.to_owned(), |text, part| text.replace(part, "…"));
         clipped(&log_line::escape(&hidden.split_whitespace().collect::<Vec<_>>().join(" ")), SHOWN_BYTES)
@@ -185,7 +186,7 @@ async fn start_of_body(mut response: Response) -> String {
         }
     };
 
-    // A body that does not end is no failure, because the receiver has the message.
+    // A body that never finishes is not a failure, because the receiver has the message.
     let _ = tokio::time::timeout(BODY_TIMEOUT, read).await;
     String::from_utf8_lossy(&body[..body.len().min(READ_BYTES)]).into_owned()
 }

@@ -1,4 +1,5 @@
-//! Gives the alerts of our messages to Debian's Alertmanager, and compares its messages with ours.
+//! Posts the alerts (`Alarm` in the API) from our webhook messages to Debian's Alertmanager, and compares the messages
+//! that it sends with ours.
 
 use std::{process::Stdio, time::Duration};
 
@@ -76,7 +77,7 @@ fn our_requests() -> Vec<AlertRequest> {
     requests
 }
 
-/// Alertmanager has a web UI of its own, and no fixed order of alerts.
+/// Normalizes a body for comparison: Alertmanager links to its own web UI, and sends alerts in no fixed order.
 fn comparable(body: &str) -> Json {
     let mut body: Json = serde_json::from_str(body).expect("JSON");
     body["externalURL"] = body["externalURL"].is_string().into();

@@ -1,4 +1,4 @@
-//! Tests alert delivery to well-behaved and misbehaving receivers.
+//! Tests alert delivery to well-behaved and misbehaving receivers. The API calls an alert an `Alarm`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Deliveries to servers on loopback, and the comparison with Debian's Alertmanager.
+//! Tests alert delivery to servers on loopback, and compares the messages with those of Debian's Alertmanager.
 
 // Helpers.
 #[allow(dead_code, reason = "the tests of clusters use the rest")]

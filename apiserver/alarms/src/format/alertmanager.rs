@@ -1,4 +1,4 @@
-//! Formats alerts as the body of an Alertmanager webhook, version 4.
+//! Formats alerts (`Alarm` in the API) as the body of an Alertmanager webhook, version 4.
 //!
 //! All of a cluster's alerts form one *group*. As in Alertmanager, each message contains every firing alert of the
 //! group, and is `resolved` only if none is firing. Receivers close their whole incident on that status.
@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{AlertMessage, text};
 
-/// Go's zero time, which Alertmanager sends as the end of an open alert.
+/// Go's zero time, which Alertmanager sends as the end of a firing alert.
 const NO_END: &str = "0001-01-01T00:00:00Z";
 
 type Pairs = BTreeMap<&'static str, String>;
@@ -74,7 +74,7 @@ fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
     let fingerprint = format!("{:016x}", fnv1a(words.flat_map(|word| word.bytes().chain([255]))));
     let since = since.unwrap_or_default();
 
-    // Alertmanager accepts no end before the start, which a jump of the clock could give.
+    // Alertmanager rejects an end before the start, which a clock jump could produce.
     let end = ended_at.map(|end| if end.seconds < since.seconds { since } else { end });
     Alert {
         status: status(end.is_none()),

@@ -1,4 +1,5 @@
 //! Renders an alert message as an HTTP request in its target's format: Alertmanager webhook, Slack, ntfy or heartbeat.
+//! The API calls an alert an `Alarm`. Each alert is about a *problem*, a lasting bad state in the cluster.
 
 mod alertmanager;
 mod text;
@@ -21,11 +22,11 @@ pub(crate) const LIST_COMMAND: &str = "minictl problems";
 const LOGS: usize = 3;
 const LOG_LINES: usize = 5;
 const LOG_LINE_BYTES: usize = 160;
-/// The sender asks for the logs of at most this many containers. Some of them have no output.
+/// Logs are requested for at most this many containers, since some have no output.
 const MAX_LOG_REQUESTS: usize = 30;
 /// ntfy turns a body of 4,096 bytes or more into an attachment.
 const NTFY_BYTES: usize = 4_000;
-/// Slack advises at most 4,000 characters. Some other receivers of its format refuse more than 2,000.
+/// Slack advises at most 4,000 characters. Some other receivers of its format reject more than 2,000.
 const SLACK_BYTES: usize = 2_000;
 
 /// A message for one target.
@@ -38,7 +39,7 @@ pub struct AlertMessage {
     pub(crate) alarms: Vec<Alarm>,
     /// Whether the message omits the cluster's other alerts. Its resolution must then not close them at the receiver.
     is_standalone: bool,
-    /// The logs to ask for, each with the id of its alert. The most important one comes first.
+    /// The logs to fetch, each with the id of its alert. The most important one comes first.
     pub wanted_logs: Vec<(String, LogSource)>,
     logs: BTreeMap<String, Vec<String>>,
 }
@@ -90,7 +91,8 @@ impl AlertMessage {
         AlertMessage::standalone(target, vec![alert])
     }
 
-    /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). The first ones with output stay.
+    /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). Only the first few non-empty logs are
+    /// kept.
     pub fn add_log(&mut self, alert_id: &str, log: &[u8]) {
         let log = String::from_utf8_lossy(log);
         let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);
@@ -109,7 +111,7 @@ impl AlertMessage {
             AlarmFormat::Alertmanager => of_json(alertmanager::body(self)),
             AlarmFormat::Slack => of_json(self.slack_body()),
             AlarmFormat::Ntfy => self.ntfy_request(),
-            // Older releases of Uptime Kuma take only GET.
+            // Older releases of Uptime Kuma accept only GET.
             AlarmFormat::Heartbeat => AlertRequest { headers: Vec::new(), body: None },
         }
     }
@@ -126,7 +128,7 @@ impl AlertMessage {
 
     fn ntfy_request(&self) -> AlertRequest {
         let title = text::title(self);
-        // A header cannot have other characters than ASCII. ntfy decodes the form of RFC 2047, also a user's own.
+        // Headers must be ASCII. ntfy decodes RFC 2047 encoded words, including any that a user wrote.
         let title = match title.is_ascii() && !title.contains("=?") {
             true => title,
             false => format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(title)),
@@ -147,8 +149,8 @@ impl AlertMessage {
     }
 }
 
-/// Slack makes links and mentions from `<`, `>` and `&`. Other receivers of its format also ping for a plain `@all`, so
-/// an invisible character follows an `@` at the start of a word.
+/// Slack builds links and mentions from `<`, `>` and `&`. Other receivers of its format also ping for a plain `@all`,
+/// so an invisible character follows an `@` at the start of a word.
 fn slack_escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {

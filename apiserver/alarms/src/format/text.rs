@@ -1,4 +1,5 @@
-//! Renders an alert message as human-readable text, for Slack and ntfy.
+//! Renders an alert message as human-readable text, for Slack and ntfy. The API calls an alert an `Alarm`. It is
+//! `announced` once the receiver has been told that it is firing.
 
 use std::collections::HashMap;
 
@@ -17,7 +18,7 @@ const FOOTER_BYTES: usize = 120;
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
 pub(super) fn subject(alert: &Alarm) -> String {
-    // A team gets the problem of a node with the namespace of its pods.
+    // When a tenant is notified of a node's problem, the alert carries the namespace of the tenant's pods.
     let object_kind = alert.object.split('/').next().unwrap_or_default();
     let is_outside = Kind::ALL.iter().any(|kind| !kind.namespaced() && kind.name().eq_ignore_ascii_case(object_kind));
     let location = match alert.namespace.as_str() {
@@ -28,12 +29,13 @@ pub(super) fn subject(alert: &Alarm) -> String {
     log_line::escape(&format!("{} {}{location}", alert.kind, alert.object))
 }
 
-/// The number of problems that these alerts cover. An overflow alert has no ids once it is resolved.
+/// The number of problems that these alerts cover. An overflow alert, which stands for the problems beyond a per-kind
+/// limit (`further`), has no ids once it is resolved.
 fn count<'a>(alerts: impl Iterator<Item = &'a Alarm>) -> usize {
     alerts.map(|alert| alert.further.len().max(1)).sum()
 }
 
-/// One line.
+/// The message's one-line title.
 pub(super) fn title(message: &AlertMessage) -> String {
     let changes: Vec<&Alarm> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
     let ended = changes.iter().filter(|alert| alert.ended_at.is_some()).count();
@@ -76,7 +78,7 @@ fn paragraph(alert: &Alarm) -> String {
         return format!("{severity}{again} {subject}, since {since}\n{cause}\n$ {command}");
     };
 
-    // A clock that has jumped can put the end before the beginning.
+    // A clock jump can put the end before the start.
     let length = age::human(end.seconds.saturating_sub(since.seconds).max(0));
     match alert.announced {
         true => format!("ENDED {subject}, after {length}"),

@@ -1,4 +1,5 @@
-//! Tests alert delivery when the receiver, the sending API server or the datastore fails.
+//! Tests alert delivery when the receiver, the sending API server or the datastore (`store`) fails. The API calls an
+//! alert an `Alarm`.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Tests which messages an alert target gets when delivery works.
+//! Tests which messages an alert target gets when delivery works. Each alert (`Alarm` in the API) is about a *problem*,
+//! a lasting bad state. One *overflow* alert (`further`) covers the problems beyond a per-kind limit.
 
 use minipod_proto::alarms::MinSeverity;
 

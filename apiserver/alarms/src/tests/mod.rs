@@ -1,5 +1,6 @@
 //! Alerting tests in virtual time. A [`World`] has API servers with their notifiers, the stored alert target, and a
-//! receiver.
+//! receiver. The API calls an alert an `Alarm`. The *sender* is the one server that delivers a target's alerts, and a
+//! *summary* is the record that each server writes periodically to show that it is alive.
 
 mod failures;
 mod formats;

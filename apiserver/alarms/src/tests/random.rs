@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-/// Longer than a takeover and the interval between two writes. Some server stores a problem that lasts this long.
+/// Longer than a takeover by another API server and the interval between two writes. Some server stores a problem that
+/// lasts this long.
 const LASTING_SECONDS: u64 = 60;
 
 /// Each problem has a new name, so the receiver must get one firing and one resolved notification for each name.
