@@ -8,7 +8,7 @@ use base64::{
 use hickory_proto::rr::{Name, rdata::tsig::TsigAlgorithm};
 use ring::hmac;
 
-/// The key that signs updates of the DNS (RFC 8945).
+/// The TSIG key that signs DNS updates (RFC 8945).
 #[derive(Clone)]
 pub(crate) struct TsigKey {
     pub name: Name,
@@ -17,7 +17,7 @@ pub(crate) struct TsigKey {
 }
 
 impl TsigKey {
-    /// Reads `ALGORITHM:NAME:BASE64`, the form of `nsupdate -y`.
+    /// Parses `ALGORITHM:NAME:BASE64`, the format of `nsupdate -y`.
     pub fn read(text: &str) -> Option<TsigKey> {
         let (algorithm, rest) = text.split_once(':')?;
         let (name, secret) = rest.split_once(':').filter(|(name, secret)| !name.is_empty() && !secret.is_empty())?;
@@ -40,7 +40,7 @@ pub(crate) struct ExternalAccount {
 }
 
 impl ExternalAccount {
-    /// Reads `ID:KEY`. CAs hand out the key in both alphabets of base64, with and without padding.
+    /// Parses `ID:KEY`. CAs hand out the key in either base64 alphabet, with or without padding.
     pub fn read(text: &str) -> Option<ExternalAccount> {
         let (id, key) = text.rsplit_once(':').filter(|(id, key)| !id.is_empty() && !key.is_empty())?;
         let key = BASE64_URL_SAFE_NO_PAD.decode(key.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()?;
@@ -48,7 +48,7 @@ impl ExternalAccount {
     }
 }
 
-/// A user and a password for HTTP's basic authentication.
+/// A user name and password for HTTP basic authentication.
 #[derive(Clone)]
 pub(crate) struct BasicAuth {
     pub user: String,
@@ -56,7 +56,7 @@ pub(crate) struct BasicAuth {
 }
 
 impl BasicAuth {
-    /// Reads `USER:PASSWORD`.
+    /// Parses `USER:PASSWORD`.
     pub fn read(text: &str) -> Option<BasicAuth> {
         text.split_once(':').map(|(user, password)| BasicAuth { user: user.to_owned(), password: password.to_owned() })
     }

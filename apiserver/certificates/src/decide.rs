@@ -1,5 +1,6 @@
-//! Decides the next step for the certificate of one gateway host, and computes its *record* (the contents of its
-//! Secret) after each step. Nothing here reads a clock or the datastore.
+//! Decides the next step for the certificate of one host that the gateway (the built-in ingress proxy) serves, and
+//! computes its *record* (the contents of its Secret) after each step. Nothing here reads a clock or the datastore. In
+//! the record, `notes` is the issuance state, `advice` the CA's renewal information, and `pause` a back-off.
 
 use minipod_clock::Timers;
 use minipod_routing::{HTTP_PORT, HTTPS_PORT, SETTINGS};
@@ -14,7 +15,7 @@ use crate::{
     text::time,
 };
 
-/// A certificate stays this long after its last route, so that an Ingress that is created again needs no order.
+/// A certificate is kept this long after its last route is removed, so that a recreated Ingress needs no new order.
 const UNUSED_RETENTION: i64 = 7 * DAY;
 
 /// The next step for a host.
@@ -24,7 +25,7 @@ pub enum CertificateStep {
     Issue,
     /// Store this record. It has the same certificate.
     Store(Box<CertificateRecord>),
-    /// Store the result of [`CertificatePlanner::begin`], and then ask the CA.
+    /// Store the result of [`CertificatePlanner::begin`], and then place an order with the CA.
     Order,
     /// Ask the CA when to renew (ARI), and store the result of [`CertificatePlanner::with_renewal_info`].
     FetchRenewalInfo,
@@ -64,16 +65,16 @@ fn stopped(mut record: CertificateRecord) -> CertificateRecord {
     record
 }
 
-/// Decides about the certificates of hosts that routes use, from these inputs.
+/// Plans the certificates of the hosts that routes use, from these inputs.
 #[derive(Clone, Copy)]
 pub struct CertificatePlanner<'a> {
     /// The administrator's settings.
     pub settings: &'a Settings,
     /// The cluster's CA for private hostnames.
     pub authority: &'a SiteCa,
-    /// Whether a gateway listens at port 80.
+    /// Whether a gateway listens on port 80.
     pub has_http: bool,
-    /// Whether a gateway listens at port 443.
+    /// Whether a gateway listens on port 443.
     pub has_https: bool,
     /// In seconds since 1970.
     pub now: i64,
@@ -104,7 +105,7 @@ impl<'a> CertificatePlanner<'a> {
         }
     }
 
-    /// The CA that an API server may ask for a host's certificate.
+    /// The CA from which an API server may order a host's certificate.
     #[must_use]
     pub fn usable_acme(&self, host: &str) -> Option<&'a AcmeSettings> {
         self.settings.acme_for(host).filter(|acme| self.blocker(acme, host).is_none())
@@ -197,14 +198,14 @@ impl<'a> CertificatePlanner<'a> {
         if self.settings.is_private(host) { Signer::Cluster(self.authority.id().to_owned()) } else { Signer::Itself }
     }
 
-    /// The time at which the cluster replaces a certificate by one of its own.
+    /// When the cluster replaces a certificate with one that it issues itself.
     fn time_of_issue(&self, record: &CertificateRecord, validity: Validity) -> i64 {
         match (&record.notes.signer, self.own_signer(&record.host)) {
             _ if record.is_requested && self.settings.acme_for(&record.host).is_none() => i64::MIN,
             // If a CA's certificate seems expired, our clock may be wrong. A self-signed one would be no better.
             (Signer::Acme(_), Signer::Itself) => i64::MAX,
             (signer, wanted) if *signer != wanted => i64::MIN,
-            // The clock was ahead when the certificate was made.
+            // The clock was ahead when the certificate was issued.
             _ if (EARLIEST..validity.start).contains(&self.now) => i64::MIN,
             _ => validity.renewal(),
         }

@@ -32,7 +32,7 @@ pub fn no_roots() -> RootCertStore {
 /// An HTTP client for the server of `url`. It follows no redirect.
 ///
 /// # Errors
-/// When the settings of TLS or of a proxy are unusable.
+/// When the TLS or proxy settings are unusable.
 pub fn client(url: &Url, roots: RootCertStore) -> Result<reqwest::Client, Box<dyn Error + Send + Sync>> {
     let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
@@ -50,7 +50,7 @@ pub fn client(url: &Url, roots: RootCertStore) -> Result<reqwest::Client, Box<dy
     Ok(if is_local || url.scheme() == "http" { http.no_proxy() } else { http }.build()?)
 }
 
-/// The innermost cause of a request without a response. It does not show the URL.
+/// The root cause of a request that got no response. It does not include the URL.
 #[must_use]
 pub fn cause_of(error: reqwest::Error) -> String {
     let first: &dyn Error = &error.without_url();
@@ -62,7 +62,7 @@ pub fn cause_of(error: reqwest::Error) -> String {
 pub fn retry_after_seconds(headers: &HeaderMap) -> u64 {
     let [text, date] = [RETRY_AFTER, DATE].map(|name| headers.get(name).and_then(|value| value.to_str().ok()));
     let text = text.unwrap_or_default();
-    // The server's own time counts, because our clock may be wrong.
+    // Use the server's own time, because our clock may be wrong.
     let sent = date.and_then(|date| httpdate::parse_http_date(date).ok()).unwrap_or_else(minipod_clock::now);
     let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(sent).ok();
     text.parse().ok().or_else(|| Some(until_date()?.as_secs() + 1)).unwrap_or(0)

@@ -1,5 +1,5 @@
-//! Creates and parses the leaf certificates of gateway hosts. All keys are P-256, because browsers do not accept
-//! Ed25519.
+//! Creates and parses the leaf certificates of the hosts that the gateway (the built-in ingress proxy) serves. All keys
+//! are P-256, because browsers do not accept Ed25519.
 
 use std::{fmt, time::Duration};
 
@@ -15,11 +15,11 @@ use x509_parser::{
     parse_x509_certificate,
 };
 
-/// In seconds, as all times of this crate.
+/// In seconds, like all times in this crate.
 pub(crate) const DAY: i64 = 86_400;
-/// 2025-01-01. A clock that shows an earlier time is wrong, as after the start of a machine without a battery.
+/// 2025-01-01. A clock that shows an earlier time is wrong, as after booting a machine without an RTC battery.
 pub(crate) const EARLIEST: i64 = 1_735_689_600;
-/// A user must accept a self-signed certificate again after each renewal, so it lives long. Browsers allow 398 days.
+/// A user must accept a self-signed certificate again after each renewal, so it is long-lived. Browsers allow 398 days.
 const SELF_SIGNED_LIFETIME: i64 = 365 * DAY;
 /// The name in the default certificate.
 const NO_HOST: &str = "default.invalid";
@@ -39,7 +39,7 @@ impl fmt::Debug for CertificatePair {
     }
 }
 
-/// The time in which a certificate is valid, in seconds since 1970.
+/// A certificate's validity period, in seconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
     /// The first second.
@@ -49,7 +49,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// The time after two thirds of the certificate's lifetime.
+    /// The renewal time: two thirds into the certificate's lifetime.
     #[must_use]
     pub fn renewal(self) -> i64 {
         self.start + self.lifetime() * 2 / 3
@@ -74,7 +74,7 @@ impl CertificatePair {
             .then(|| Validity { start: validity.not_before.timestamp(), end: validity.not_after.timestamp() })
     }
 
-    /// The name by which a CA knows the certificate (RFC 9773, section 4.1).
+    /// The certificate's identifier for ACME renewal information (RFC 9773, section 4.1).
     pub(crate) fn id(&self) -> Option<String> {
         let der = CertificateDer::from_pem_slice(self.chain.as_bytes()).ok()?;
         let (_, leaf) = parse_x509_certificate(&der).ok()?;
@@ -90,12 +90,12 @@ fn name_of(host: &str) -> &str {
     if host.is_empty() { NO_HOST } else { host }
 }
 
-/// A certificate for a host that no CA has signed.
+/// A self-signed certificate for a host.
 pub(crate) fn self_signed(host: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
     sign_itself(&params(host, now, SELF_SIGNED_LIFETIME)?)
 }
 
-/// The certificate that answers a challenge of TLS-ALPN-01 (RFC 8737).
+/// The certificate that answers a TLS-ALPN-01 challenge (RFC 8737).
 pub(crate) fn for_challenge(host: &str, key_authorization: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
     let mut params = params(host, now, 7 * DAY)?;
     params.custom_extensions =
@@ -129,14 +129,14 @@ pub(crate) fn params(host: &str, now: i64, lifetime: i64) -> Result<CertificateP
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
 
-    // It begins a day early, because the clocks of clients differ.
+    // Backdate it by a day to allow for client clock skew.
     let start = now.max(EARLIEST) - DAY;
     set_validity(&mut params, Validity { start, end: start + lifetime });
     Ok(params)
 }
 
 pub(crate) fn set_validity(params: &mut CertificateParams, validity: Validity) {
-    // A certificate has no date after the year 9999.
+    // A certificate cannot encode a date after the year 9999.
     let since_1970 = |seconds: i64| Duration::from_secs(seconds.clamp(0, 253_402_300_799).unsigned_abs());
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + since_1970(validity.start);

@@ -15,8 +15,8 @@
 //! | [`http`] | the HTTP client for servers outside the cluster, which alerting uses too |
 //! | `text` | formats untrusted text and timestamps for messages |
 //!
-//! Each certificate covers one host or wildcard, and its key stays in the `kube-system` namespace. A team therefore
-//! never holds the key, and keeps nothing when its host passes to another team.
+//! Each certificate covers one host or wildcard, and its key stays in the `kube-system` namespace. A tenant therefore
+//! never holds the key, and keeps nothing when its host passes to another tenant.
 #![forbid(unsafe_code)]
 
 pub mod acme;

@@ -1,5 +1,5 @@
-//! The contents of the Secret for one gateway host: the certificate, and all that a restarted API server must know
-//! about it.
+//! The contents of the Secret for one host of the gateway (the built-in ingress proxy): the certificate, and everything
+//! that a restarted API server must know about it.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::leaf::{CertificatePair, Validity};
 
-/// The key of a Secret's data with the JSON of [`IssuanceState`]. It is not an annotation, because an order has a
-/// private key.
+/// The Secret key that holds [`IssuanceState`] as JSON. It is not an annotation, because an order includes a private
+/// key.
 const NOTES_KEY: &str = "notes";
 
 /// The contents of one host's Secret.
@@ -28,11 +28,11 @@ pub struct CertificateRecord {
     pub validity: Option<Validity>,
     /// The ACME challenge response that the gateways serve.
     pub challenge: Option<Challenge>,
-    /// One sentence on the certificate.
+    /// A one-sentence description of the certificate.
     pub state: String,
     /// Why the host lacks a better certificate.
     pub problem: Option<String>,
-    /// Whether an administrator has asked for a new certificate.
+    /// Whether an administrator has requested a new certificate.
     pub(crate) is_requested: bool,
     pub(crate) notes: IssuanceState,
 }
@@ -42,7 +42,7 @@ pub struct CertificateRecord {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct IssuanceState {
     pub signer: Signer,
-    /// The time since which no route needs the certificate.
+    /// Since when no route has needed the certificate.
     pub unused_since: Option<i64>,
     pub attempt: Option<Attempt>,
     pub advice: Option<RenewalAdvice>,
@@ -67,7 +67,7 @@ pub(crate) enum Signer {
     Itself,
     /// The cluster's CA with this id.
     Cluster(String),
-    /// The CA with this directory.
+    /// The ACME CA with this directory URL.
     Acme(String),
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Attempt {
     pub directory: String,
     /// The fingerprint of the settings.
     pub settings: String,
-    /// The attempts since the last success. One counts from its start, so that a crash cannot multiply orders.
+    /// The attempts since the last success. Each is counted when it starts, so that a crash cannot multiply orders.
     pub count: usize,
     /// The attempts since the last success that did not count against the CA's rate limits. They are not included in
     /// `count`.
@@ -92,7 +92,7 @@ pub(crate) struct Attempt {
     pub is_running: bool,
     /// The order that the next attempt resumes.
     pub order: Option<Order>,
-    /// The reason of the last failure.
+    /// The reason for the last failure.
     pub failure: Option<String>,
 }
 
@@ -113,7 +113,7 @@ impl fmt::Debug for Order {
 }
 
 impl CertificateRecord {
-    /// Reads a Secret by its annotations and its data. Damaged parts count as missing.
+    /// Parses a Secret's annotations and data. Damaged parts count as missing.
     pub fn read<'a>(
         host: &str,
         annotation: impl Fn(&str) -> Option<&'a str>,
@@ -168,7 +168,7 @@ impl CertificateRecord {
         CertificateRecord { challenge, ..self }
     }
 
-    /// The order that an earlier attempt has left.
+    /// The order left over from an earlier attempt.
     #[must_use]
     pub fn order(&self) -> Option<&Order> {
         self.notes.attempt.as_ref()?.order.as_ref()
@@ -180,7 +180,7 @@ impl CertificateRecord {
         self.notes.attempt.as_ref().is_some_and(|attempt| attempt.is_running)
     }
 
-    /// The attempts since the last certificate by ACME.
+    /// The number of attempts since the last ACME certificate was issued.
     #[must_use]
     pub fn attempts(&self) -> usize {
         self.notes.attempt.as_ref().map_or(0, |attempt| attempt.count.saturating_add(attempt.outages))

@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(crate) const HOUR: i64 = 3_600;
-/// A stored time that is further in the future shows that a clock has jumped.
+/// A stored time more than this far in the future indicates a clock jump.
 pub(crate) const CLOCK_SKEW: i64 = 300;
 /// The back-offs after the first, the second and each later rejection. No hour has more than four attempts, and Let's
 /// Encrypt allows five failures for a name in an hour.
@@ -23,8 +23,8 @@ const MIN_BACKOFF: i64 = 10;
 /// The interval between ARI requests, unless the CA specifies one.
 const ARI_POLL_INTERVAL: i64 = 6 * HOUR;
 
-/// The back-off after the rejection with this number. It is shorter when the current certificate is about to expire,
-/// but stays within Let's Encrypt's rate limit even for its shortest lifetime of six days.
+/// The back-off after `count` rejections. It is shorter when the current certificate is about to expire, but stays
+/// within Let's Encrypt's rate limit even for its shortest lifetime of six days.
 pub(crate) fn backoff_after_rejection(count: usize, serving: Option<Validity>, now: i64) -> i64 {
     let longest = serving.map_or(i64::MAX, |it| {
         quarter_of_remaining_lifetime(it, now).max((it.lifetime() / 200).min(REJECTION_BACKOFFS[3]))
@@ -32,7 +32,7 @@ pub(crate) fn backoff_after_rejection(count: usize, serving: Option<Validity>, n
     REJECTION_BACKOFFS[count.clamp(1, REJECTION_BACKOFFS.len()) - 1].min(longest)
 }
 
-/// The back-off after the outage with this number.
+/// The back-off after `count` outages.
 pub(crate) fn backoff_after_outage(count: usize, serving: Option<Validity>, now: i64) -> i64 {
     OUTAGE_BACKOFFS[count.clamp(1, OUTAGE_BACKOFFS.len()) - 1]
         .min(serving.map_or(i64::MAX, |it| quarter_of_remaining_lifetime(it, now)))

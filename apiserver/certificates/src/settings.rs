@@ -1,4 +1,5 @@
-//! The administrator's settings for certificates, and the kind of certificate that they give to a host.
+//! The administrator's TLS certificate settings for Ingress and Gateway hosts, and the kind of certificate that each
+//! host gets as a result.
 
 use std::{net::Ipv4Addr, sync::LazyLock, time::Duration};
 
@@ -17,9 +18,9 @@ use crate::{
 
 /// The domains that the cluster's CA may always sign for. No public CA signs for them.
 const PRIVATE_DOMAINS: [&str; 3] = ["home.arpa", "internal", "localhost"];
-/// The top-level domains for special uses (RFC 6761 and its registry). A public CA cannot check a name below them.
+/// The special-use top-level domains (RFC 6761 and its registry). A public CA cannot validate a name under them.
 const SPECIAL_DOMAINS: [&str; 7] = ["alt", "arpa", "example", "invalid", "local", "onion", "test"];
-/// The maximum number of domains in a list. Each of `private-domains` makes the CA's certificate larger.
+/// The maximum number of domains in a list. Each entry in `private-domains` makes the CA's certificate larger.
 const MAX_DOMAINS: usize = 100;
 /// The default and the maximum of `acme-dns-wait`.
 const DEFAULT_DNS_WAIT_S: u64 = 60;
@@ -61,25 +62,25 @@ pub(crate) struct Dns {
     domains: Vec<String>,
     /// The name that gets all records, instead of `_acme-challenge.HOST`.
     pub alias: Option<String>,
-    /// The time until all nameservers have a new record.
+    /// The propagation time: how long until all nameservers have a new record.
     pub wait: Duration,
 }
 
 /// How DNS records are changed.
 #[derive(Clone)]
 pub(crate) enum Provider {
-    /// Updates by RFC 2136 to `HOST:PORT`.
+    /// RFC 2136 dynamic updates, sent to `HOST:PORT`.
     Nameserver(String, Box<TsigKey>),
     /// Requests to an HTTP webhook.
     Webhook(Url, Option<BasicAuth>),
 }
 
-/// The type of ACME's challenge.
+/// The ACME challenge type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChallengeType {
-    /// A file at port 80.
+    /// A file served on port 80.
     Http,
-    /// A certificate at port 443.
+    /// A certificate served on port 443.
     TlsAlpn,
     /// A TXT record.
     Dns,
@@ -98,7 +99,7 @@ impl ChallengeType {
 }
 
 impl AcmeSettings {
-    /// A short string that changes with each of these settings.
+    /// A short string that changes whenever one of these settings does.
     #[must_use]
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
@@ -257,7 +258,7 @@ impl Settings {
         self.private_domains.iter().any(|domain| is_within(host, domain))
     }
 
-    /// Whether a public CA can check a host with these settings. Only `dns-01` can check a wildcard.
+    /// Whether a public CA can validate a host with these settings. Only `dns-01` can validate a wildcard.
     #[must_use]
     pub fn is_public(&self, host: &str) -> bool {
         let is_special = SPECIAL_DOMAINS.iter().any(|domain| is_within(host, domain));
@@ -266,7 +267,7 @@ impl Settings {
         is_domain(name) && name.contains('.') && !is_special && !self.is_private(host)
     }
 
-    /// The CA that a host gets its certificate from by ACME.
+    /// The ACME CA that issues a host's certificate.
     #[must_use]
     pub fn acme_for(&self, host: &str) -> Option<&AcmeSettings> {
         self.acme.as_ref().filter(|_| self.is_public(host))
@@ -313,7 +314,7 @@ fn is_word(text: &str, limit_bytes: usize) -> bool {
     text.len() <= limit_bytes && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// A URL with a password is refused, because a URL can appear in events that all teams see.
+/// A URL with a password is rejected, because a URL can appear in events that all tenants see.
 fn url(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| is_word(text, 500) && url.username().is_empty() && url.password().is_none())
 }

@@ -1,5 +1,5 @@
-//! The *site CA*, with which the cluster signs certificates for the gateway's private hostnames, and the key of the
-//! cluster's ACME account.
+//! The *site CA*, with which the cluster signs certificates for private Ingress and Gateway hostnames, and the key of
+//! the cluster's ACME account.
 //!
 //! Users make their browsers trust this CA, so it is separate from the cluster CA that signs client certificates, and
 //! name constraints limit it to private domains.
@@ -30,12 +30,13 @@ use crate::{
     text::hex,
 };
 
-/// The keys of the ConfigMap's data with the encrypted private keys.
+/// The ConfigMap keys that hold the encrypted private keys.
 const SEALED_CA: &str = "ca.key.sealed";
 const SEALED_ACCOUNT: &str = "acme.key.sealed";
-/// The key of the ConfigMap's data that proves that an API server has made the certificate, and for which domains.
+/// The ConfigMap key that holds an HMAC, which proves that an API server created the certificate, and for which
+/// domains.
 const PROOF: &str = "ca.crt.hmac";
-/// Users install the CA's certificate by hand, so it lives long.
+/// Users install the CA's certificate by hand, so it is long-lived.
 const CA_LIFETIME: i64 = 20 * 365 * DAY;
 const LEAF_LIFETIME: i64 = 90 * DAY;
 
@@ -49,7 +50,7 @@ pub struct SiteCa {
 }
 
 impl SiteCa {
-    /// The CA for these domains. It keeps all that is intact and current in the stored data of its ConfigMap, and
+    /// The CA for these domains. It keeps whatever is intact and current in the stored data of its ConfigMap, and
     /// regenerates the rest. `cluster_key` is the PEM key of the cluster CA. A new certificate has the old key and
     /// name, so a browser with the old certificate still trusts the old domains.
     ///
@@ -82,7 +83,7 @@ impl SiteCa {
         Ok(SiteCa { issuer: Issuer::new(params, key), id, account, end, data })
     }
 
-    /// The data of the ConfigMap. If they differ from the stored data, they must be stored before the CA is used.
+    /// The ConfigMap's data. If it differs from the stored data, it must be stored before the CA is used.
     #[must_use]
     pub fn data(&self) -> &BTreeMap<String, String> {
         &self.data
@@ -105,7 +106,7 @@ impl SiteCa {
         self.account.serialized_der()
     }
 
-    /// Signs for any host. Clients refuse the certificate if the host is outside of the CA's domains.
+    /// Signs for any host. Clients reject the certificate if the host is outside the CA's domains.
     pub(crate) fn issue(&self, host: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
         let key = KeyPair::generate()?;
         let mut params = leaf::params(host, now, LEAF_LIFETIME)?;
@@ -122,14 +123,14 @@ fn params(id: &str, domains: &[String], now: i64) -> Result<CertificateParams, r
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
 
-    // A type of name that the constraints do not mention is allowed, so addresses must be excluded.
+    // A name type that the constraints do not mention is allowed, so IP addresses must be excluded.
     let addresses = [CidrSubnet::from_v4_prefix([0; 4], 0), CidrSubnet::from_v6_prefix([0; 16], 0)];
     params.name_constraints = Some(NameConstraints {
         permitted_subtrees: domains.iter().cloned().map(GeneralSubtree::DnsName).collect(),
         excluded_subtrees: addresses.map(GeneralSubtree::IpAddress).into(),
     });
 
-    // Firefox refuses two certificates with the same issuer and serial number.
+    // Firefox rejects two certificates with the same issuer and serial number.
     params.serial_number = Some([&[1], &random::<16>()?[..]].concat().into());
 
     // With a fixed start, the certificate stays valid after a clock that was ahead has been set back.
@@ -165,7 +166,7 @@ impl Seal {
         Ok(Seal { cipher: LessSafeKey::new(cipher), mac: hmac::Key::new(hmac::HMAC_SHA256, mac.as_ref()) })
     }
 
-    /// The key that `data` has under this name. If it has no intact one, it gets a new one.
+    /// The key stored in `data` under this name. If it is missing or damaged, a new one is generated and stored there.
     fn key_in(&self, data: &mut BTreeMap<String, String>, name: &str) -> Result<KeyPair, rcgen::Error> {
         if let Some(key) = data.get(name).and_then(|sealed| self.open(sealed, name)) {
             return Ok(key);
@@ -224,7 +225,7 @@ pub(crate) mod tests {
         restore(&cluster_key(), &BTreeMap::new(), "", NOW)
     }
 
-    /// Checks a certificate as a client does that trusts `authority`.
+    /// Verifies a certificate as a client that trusts `authority` would.
     fn verify(authority: &SiteCa, chain: &str, name: &str) -> Result<(), webpki::Error> {
         let read = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
         let root = read(&authority.data[CA_KEY]);

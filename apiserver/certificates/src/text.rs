@@ -1,7 +1,7 @@
 //! Formats untrusted text and timestamps for messages.
 
-/// A string as one line of at most `limit` ASCII characters, and dots if it was longer. Other characters could control
-/// a terminal.
+/// Reduces a string to one line of at most `limit` ASCII characters, plus an ellipsis if it was truncated. Other
+/// characters could control a terminal.
 pub(crate) fn printable(text: &str, limit: usize) -> String {
     let shown = |letter: char| if letter.is_ascii_graphic() { letter } else { ' ' };
     let mut letters = text.chars();
@@ -12,7 +12,7 @@ pub(crate) fn printable(text: &str, limit: usize) -> String {
     line
 }
 
-/// Seconds since 1970 in the form of RFC 3339.
+/// Formats seconds since 1970 as RFC 3339.
 pub(crate) fn time(seconds: i64) -> String {
     jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
 }

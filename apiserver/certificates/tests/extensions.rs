@@ -9,14 +9,14 @@ use serde_json::{Value as Json, json};
 
 use crate::host::Host;
 
-/// The id of each certificate of [`sign`].
+/// The ARI id of every certificate that [`sign`] issues.
 const ID: &str = "AQID.BAUG";
 
 fn decoded(text: &Json) -> Vec<u8> {
     BASE64_URL_SAFE_NO_PAD.decode(text.as_str().unwrap_or_default()).expect("base64")
 }
 
-/// A certificate from the year 1975 to 4096.
+/// A certificate that is valid from the year 1975 to 4096.
 fn sign(request: Vec<u8>) -> String {
     let mut ca = CertificateParams::default();
     ca.key_identifier_method = KeyIdMethod::PreSpecified(vec![1, 2, 3]);
@@ -26,7 +26,8 @@ fn sign(request: Vec<u8>) -> String {
     request.signed_by(&Issuer::new(ca, KeyPair::generate().expect("a key"))).expect("signed").pem()
 }
 
-/// A host whose CA advises this window, and the orders that the CA gets. The CA refuses to replace a certificate.
+/// A host whose CA suggests this renewal window, and the orders that the CA receives. The CA refuses to replace a
+/// certificate.
 async fn start(window: [&'static str; 2]) -> (Host, Receiver<Json>) {
     let (sender, orders) = channel();
     let mut certificate = String::new();

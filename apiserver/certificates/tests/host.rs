@@ -1,4 +1,5 @@
-//! The test fixture: one host with its certificate record, driven as the API server's task drives it.
+//! The test fixture: one host with its certificate record (the contents of its Secret), driven as the API server's task
+//! drives it.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ pub const NAME: &str = "shop.example.org";
 pub struct Host {
     pub settings: BTreeMap<&'static str, String>,
     pub record: CertificateRecord,
-    /// The challenge that a gateway would get.
+    /// The challenge that the ingress proxy would serve.
     pub published: watch::Sender<Option<Challenge>>,
     /// Whether the attempt is cut off after it has stored a challenge.
     pub is_cut_off: bool,
-    /// Each order that the journal has got.
+    /// Each order that the ACME client has stored through `Journal`.
     pub orders: Vec<Order>,
     authority: SiteCa,
     now: i64,
@@ -38,7 +39,7 @@ impl Host {
         host
     }
 
-    /// A host whose CA answers as for [`answer_once`]. `URL` in a body stands for the CA's server.
+    /// A host whose CA responds as in [`answer_once`]. `URL` in a body stands for the CA's server.
     pub async fn with_ca(mut respond: impl FnMut(&str, &str) -> (String, String) + Send + 'static) -> Host {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
@@ -61,7 +62,7 @@ impl Host {
         host
     }
 
-    /// Begins again with another name.
+    /// Starts over with a different hostname.
     pub fn rename(&mut self, name: &str) {
         self.record = self.situation(&self.settings()).issue(name, None).expect("a certificate");
     }

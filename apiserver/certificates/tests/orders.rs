@@ -24,7 +24,7 @@ async fn each_challenge_brings_a_certificate() {
         host.ask().await;
         assert_eq!((host.pause() + 43_200) / 86_400, 60, "{method}");
 
-        // The account exists now, and gets a new address.
+        // The account exists now, and gets a new contact address.
         let first = host.record.pair.clone();
         host.settings.insert("acme-email", "team@example.org".to_owned());
         assert_eq!(host.attempt().await, Ok(()), "{method}");

@@ -1,5 +1,5 @@
-//! Runs pebble (Let's Encrypt's test CA), its nameserver, and the servers that answer its challenges. Each test has an
-//! address of its own on loopback, and pebble's own nameserver answers every name with that address.
+//! Runs Pebble (Let's Encrypt's test CA), its nameserver, and the servers that answer its challenges. Each test has its
+//! own loopback address, and Pebble's own nameserver resolves every name to it.
 
 use std::{
     net::Ipv4Addr,
@@ -38,7 +38,7 @@ pub struct Pebble {
 }
 
 impl Pebble {
-    /// Runs a command of Knot, and returns its output.
+    /// Runs a control command of the Knot DNS server, and returns its output.
     pub fn knotc(&self, arguments: &str) -> String {
         let mut command = std::process::Command::new("/usr/sbin/knotc");
         command.arg("--socket").arg(self.dir.path().join("knot.sock")).args(arguments.split(' '));
@@ -56,12 +56,12 @@ pub enum Setup {
 }
 
 /// A loopback address, and an abstract socket that reserves it among all test processes. The process id and the counter
-/// avoid the address of a test that has just ended, whose processes may still hold their ports.
+/// avoid the address of a test that has just finished, whose processes may still hold their ports.
 fn reserve_address() -> (Ipv4Addr, unix::UnixDatagram) {
     static NEXT: AtomicU8 = AtomicU8::new(10);
     let [.., high, low] = std::process::id().to_be_bytes();
     let reserve = |_| {
-        // The gateway's tests use the addresses below 127.128.0.0.
+        // The ingress proxy's tests use the addresses below 127.128.0.0.
         let address = Ipv4Addr::new(127, high | 128, low, NEXT.fetch_add(1, Ordering::Relaxed));
         let name = unix::SocketAddr::from_abstract_name(format!("minipod-test-{address}")).expect("a name");
         Some((address, unix::UnixDatagram::bind_addr(&name).ok()?))
@@ -69,7 +69,7 @@ fn reserve_address() -> (Ipv4Addr, unix::UnixDatagram) {
     (0..100).find_map(reserve).expect("a free loopback address")
 }
 
-/// Starts a CA, and returns it with a host whose settings name it.
+/// Starts a CA, and returns it with a host whose settings point to it.
 pub async fn start(setup: Setup) -> (Pebble, Host) {
     let (address, reservation) = reserve_address();
     let published = watch::Sender::new(None);
@@ -105,7 +105,7 @@ pub async fn start(setup: Setup) -> (Pebble, Host) {
         let mut command = Command::new(program);
         command.args(arguments.split(' ')).current_dir(&dir).kill_on_drop(true);
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        // pebble refuses a third of all nonces, so the client must repeat requests in each test.
+        // Pebble rejects a third of all nonces, so every test exercises the client's retries.
         command.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "33")]);
         command.spawn().unwrap_or_else(|error| panic!("start {program}: {error}; run `cargo xtask setup`"))
     };

@@ -12,8 +12,8 @@ use crate::{
     settings::{AcmeSettings, Provider},
 };
 
-/// Changes the record with this value for a host or a wildcard. Other records of its name stay.
-/// A failure keeps the order, because the CA has checked nothing yet. Teams see its reason.
+/// Adds or removes the TXT record with this value for a host or a wildcard, leaving other records with that name alone.
+/// After a failure the order remains usable, because the CA has validated nothing yet. The error is visible to tenants.
 pub(super) async fn change(acme: &AcmeSettings, host: &str, value: &str, change: Change) -> Result<(), AcmeError> {
     let dns = acme.dns.as_ref().ok_or_else(|| AcmeError::transient("the settings name no way to change the DNS"))?;
     let name = match &dns.alias {

@@ -96,7 +96,7 @@ pub(super) struct OfferedChallenge {
     pub error: Option<Problem>,
 }
 
-/// An error of the CA.
+/// An error from the CA (a problem document).
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Problem {

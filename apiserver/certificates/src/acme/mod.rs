@@ -1,6 +1,7 @@
 //! An ACME (RFC 8555) client that gets the certificate for one host.
 //!
-//! Each step follows from the state that the CA reports. So any API server can resume a stored order.
+//! Each step follows from the state that the CA reports. So any API server can resume a stored order. A host's *record*
+//! is the contents of its certificate Secret.
 
 mod dns;
 mod error;
@@ -37,7 +38,8 @@ const MAX_POLL_INTERVAL_S: i64 = 30;
 
 /// Stores the progress of an attempt.
 pub trait Journal: Send {
-    /// Stores the order. With a challenge, it returns when the gateways answer that challenge.
+    /// Stores the order. Given a challenge, it returns once the gateways (the ingress proxies on the nodes) serve the
+    /// response.
     fn store(
         &mut self,
         order: &Order,
@@ -45,7 +47,7 @@ pub trait Journal: Send {
     ) -> impl Future<Output = Result<(), AcmeError>> + Send;
 }
 
-/// The client of one CA. Attempts that run at the same time share it, so that they create only one account.
+/// The client for one CA. Concurrent attempts share it, so that they create only one account.
 pub struct Client {
     settings: AcmeSettings,
     key: Vec<u8>,
@@ -64,7 +66,7 @@ pub struct RenewalWindow {
 }
 
 impl Client {
-    /// Creates a client. It sends nothing before the first attempt.
+    /// Creates a client with the account key that is stored with `ca`. It sends nothing before the first attempt.
     #[must_use]
     pub fn new(settings: &AcmeSettings, ca: &SiteCa) -> Client {
         let key = ca.account_key().to_vec();
@@ -104,7 +106,7 @@ impl Client {
     /// Asks the CA when to renew one of its certificates. Returns `None` if the CA does not support ARI.
     ///
     /// # Errors
-    /// When the CA cannot be reached, refuses, or names no valid window.
+    /// When the CA cannot be reached, rejects the request, or returns no valid window.
     pub async fn advice(&self, pair: &CertificatePair) -> Result<Option<RenewalWindow>, AcmeError> {
         let (transport, directory) = self.server().await?;
         let Some((url, id)) = directory.renewal_info.as_ref().zip(pair.id()) else { return Ok(None) };
@@ -128,7 +130,7 @@ impl Client {
         self.server.get_or_try_init(connect).await.map_err(|failure| AcmeError { keeps_order: true, ..failure })
     }
 
-    /// Finds the account of the key, or creates it.
+    /// Finds the account for the key, or creates it.
     async fn find_or_create_account(&self) -> Result<String, AcmeError> {
         let (transport, directory) = self.server().await?;
         let contact: Vec<_> = self.settings.email.iter().map(|email| format!("mailto:{email}")).collect();
@@ -266,7 +268,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Returns when the CA can find the answer to its challenge.
+    /// Publishes the challenge response, and returns once the CA can find it.
     async fn publish(&mut self, token: String, order: &Order, journal: &mut impl Journal) -> Result<(), AcmeError> {
         // The token becomes part of a URL path and a response body.
         let is_plain = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
@@ -295,7 +297,7 @@ impl Attempt<'_> {
         journal.store(order, Some(challenge)).await
     }
 
-    /// The reason of an invalid order. The challenge has a more exact one than the order.
+    /// Why an order is invalid. The challenge's error is more specific than the order's.
     async fn refusal(&mut self, state: OrderState) -> AcmeError {
         let offers = self.authorization(&state).await.map(|it| it.challenges).unwrap_or_default();
         AcmeError::permanent(match offers.into_iter().find_map(|offer| offer.error) {

@@ -28,9 +28,9 @@ use crate::{
 
 /// The maximum response size. A certificate chain is about 5 KiB.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
-/// The longest URL. That of an order is stored.
+/// The maximum URL length. An order's URL is stored.
 const URL_BYTES: usize = 2_000;
-/// A CA may refuse any nonce, and then sends a new one.
+/// A CA may reject any nonce, and then sends a new one.
 const NONCE_TRIES: usize = 20;
 /// The longest `Retry-After` that is honoured. Let's Encrypt's rate limits span a week.
 const MAX_RETRY_AFTER: i64 = 7 * DAY;
@@ -39,7 +39,7 @@ pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The connection to one CA, with the key of the account.
+/// The connection to one CA, with the account key.
 pub(super) struct Transport {
     http: reqwest::Client,
     directory: Url,
@@ -80,7 +80,8 @@ impl Transport {
         self.send(Method::GET, url, None).await?.accepted()
     }
 
-    /// The account's public key, signed by the external account. `url` is that for new accounts.
+    /// The external account binding: the account's public key, signed with the external account's key. `url` is the
+    /// `newAccount` URL.
     pub fn binding(&self, external: &ExternalAccount, url: &str) -> Json {
         let header = encode(json!({"alg": "HS256", "kid": external.id, "url": url}).to_string());
         let payload = encode(self.public_key().to_string());
@@ -101,7 +102,7 @@ impl Transport {
     }
 
     async fn send(&self, method: Method, url: &str, body: Option<String>) -> Result<AcmeResponse, AcmeError> {
-        // A response or a stored order must not lead the API server to another machine.
+        // A response or a stored order must not direct the API server to another host.
         let is_own = |parsed: &Url| parsed.origin() == self.directory.origin() && url.len() <= URL_BYTES;
         let Some(parsed) = Url::parse(url).ok().filter(is_own) else {
             return Err(AcmeError::permanent(format!(
@@ -137,7 +138,7 @@ pub(super) fn unreachable(server: &str, error: reqwest::Error) -> AcmeError {
 }
 
 impl Session<'_> {
-    /// Sends a signed request. One without a payload reads the resource.
+    /// Sends a signed request. Without a payload, it is a POST-as-GET.
     pub async fn post(&mut self, url: &str, payload: Option<&Json>) -> Result<AcmeResponse, AcmeError> {
         let mut tries = 0;
         loop {

@@ -22,9 +22,9 @@ use tokio::{
 
 use crate::credentials::TsigKey;
 
-/// A resolver must have forgotten the record when the next attempt begins.
+/// The record must have expired from resolver caches before the next attempt begins.
 const TTL_S: u32 = 10;
-/// The difference between the clocks that the nameserver may accept. RFC 8945 recommends this value.
+/// The clock skew that the nameserver may accept. RFC 8945 recommends this value.
 const FUDGE_S: u16 = 300;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;

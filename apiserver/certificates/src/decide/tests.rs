@@ -1,4 +1,5 @@
-//! Tests the lifecycle of a host's certificate, with a clock that the tests advance.
+//! Tests the lifecycle of a host's certificate, with a clock that the tests advance. The host's *record* is the
+//! contents of its Secret, and `SiteCa` is the cluster's CA for private hostnames.
 
 use minipod_routing::table::Challenge;
 
@@ -43,7 +44,7 @@ impl World {
         CertificatePlanner { settings, authority, has_http: *has_http, has_https: true, now: *now }
     }
 
-    /// Keeps only what a Secret keeps.
+    /// Stores only the parts that a Secret persists.
     fn store(&mut self, record: CertificateRecord) {
         let data = record.data();
         let annotations = record.annotations();
@@ -93,7 +94,7 @@ impl World {
         self.store(self.situation().end(self.record.clone(), Ok(leaf::sign_itself(&params).expect("signed"))));
     }
 
-    /// A cluster that has just got a certificate with this lifetime.
+    /// A cluster that has just obtained a certificate with this lifetime.
     fn with_lifetime(lifetime: i64) -> World {
         let mut world = World::new(PUBLIC, &[DIRECTORY]);
         world.receive(Validity { start: NOW, end: NOW + lifetime });
