@@ -28,7 +28,7 @@ FIRST = ["podtemplates", "cronjobs"]
 # These defaults depend on other fields. `src/defaults.rs` computes them.
 COMPUTED = """imagePullPolicy pullPolicy emptyDir rollingUpdate internalTrafficPolicy ipFamilyPolicy targetPort
     policyTypes metrics policies conditions""".split()
-# These get no constant default either. With one for `optional`, stored templates would get another hash.
+# These get no constant default either. A default for `optional` would change the hash of stored templates.
 LEFT_OUT = "ExactDeviceRequest.count DeviceSubRequest.count DeviceTaint.timeAdded FileKeySelector.optional".split()
 # The server exits if the name of an APIService has no dot.
 NAME = "v1.probe"
@@ -84,7 +84,7 @@ def probe(resource, name, path):
         if empty.get(key) is not None and is_constant and name.split(".")[-1] + "." + key not in LEFT_OUT:
             words.append("default=" + json.dumps({} if message_of(field) else empty[key], separators=(",", ":")))
         allowed = ",".join(field.get("items", field).get("enum", []))
-        # A space would end the word. `src/validation` checks such values, as the usages of a key.
+        # facts.txt is space-separated. `src/validation` checks values that contain spaces, such as key usages.
         if allowed and " " not in allowed:
             words.append("enum=" + allowed)
         if message_of(field):

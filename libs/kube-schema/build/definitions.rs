@@ -45,12 +45,13 @@ pub struct FieldDefinition {
     pub number: i32,
     /// `one`, `list` or `map`.
     pub shape: &'static str,
-    /// The type of each value: a word such as `string`, or the name of a message with its package.
+    /// The type of each value: a scalar type such as `string`, or a fully qualified message name.
     pub value: String,
     pub comment: String,
 }
 
-/// The messages of the release that minipod serves, and our own. `out` is the build script's directory.
+/// The messages of the Kubernetes version that minipod serves, plus minipod's own. `out` is the build script's output
+/// directory.
 pub fn messages(out: &Path) -> Result<Vec<Definition>, Failure> {
     newer::apply(files(out)?.iter().flat_map(messages_of).collect())
 }
@@ -61,7 +62,7 @@ fn messages_of(file: &FileDescriptorProto) -> Vec<Definition> {
     let comment = |path: &[i32]| comments.get(path).copied().unwrap_or_default().to_owned();
     let mut messages = Vec::new();
 
-    // A comment's path has the numbers of the fields in descriptor.proto: 4 is `message_type`, and 2 is `field`.
+    // A comment's path consists of field numbers from descriptor.proto: 4 is `message_type`, and 2 is `field`.
     for (index, message) in (0..).zip(&file.message_type) {
         let mut fields = Vec::new();
         for (position, field) in (0..).zip(&message.field) {

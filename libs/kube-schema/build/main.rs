@@ -1,4 +1,4 @@
-//! Turns the .proto files of Kubernetes into the two files that `src/table.rs` reads. `table.txt` has a line for each
+//! Turns the Kubernetes .proto files into the two files that `src/table.rs` reads. `table.txt` has a line for each
 //! message, and one for each of its fields. `texts.txt` has the description of each of these lines, as a JSON string.
 
 mod definitions;
@@ -42,7 +42,7 @@ fn write_message(message: &Definition, table: &mut String, texts: &mut String) -
     Ok(())
 }
 
-/// The values of all lines `+NAME=VALUE` of a comment, separated by commas.
+/// The comma-separated values of all `+NAME=VALUE` marker lines in a comment.
 fn marker(comment: &str, name: &str) -> String {
     let values =
         comment.lines().filter_map(|line| line.trim().strip_prefix('+')?.strip_prefix(name)?.strip_prefix('='));

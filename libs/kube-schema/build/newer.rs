@@ -3,10 +3,10 @@
 
 use super::{Definition, Failure, FieldDefinition};
 
-/// The release that the changes lead to.
+/// The Kubernetes minor version that these changes update to.
 pub const MINOR: u32 = 36;
 
-/// A package that minipod does not serve. The messages in `PROMOTED` are now in the package `STABLE` too.
+/// A package that minipod does not serve. The messages in `PROMOTED` have also graduated to the `STABLE` package.
 pub const BETA: &str = "api.admissionregistration.v1beta1";
 const STABLE: &str = "api.admissionregistration.v1";
 const PROMOTED: &str = "ApplyConfiguration JSONPatch MutatingAdmissionPolicy MutatingAdmissionPolicyBinding \
@@ -94,7 +94,7 @@ pub fn apply(upstream: Vec<Definition>) -> Result<Vec<Definition>, Failure> {
     Ok(messages)
 }
 
-/// The message in the new release; `None` if minipod does not serve it.
+/// The message as of version `MINOR`, or `None` if minipod does not serve it.
 fn carry_over(mut message: Definition) -> Option<Definition> {
     if let Some(name) = message.name.strip_prefix(BETA) {
         if !PROMOTED.split_whitespace().any(|promoted| name.strip_prefix('.') == Some(promoted)) {

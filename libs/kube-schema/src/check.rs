@@ -1,8 +1,8 @@
 //! Validates an object against its schema. Finds unknown fields, wrong types, values that are not allowed, and required
 //! fields that are missing.
 //!
-//! The object is JSON and the schema is the full Kubernetes schema. Manifests have their own checker in
-//! `minipod-proto`.
+//! The object is JSON and the schema is the full Kubernetes schema, in which a field's `facts` say whether it is
+//! required and which values it allows. Manifests have their own checker in `minipod-proto`.
 
 use minipod_proto::{
     base64,
@@ -20,10 +20,10 @@ use crate::{
 /// Required fields whose value may be the empty string.
 const MAY_BE_EMPTY: [&str; 5] = ["apiGroup", "audience", "message", "reason", "value"];
 
-/// The message of the problem that a required field is missing.
+/// The error message for a missing required field.
 pub const MISSING: &str = "missing: the field is required";
 
-/// Finds the problems of an object. Its defaults must already be applied.
+/// Returns an object's schema violations. Its defaults must already be applied.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
     let mut collector = ProblemCollector::default();
@@ -31,7 +31,7 @@ pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
     collector.problems
 }
 
-/// Removes the fields that `message` does not define, and records each of them as a problem in `collector`.
+/// Removes the fields that `message` does not define, and records each of them as an error in `collector`.
 pub fn remove_unknown(collector: &mut ProblemCollector, message: &'static Message, json: &mut Json) {
     let Json::Object(fields) = json else { return };
     fields.retain(|name, value| {
@@ -99,7 +99,7 @@ fn object(collector: &mut ProblemCollector, message: &'static Message, json: &Js
     }
 }
 
-/// Calls `visit` with the value of a field, or with each value of its list or map. The error names the shape that
+/// Calls `visit` with the value of a field, or with each value of its list or map. The error describes the shape that
 /// `json` should have.
 pub(crate) fn each_value(
     collector: &mut ProblemCollector,

@@ -1,4 +1,4 @@
-//! Finds the values that Go's types cannot decode. Kubernetes refuses a request with such a value before it looks at
+//! Finds the values that Go's types cannot decode. Kubernetes rejects a request with such a value before it validates
 //! the object.
 
 use minipod_proto::{base64, problem::Problem, v1::Time};
@@ -135,7 +135,7 @@ fn decimals(time: &str) -> usize {
     time.split_once('.').map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count())
 }
 
-/// Whether a string has the syntax of a quantity. Validation looks at its size later.
+/// Whether a string has the syntax of a quantity. Its magnitude is validated later.
 fn is_quantity(text: &str) -> bool {
     const SUFFIXES: [&str; 16] = ["", "n", "u", "m", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     let text = text.trim();

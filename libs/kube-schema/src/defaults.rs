@@ -1,7 +1,8 @@
-//! Brings an object into the form in which Kubernetes stores it: with its defaults, and without fields that are not
-//! set. So an object is the same whether a client has sent it as JSON or as protobuf.
+//! Normalizes an object to the form in which Kubernetes stores it: defaults applied and unset fields removed. So an
+//! object is the same whether a client has sent it as JSON or as protobuf.
 //!
-//! Values of a wrong type stay as they are. [`crate::check`] reports them.
+//! Constant defaults come from `facts.txt`, a table of field properties generated from a real API server. Values of the
+//! wrong type are left alone. [`crate::check`] reports them.
 
 use minipod_proto::{
     Kind,
@@ -19,8 +20,7 @@ use crate::{
 
 type Fields = Map<String, Json>;
 
-/// Sets the defaults and removes the unset fields in a JSON-encoded object of a built-in kind. A second call changes
-/// nothing.
+/// Sets the defaults and removes the unset fields in a JSON-encoded object of a built-in kind. Idempotent.
 pub fn apply(document: &mut Document) {
     let Some(kind) = document.kind_of().filter(|kind| *kind != Kind::Custom) else { return };
     let Ok(fields) = document.fields() else { return };
@@ -113,7 +113,7 @@ fn computed(message: &str, fields: &mut Fields) {
         "ClientIPConfig" => json!({"timeoutSeconds": 10_800}),
         "StatefulSetUpdateStrategy" if get("type").is_null() => json!({"rollingUpdate": {}}),
         "Job" | "ReplicationController" => return workload(message, fields),
-        // Kubernetes sets this default in a Job, but not in the template of a CronJob, from which `facts.txt` is made.
+        // Kubernetes sets this default in a Job, but not in a CronJob's template, from which `facts.txt` is generated.
         "PodFailurePolicyOnPodConditionsPattern" if get("status").is_null() || get("status") == "" => {
             fields.insert("status".into(), "True".into());
             return;
@@ -199,7 +199,7 @@ fn container_limits(item: &mut Fields) {
     }
 }
 
-/// Removes the fields of a Service that have no meaning, and returns its defaults.
+/// Removes the fields that do not apply to this Service, and returns its defaults.
 fn service(spec: &mut Fields) -> Json {
     let has_affinity = spec.get("sessionAffinity").is_some_and(|affinity| affinity == "ClientIP");
     if !has_affinity {
@@ -219,7 +219,7 @@ fn service(spec: &mut Fields) -> Json {
     let kind = text(get("type"));
     let is_external = matches!(kind, "NodePort" | "LoadBalancer") || !elements(get("externalIPs")).is_empty();
 
-    // The user lists the endpoints of a headless Service without a selector, and they may be of both families.
+    // The endpoints of a headless Service without a selector are user-managed, and may use both IP families.
     let has_both_families = get("clusterIP") == "None"
         && get("selector").is_null()
         && get("ipFamilyPolicy") != "SingleStack"

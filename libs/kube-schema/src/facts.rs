@@ -2,8 +2,8 @@
 //! fields, defaults, allowed values and whether zero is a value. The build scripts of this crate and of
 //! minipod-api-types also include this module.
 
-/// `facts.py` learns only from stored objects. So `request-facts.txt` lists the fields that are pointers in Go, in the
-/// bodies that are never stored.
+/// `facts.py` can only inspect stored objects, so `request-facts.txt` lists the Go pointer fields of request bodies
+/// that are never stored.
 pub(crate) static FACTS: &str =
     concat!(include_str!("../facts.txt"), include_str!("../request-facts.txt"), include_str!("../own/facts.txt"));
 
@@ -22,7 +22,7 @@ pub(crate) struct FieldFacts {
 /// Parses a line into the message name, the field name and the field's properties.
 ///
 /// # Panics
-/// When the line has an unknown word. The build script reads all lines, so such a word fails the build.
+/// When the line has an unknown keyword. The build script reads all lines, so such a keyword fails the build.
 pub(crate) fn read_facts(line: &'static str) -> ((&'static str, &'static str), FieldFacts) {
     let mut words = line.split(' ');
     let mut facts = FieldFacts::default();
@@ -42,7 +42,7 @@ pub(crate) fn read_facts(line: &'static str) -> ((&'static str, &'static str), F
     (names, facts)
 }
 
-/// `facts.txt` names a message by the last three parts of its name, such as `core.v1.Pod`.
+/// `facts.txt` identifies a message by the last three parts of its name, such as `core.v1.Pod`.
 pub(crate) fn name_in_facts(message: &str) -> &str {
     message.rmatch_indices('.').nth(2).map_or(message, |(dot, _)| &message[dot + 1..])
 }

@@ -18,7 +18,7 @@ pub fn add_empty_members(message: &'static Message, json: &mut Json) -> AddedMem
 }
 
 /// Lists that Go writes as null when they are empty: the kind, the JSON pointer of the parent, and the name. Required
-/// lists are not among them, because Python's client refuses null there.
+/// lists are not among them, because Python's client rejects null there.
 const NULL_LISTS: [(Kind, &str, &str); 3] = [
     (Kind::Role, "", "rules"),
     (Kind::ClusterRole, "", "rules"),
@@ -62,7 +62,7 @@ impl AddedMembers {
         }
     }
 
-    /// Removes the added members that are still empty, so that a patch changes only the fields that it names.
+    /// Removes the added members that are still empty, so that a patch changes only the fields that it sets.
     pub fn remove_unused(&self, json: &mut Json) {
         for (parent, name) in self.0.iter().rev().filter_map(|pointer| pointer.rsplit_once('/')) {
             if let Some(Json::Object(fields)) = json.pointer_mut(parent)

@@ -1,4 +1,4 @@
-//! Describes a message as one OpenAPI schema without references, for the type checks of CEL expressions.
+//! Describes a Kubernetes type as a single OpenAPI schema without references, for type-checking CEL expressions.
 
 use serde_json::{Map, Value as Json, json};
 

@@ -12,7 +12,7 @@ use minipod_proto::{
 
 use super::*;
 
-/// An object that has each message that minipod supports below `message`, and no other values than ports.
+/// An object that contains every nested message that minipod supports below `message`, and no values except ports.
 fn skeleton(message: &schema::Message) -> Json {
     let member = |field: &schema::Field| match (field.value, field.cardinality) {
         (schema::Value::Message(inner), schema::Cardinality::One) => Some((field.name, skeleton(inner))),
@@ -32,7 +32,7 @@ fn in_pod(spec: &Json) -> Json {
 fn in_template(spec: &Json) -> Json {
     let mut content = json!({"spec": {"template": {"spec": spec}}});
     apply_to_json(Kind::Deployment, &mut ObjectMeta::default(), &mut content);
-    // The type drops the zeros that a Pod does not print.
+    // The round trip through `PodSpec` drops the zero values that a Pod does not serialize.
     json!(serde_json::from_value::<PodSpec>(content["spec"]["template"]["spec"].take()).expect("a PodSpec"))
 }
 
@@ -50,7 +50,7 @@ fn leaves(path: &str, json: &Json) -> BTreeSet<String> {
 #[test]
 fn a_pod_gets_all_defaults_of_a_template_and_few_more() {
     let mut spec = skeleton(schema::message("PodSpec").expect("a message"));
-    // Validation refuses ports, probes and hooks in a debug container.
+    // Validation rejects ports, probes and hooks in an ephemeral container.
     spec["ephemeralContainers"] = json!([{"env": spec["containers"][0]["env"]}]);
     spec["hostNetwork"] = true.into();
     spec["serviceAccount"] = "a".into();

@@ -9,7 +9,7 @@ use std::fmt::{Display, Write as _};
 use minipod_proto::problem::{MAX_PROBLEMS, Problem};
 use serde_json::Value as Json;
 
-/// The path of the field that a walk is visiting, and the problems that it has found so far.
+/// The path of the field being visited, and the errors found so far.
 #[derive(Default)]
 pub struct ProblemCollector {
     path: String,
@@ -38,13 +38,13 @@ impl ProblemCollector {
         result
     }
 
-    /// Whether the walk is in the status of the object.
+    /// Whether the current field is inside the object's status.
     #[must_use]
     pub fn is_in_status(&self) -> bool {
         self.path.starts_with("status.")
     }
 
-    /// Records a problem of the current field.
+    /// Records an error for the current field.
     pub fn problem(&mut self, message: impl Into<String>) {
         if self.problems.len() < MAX_PROBLEMS {
             self.problems.push(Problem::new(&self.path, message));
@@ -72,7 +72,7 @@ impl ProblemCollector {
     /// Records that the current field is unknown. Suggests a similar name from `known`, the valid fields of its object.
     pub fn unknown<'a>(&mut self, name: &str, known: impl Iterator<Item = &'a str> + Clone) {
         // The search for a similar name is slow, and a body may have many unknown fields. So skip the search if the
-        // list of problems is full.
+        // error list is full.
         if self.problems.len() < MAX_PROBLEMS {
             let meant = minipod_proto::problem::near(name, known).map(|meant| format!(", did you mean {meant}?"));
             self.problem(format!("unknown field{}", meant.unwrap_or_default()));

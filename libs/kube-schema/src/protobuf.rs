@@ -1,5 +1,5 @@
-//! Turns an object in Kubernetes' protobuf encoding into JSON. kubectl and other Go programs send some request bodies
-//! in this encoding.
+//! Turns an object in Kubernetes' protobuf encoding into JSON. kubectl and other Go clients send some request bodies in
+//! this encoding.
 //!
 //! The body begins with `k8s\0`. An envelope follows, with apiVersion and kind in field 1, and the object in field 2.
 
@@ -28,7 +28,7 @@ enum Wire<'a> {
 /// The JSON form of an encoded object, with apiVersion and kind.
 ///
 /// # Errors
-/// When the bytes are broken, or have a kind or a field that our release of Kubernetes does not know.
+/// When the bytes are malformed, or have a kind or a field that the supported Kubernetes version does not know.
 pub fn to_json(body: &[u8]) -> Result<Json, String> {
     let envelope = body.strip_prefix(MAGIC).ok_or("it does not begin with k8s\\0")?;
     let names = bytes_at(envelope, 1)?;
@@ -54,8 +54,8 @@ impl Decoder {
         while let Some((number, wire)) = next_field(&mut bytes)? {
             match message.fields.iter().find(|field| field.number == number) {
                 Some(field) => self.add(object, field, wire).map_err(|why| format!("{}: {why}", field.name))?,
-                // A newer client sends zero values for fields that our release does not know. They carry no
-                // information.
+                // A newer client sends zero values for fields that the supported Kubernetes version does not know. They
+                // carry no information.
                 None if matches!(wire, Wire::Number(0) | Wire::Bytes([])) => {}
                 None => return Err(format!("Kubernetes 1.{MINOR} has no field {number} in {}", message.name)),
             }
@@ -108,7 +108,7 @@ impl Decoder {
             Type::Time => time(wire.bytes()?)?.to_string().into(),
             Type::MicroTime => MicroTime::from(time(wire.bytes()?)?).to_string().into(),
             Type::Quantity => text(bytes_at(wire.bytes()?, 1)?)?.into(),
-            // Field 1 is the type: 0 means the number in field 2, anything else means the text in field 3.
+            // Field 1 is the type: 0 means the number in field 2, anything else means the string in field 3.
             Type::IntOrString if number_at(wire.bytes()?, 1)? == 0 => number_at(wire.bytes()?, 2)?.into(),
             Type::IntOrString => text(bytes_at(wire.bytes()?, 3)?)?.into(),
             Type::Json => serde_json::from_slice(bytes_at(wire.bytes()?, 1)?).map_err(|error| error.to_string())?,
@@ -170,7 +170,7 @@ impl<'a> Wire<'a> {
     }
 }
 
-/// Takes the next field from an encoded message.
+/// Reads the next field from an encoded message.
 fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<Option<(u32, Wire<'a>)>, String> {
     if bytes.is_empty() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The versions of the reviews that webhooks get: `AdmissionReview` and `ConversionReview`.
+//! Negotiates the version of the `AdmissionReview` or `ConversionReview` that is sent to a webhook.
 
 use serde_json::Value as Json;
 

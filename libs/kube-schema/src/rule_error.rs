@@ -21,10 +21,10 @@ pub enum RuleError {
 }
 
 impl RuleError {
-    /// `Ok` if there are no problems.
+    /// `Ok` if there are no validation errors.
     ///
     /// # Errors
-    /// [`RuleError::Invalid`] with the problems.
+    /// [`RuleError::Invalid`] with those errors.
     pub fn unless_valid(problems: Vec<Problem>) -> Result<(), RuleError> {
         if problems.is_empty() { Ok(()) } else { Err(RuleError::Invalid(problems)) }
     }

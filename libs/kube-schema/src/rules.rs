@@ -1,5 +1,5 @@
 //! Validates JSON-encoded objects (`Document`) against their schema and against the kind-specific rules that a schema
-//! cannot express. Immutable fields are checked by the API server's per-kind write strategy.
+//! cannot express. Immutable fields are checked by the API server's per-kind create and update rules (its strategies).
 
 use minipod_proto::{
     Kind,
@@ -44,14 +44,14 @@ fn problems_by(rules: Rules, old: Option<&Document>, new: &Document) -> Vec<Prob
     if problems.is_empty() { kind_problems(rules, kind, old.as_ref(), &new) } else { problems }
 }
 
-/// The first stage of [`problems`], for parsed objects: the violations of the schema. Both must have their defaults.
+/// The first stage of [`problems`], for parsed objects: schema violations. Both objects must already be defaulted.
 #[must_use]
 pub fn schema_problems(kind: Kind, old: Option<&Json>, new: &Json) -> Vec<Problem> {
     let Some(message) = Message::of(kind) else { return Vec::new() };
     without_stored(check::problems(message, new), old, new, |old| check::problems(message, old))
 }
 
-/// The second stage of [`problems`]. It relies on the first stage.
+/// The second stage of [`problems`]: the kind-specific rules. They assume that the first stage has passed.
 #[must_use]
 pub fn kind_problems(rules: Rules, kind: Kind, old: Option<&Json>, new: &Json) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -68,7 +68,7 @@ pub fn kind_problems(rules: Rules, kind: Kind, old: Option<&Json>, new: &Json) -
     problems
 }
 
-/// Removes the problems that `find` finds in `old` too, if their fields stay the same.
+/// Drops the errors that the validator `find` also reports for `old`, if their fields are unchanged.
 fn without_stored(
     mut found: Vec<Problem>,
     old: Option<&Json>,
@@ -88,7 +88,7 @@ fn with_defaults(stored: &Document) -> Json {
     stored.to_json()
 }
 
-/// Some kinds have no `spec`, and their fields are at the top.
+/// Some kinds have no `spec`, and their fields are at the top level.
 fn spec_fields(object: &Json) -> impl Iterator<Item = (&String, &Json)> {
     object.as_object().into_iter().flatten().filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status"))
 }
@@ -134,7 +134,7 @@ pub fn example_pod(spec: &Json) -> Option<Object> {
     template::pod_of(owner.get("template")?, &owner["volumeClaimTemplates"]).ok()
 }
 
-/// Checks the address of a webhook.
+/// Validates a webhook's `clientConfig`.
 pub fn client_config(collector: &mut ProblemCollector, config: &Json) {
     let url = &config["url"];
     if url.is_null() == config["service"].is_null() {

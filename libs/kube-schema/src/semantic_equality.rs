@@ -23,7 +23,7 @@ use crate::{
 pub fn preserve_representation(stored: &Object, new: &mut Object) {
     match (&stored.kind, &mut new.kind) {
         (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(new))) => {
-            // JSON lacks these fields.
+            // The injected sidecars (`helpers`) and the API server's `additions` are not part of the JSON form.
             let sidecars = new.spec().helpers.clone();
             let additions = new.spec().additions.clone();
             restore_unchanged_spec("api.core.v1.PodSpec", &stored.spec, &mut new.spec);

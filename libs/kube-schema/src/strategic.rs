@@ -1,7 +1,7 @@
 //! Applies strategic merge patches, which `kubectl apply`, `edit` and `patch` send.
 //!
 //! Such a patch is a JSON merge patch with two additions. Some lists change element by element, and a *merge key* such
-//! as `name` finds the element. And fields that begin with `$` are *directives*, which delete, replace or order.
+//! as `name` identifies the element. Fields that begin with `$` are *directives*, which delete, replace or order.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,7 +16,7 @@ pub(crate) const PATCH: &str = "$patch";
 pub(crate) const RETAIN_KEYS: &str = "$retainKeys";
 /// The prefix of a directive such as `$setElementOrder/containers`, which gives the order of that list's elements.
 pub(crate) const ORDER: &str = "$setElementOrder/";
-/// The prefix of a directive such as `$deleteFromPrimitiveList/finalizers`, which names the values to remove from that
+/// The prefix of a directive such as `$deleteFromPrimitiveList/finalizers`, which lists the values to remove from that
 /// list of scalars.
 pub(crate) const DELETE_VALUES: &str = "$deleteFromPrimitiveList/";
 
@@ -101,7 +101,7 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
     };
     let mut old_count = elements.len();
 
-    // Of several elements with the same key, such as a port for TCP and for UDP, a patch finds the first.
+    // If several elements share a key, such as the same port for TCP and UDP, a patch matches the first.
     let keys = elements.iter().enumerate().rev().filter_map(|(at, one)| Some((key_of(one.as_ref()?).ok()?, at)));
     let mut positions: HashMap<Json, usize> = keys.collect();
     let mut named = Vec::new();

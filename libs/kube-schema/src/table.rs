@@ -1,5 +1,6 @@
 //! Reads the build script's table of Kubernetes messages and their fields. The table is text and is parsed at its first
-//! use, so that it costs no memory in a process that does not need it.
+//! use, so that it costs no memory in a process that does not need it. Each field's `facts` (whether it is required,
+//! its default and its allowed values) come from `facts.txt`.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -13,7 +14,7 @@ static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
 static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
 static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
 
-/// The name of the message of `metadata`.
+/// The message name of `metadata`.
 pub(crate) const OBJECT_META: &str = "apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
 /// The type of a Kubernetes object or of a part of one: a protobuf message, or in JSON an object with known fields.
@@ -43,11 +44,11 @@ pub struct Field {
     pub(crate) value: Type,
     /// How a strategic merge patch changes the field: any of `merge` and `retainKeys`, separated by commas.
     pub(crate) patch_strategy: &'static str,
-    /// The field by which a strategic merge patch finds an element of this list.
+    /// The field by which a strategic merge patch identifies an element of this list.
     pub(crate) merge_key: &'static str,
     /// `atomic`, `set` or `map`; empty if the field is not a list.
     pub(crate) list_type: &'static str,
-    /// The fields that identify an element of a list of the type `map`, separated by commas.
+    /// The comma-separated fields that identify an element if `list_type` is `map`.
     pub(crate) list_keys: &'static str,
     /// Whether server-side apply replaces this map as a whole.
     pub(crate) is_atomic: bool,
@@ -153,7 +154,7 @@ impl Field {
     }
 }
 
-/// The description of each line of the table, as the text of a JSON string.
+/// The description for each line of the table, encoded as a JSON string.
 pub(crate) fn descriptions() -> Vec<&'static str> {
     TEXTS.lines().collect()
 }

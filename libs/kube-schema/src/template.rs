@@ -1,4 +1,4 @@
-//! Builds the pod that a template would produce, so that the rules for pods can check the template.
+//! Builds the pod that a template would produce, so that pod validation can check the template.
 
 use minipod_proto::{Kind, defaults, manifest, problem::Problems, v1::Object};
 use serde_json::{Value as Json, json};

@@ -64,7 +64,7 @@ pub fn patch(message: Option<&'static Message>, states: MergeInputs) -> Object {
 /// The patch for an object that is the value of `field`, or an element of that list.
 fn object_patch(field: Option<&Field>, states: MergeInputs) -> Object {
     let mut changes = patch(field.and_then(Field::message), states);
-    // Some objects have fields that exclude each other, such as the sources of a volume. They keep only the manifest's.
+    // Some objects have mutually exclusive fields, such as volume sources. Only those in the manifest are kept.
     if field.is_some_and(|field| field.patch_strategy.contains("retainKeys"))
         && let (Json::Object(manifest), Json::Object(live)) = (states.manifest, states.live)
     {

@@ -7,8 +7,8 @@ use minipod_proto::{
 
 use crate::managed_fields::ManagedFields;
 
-/// Brings the times of a stored Lease, and those in any object's `managedFields`, into a form that Go can decode. It
-/// parses JSON only for a Lease or when it has found an invalid timestamp.
+/// Converts the timestamps of a stored Lease, and those in any object's `managedFields`, into a form that Go can
+/// decode. It parses JSON only for a Lease or when it has found an invalid timestamp.
 pub fn repair_timestamps(object: &mut Object) {
     if let Some(lease) = object.as_document_mut().filter(|document| document.kind_of() == Some(Kind::Lease)) {
         crate::defaults::apply(lease);

@@ -54,7 +54,7 @@ fn may_need_warning(spec: &PodSpec) -> bool {
 /// Fields that have no effect for the same reason.
 struct WarningRule {
     kind: Kind,
-    /// Field paths. A path descends into every list element. A trailing `*` matches the rest of a key.
+    /// Field paths. A path descends into every list element. A trailing `*` matches any key suffix.
     paths: &'static [&'static str],
     /// Whether the value requests unsupported behavior. The second parameter is the field's parent object.
     warn_if: fn(&Json, &Json) -> bool,
@@ -93,7 +93,7 @@ impl WarningRule {
     }
 }
 
-/// Kubernetes gives the groups of custom resources this priority. Only a higher one requests an earlier position in
+/// Kubernetes gives custom resource API groups this priority. Only a higher one requests an earlier position in
 /// discovery.
 const CUSTOM_GROUP_PRIORITY: i64 = 1_000;
 /// With this annotation, Kubernetes lets the pods of a service account use only the Secrets that the account lists.

@@ -11,7 +11,7 @@ use crate::Schema;
 /// Returns `stored`, overlaid with all fields that `applied` sets.
 pub fn merge(schema: Schema, stored: &Json, applied: &Json) -> Json {
     match (stored, applied, parts(schema, stored), parts(schema, applied)) {
-        // A manifest made from a template has null where a map or a list was left empty. The stored content is kept.
+        // A templated manifest has null where a map or a list was left empty. The stored content is kept.
         (_, Json::Null, Some(parts), _) if !parts.is_empty() => stored.clone(),
         (Json::Object(old), Json::Object(new), Some(_), Some(_)) => {
             let mut merged = old.clone();
@@ -51,8 +51,8 @@ fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
     merged.into()
 }
 
-/// Removes from `value` the fields that the client has applied the last time (`before`), unless a client still owns
-/// them (`owned`). A field that the schema names counts as a member of a set if the set has any field below it.
+/// Removes from `value` the fields that the manager applied last time (`before`), unless some manager still owns them
+/// (`owned`). A field declared in the schema counts as part of a set if the set contains any of its descendants.
 pub fn prune(schema: Schema, value: &mut Json, before: &FieldSet, owned: Option<&FieldSet>) {
     let Some(parts) = parts(schema, value) else { return };
     let parts: Vec<_> = parts.into_iter().map(|part| (part.step, part.schema, part.is_named)).collect();

@@ -1,9 +1,9 @@
 //! Server-side apply, and the record of who owns which field of an object (`metadata.managedFields`).
 //!
-//! A client names itself as a *manager*. With an update it takes over the fields that it changes. With an *apply* it
-//! sends all fields that it cares about. The server merges them into the object, and removes the fields that the
-//! manager has applied before and that nobody owns any more. An apply that would change a field of another manager
-//! fails with a *conflict*, unless it is forced.
+//! A client identifies itself as a *field manager*. With an update it takes over the fields that it changes. With an
+//! *apply* it sends all fields that it cares about. The server merges them into the object, and removes the fields that
+//! the manager has applied before and that nobody owns any more. An apply that would change a field owned by another
+//! manager fails with a *conflict*, unless it is forced.
 
 mod merge;
 mod overlay;
@@ -18,7 +18,7 @@ pub use self::overlay::overlay;
 use self::set::FieldSet;
 use crate::{Schema, text};
 
-/// The owner of the fields that an object had before anybody applied it, if it had no record of owners.
+/// The manager that owns an object's existing fields at its first apply, if the object had no `managedFields`.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// Maximum number of managers that are recorded for updates. The oldest ones are merged under the name [`ANCIENT`].
 const MAX_UPDATERS: usize = 10;
@@ -29,7 +29,7 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// A client that writes an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FieldManager {
-    /// The name that the client gives itself.
+    /// The client-supplied manager name.
     pub manager: String,
     /// The `apiVersion` that the client uses.
     pub api_version: String,
@@ -53,7 +53,7 @@ struct ManagedFieldsEntry {
 /// A field that an apply would change, and that another manager owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// The other manager, as Kubernetes' conflict messages name it, such as `"helm" using apps/v1`.
+    /// The other manager, as Kubernetes' conflict messages show it, such as `"helm" using apps/v1`.
     pub owner: String,
     /// The path of the field.
     pub field: String,
@@ -64,7 +64,7 @@ pub struct Conflict {
 pub enum ApplyError {
     /// Other managers own fields that the apply would change.
     Conflicts(Vec<Conflict>),
-    /// A list has the element with this path twice.
+    /// A list contains a duplicate element at this path.
     Duplicate(String),
 }
 
@@ -87,8 +87,8 @@ impl ManagedFieldsEntry {
 }
 
 impl ManagedFields {
-    /// Reads the text of `managedFields`; `None` if the text is not a JSON list. Entries without fields are left out,
-    /// and so are times that are not valid.
+    /// Parses `managedFields`, or returns `None` if it is not a JSON list. Entries without fields and invalid
+    /// timestamps are dropped.
     #[must_use]
     pub fn parse(json: &str) -> Option<ManagedFields> {
         let owner = |entry: &Json| {
@@ -104,7 +104,7 @@ impl ManagedFields {
         Some(ManagedFields(entries.iter().map(owner).filter(|owner| !owner.fields.is_empty()).collect()))
     }
 
-    /// The text of `managedFields`.
+    /// Serializes `managedFields` as JSON.
     #[must_use]
     pub fn to_text(&self) -> String {
         let entry = |ManagedFieldsEntry { writer, has_applied, fields }: &ManagedFieldsEntry| {
@@ -119,7 +119,7 @@ impl ManagedFields {
         self.0.iter().map(entry).collect::<Json>().to_string()
     }
 
-    /// Whether both records have the same owners with the same fields, whatever their times.
+    /// Whether both records have the same owners with the same fields, ignoring timestamps.
     #[must_use]
     pub fn is_like(&self, other: &ManagedFields) -> bool {
         let has = |owner: &ManagedFieldsEntry| {
@@ -176,8 +176,8 @@ impl ManagedFields {
             );
         }
 
-        // The manager's own client-side apply counts as its last apply. kubectl makes that change by a request of its
-        // own.
+        // The manager's own client-side apply counts as its last apply. kubectl performs that migration itself, in a
+        // separate request.
         let inherits = |owner: &ManagedFieldsEntry| {
             writer.manager != "kubectl" && owner.is(writer, false) && owner.has_last_applied()
         };

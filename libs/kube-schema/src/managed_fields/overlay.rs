@@ -23,7 +23,7 @@ pub fn overlay(schema: Schema, object: &Json, configuration: &Json) -> Result<Js
     }
 }
 
-/// As in Kubernetes, the entry of a map and a field without a schema may have any value.
+/// As in Kubernetes, map entries and fields without a schema may have any value.
 fn find_atomic_parts(collector: &mut ProblemCollector, schema: Schema, value: &Json) {
     match value {
         Json::Object(_) if schema.is_atomic() => collector.problem(""),

@@ -1,7 +1,8 @@
 //! The field sets of server-side apply, and the functions that compute them from objects.
 //!
-//! A *step* leads from a value to a part of it. Steps are written as in Kubernetes' `fieldsV1`: `f:NAME` for a member
-//! of an object, `k:{"name":"web"}` for an element of a list with keys, and `v:VALUE` for an element of a set.
+//! A *step* is a path element: it leads from a value to a part of it. Steps are written as in Kubernetes' `fieldsV1`:
+//! `f:NAME` for a member of an object, `k:{"name":"web"}` for an element of a list with keys, and `v:VALUE` for an
+//! element of a set.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -22,7 +23,7 @@ pub struct FieldSet {
 pub struct Part<'v, 's> {
     pub step: String,
     pub schema: Schema<'s>,
-    /// Whether this part is a field that the schema names. False for list elements and for the entries of a map.
+    /// Whether this part is a field declared in the schema. False for list elements and for map entries.
     pub is_named: bool,
     pub value: &'v Json,
 }
@@ -124,7 +125,7 @@ impl FieldSet {
         });
     }
 
-    /// Adapts the set to a schema that has changed: the owner of a part of a value that is now atomic owns all of it.
+    /// Adapts the set to a changed schema: if a value has become atomic, whoever owned part of it owns all of it.
     pub fn adapt_to(&mut self, schema: Schema) {
         let (identity, element) = schema.elements();
         let is_atomic = |step: &String| match step.starts_with("f:") {

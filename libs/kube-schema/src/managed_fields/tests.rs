@@ -1,9 +1,9 @@
-//! Tests of server-side apply. `cargo xtask judge` also compares it with a real server.
+//! Tests of server-side apply. The differential tests (`cargo xtask judge`) also compare it with a real kube-apiserver.
 
 use super::*;
 use crate::Message;
 
-/// A pod and the record of its owners.
+/// A pod and its `managedFields`.
 #[derive(Clone, Debug, PartialEq)]
 struct Pod(Json, ManagedFields);
 

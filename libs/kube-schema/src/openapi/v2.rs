@@ -8,8 +8,8 @@ use crate::{elements, text};
 
 const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 
-/// A custom kind without the parts of its schema that OpenAPI 2 cannot state. Old clients check objects against the
-/// result, so it must accept every object that the whole schema accepts.
+/// Strips the parts of a custom resource's schema that OpenAPI 2 cannot express. Old clients check objects against the
+/// result, so it must accept every object that the full schema accepts.
 #[must_use]
 pub fn simplified(kind: KindDescription<'_>) -> KindDescription<'_> {
     let simplified = |root: &Json| match root[PRESERVE] == true {
@@ -31,7 +31,7 @@ fn simplified_schema(new: &Json) -> Json {
         old.retain(|name, _| !matches!(name.as_str(), "type" | "properties" | "items" | "additionalProperties"));
     }
 
-    // Old clients refuse all fields that `properties` lacks.
+    // Old clients reject any field that is not in `properties`.
     if old.contains_key("additionalProperties") {
         old.shift_remove("properties");
     }
@@ -95,8 +95,8 @@ fn schema(new: &Json) -> Json {
         _ => (name.clone(), value.clone()),
     };
 
-    // Old clients refuse all fields that `properties` lacks. As in Kubernetes, a kind that takes any field is shown as
-    // a plain object.
+    // Old clients reject any field that is not in `properties`. As in Kubernetes, a kind that accepts any field is
+    // shown as a plain object.
     let is_kind = new.get("x-kubernetes-group-version-kind").is_some();
     let is_kept = |(name, _): &(&String, &Json)| match name.as_str() {
         "properties" => new[PRESERVE] != true,
@@ -144,8 +144,8 @@ fn encode_schema(schema: &Json) -> Vec<u8> {
     members(schema).flat_map(member).chain(extensions(31, schema)).collect()
 }
 
-/// Encodes the members of `object` whose names begin with `x-` as the field `number`. gnostic wants each value as YAML
-/// text, and JSON is valid YAML.
+/// Encodes the members of `object` whose names begin with `x-` as the field `number`. gnostic expects each value as
+/// YAML text, and JSON is valid YAML.
 fn extensions(number: u32, object: &Json) -> Vec<u8> {
     let own: Json =
         members(object).filter(|(name, _)| name.starts_with("x-")).map(|(name, value)| (name, value.clone())).collect();

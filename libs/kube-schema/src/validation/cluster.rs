@@ -84,7 +84,7 @@ pub(super) fn service_range(old: &Json, list: &Field) {
         range.check(families.insert(cidr.is_ipv4()), "want at most one range of each IP family");
     }
 
-    // An update may add the range of the other family.
+    // An update may add a CIDR of the other IP family.
     if !elements(list.json).starts_with(elements(list.in_object(old))) {
         list.immutable();
     }

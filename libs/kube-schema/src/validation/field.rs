@@ -13,18 +13,19 @@ use serde_json::Value as Json;
 
 use crate::{Message, elements, text};
 
-/// A value, its path, and the list that gets its problems. The value has the type of its schema, or is null.
+/// A value, its path, and the list that collects its validation errors. The value is null or has the type that its
+/// schema declares.
 ///
-/// Format checks, such as [`Field::port`], accept a field that is not set.
+/// Format checks, such as [`Field::port`], accept an unset field.
 pub(super) struct Field<'a> {
     pub json: &'a Json,
     path: String,
-    /// The schema of the value, or of its elements. With it, the tests find a rule that misspells the name of a field.
+    /// The schema of the value, or of its elements. It lets the tests catch rules that misspell a field name.
     message: Option<&'static Message>,
     problems: &'a RefCell<Vec<Problem>>,
 }
 
-/// Calls `rules` with a whole object, and returns the problems that they record.
+/// Runs `rules` on a whole object, and returns the errors that they record.
 pub(super) fn collect(message: &'static Message, json: &Json, rules: impl FnOnce(&Field)) -> Vec<Problem> {
     let problems = RefCell::default();
     rules(&Field { json, path: String::new(), message: Some(message), problems: &problems });
@@ -48,7 +49,7 @@ impl<'a> Field<'a> {
         Field { json, path, message, problems: self.problems }
     }
 
-    /// As [`Field::get`], if the field is set.
+    /// Like [`Field::get`], but returns `None` if the field is unset.
     pub fn given(&self, path: &str) -> Option<Field<'a>> {
         Some(self.get(path)).filter(Field::is_set)
     }
@@ -72,7 +73,7 @@ impl<'a> Field<'a> {
         Field { json, path: format!("{}[{key:.320}]", self.path), message: self.message, problems: self.problems }
     }
 
-    /// The same field in another state of the object. The field must not be within a list or a map.
+    /// The same field in another version of the object. The field must not be within a list or a map.
     pub fn in_object<'o>(&self, object: &'o Json) -> &'o Json {
         self.path.split('.').fold(object, |json, name| &json[name])
     }
@@ -113,7 +114,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Records problems whose paths begin at this field.
+    /// Records errors whose paths are relative to this field.
     pub fn record_below(&self, problems: Vec<Problem>) {
         for problem in problems {
             self.record(Problem::new(format!("{}.{}", self.path, problem.path), problem.message));
@@ -199,7 +200,7 @@ impl<'a> Field<'a> {
         self.check(is_right, format_args!("must be between {} and {}, inclusive", range.start(), range.end()));
     }
 
-    /// The number of a port, or the name of a container's port.
+    /// Checks a port number or a container port name.
     pub fn port(&self) {
         self.between(1..=65_535);
         self.form(names::port_name);
@@ -212,7 +213,7 @@ impl<'a> Field<'a> {
         ip.map(|ip| ip.to_canonical())
     }
 
-    /// A map of labels.
+    /// Checks a label map.
     pub fn labels(&self) {
         for (key, value) in self.entries() {
             if let Err(wanted) = names::qualified_name(key) {

@@ -1,4 +1,4 @@
-//! Name and address formats that only JSON-encoded kinds use. `minipod_proto::names` has the others.
+//! Name and address formats that only the kinds stored as JSON use. `minipod_proto::names` has the others.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ pub(super) fn label_with_letter(text: &str) -> Check {
          with a letter or digit")
 }
 
-/// The name of a controller.
+/// A domain-prefixed path, as used for controller names.
 pub(super) fn domain_prefixed_path(text: &str) -> Check {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(letter);
     match text.split_once('/') {
@@ -71,7 +71,7 @@ pub(super) fn unreachable(ip: IpAddr) -> Option<&'static str> {
     }
 }
 
-/// A range of addresses such as `192.0.2.0/24`. The address may have bits outside of the prefix.
+/// A range of addresses such as `192.0.2.0/24`. The address may have host bits set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cidr(IpNet);
 

@@ -1,5 +1,5 @@
-//! Validation of Jobs and CronJobs. The strategies in minipod-apiserver-kinds check a Job's generated selector and a
-//! CronJob's schedule.
+//! Validation of Jobs and CronJobs. The per-kind create and update rules in minipod-apiserver-kinds check a Job's
+//! generated selector and a CronJob's schedule.
 
 use std::collections::HashSet;
 
@@ -16,7 +16,7 @@ pub(super) fn job(object: &Field) {
     let spec = object.get("spec");
     job_spec(&spec);
 
-    // The name becomes the value of a label of each pod.
+    // The name becomes a label value on each pod.
     let name = object.get("metadata.name");
     name.check(name.text().len() <= 63, "must be no more than 63 characters");
     if spec.get("completionMode").is("Indexed")
@@ -29,7 +29,7 @@ pub(super) fn job(object: &Field) {
 }
 
 pub(super) fn cron_job(object: &Field) {
-    // The names of the Jobs have 11 characters more.
+    // The generated Job names are 11 characters longer.
     let name = object.get("metadata.name");
     name.check(name.text().len() <= 52, "must be no more than 52 characters");
     let spec = object.get("spec");
@@ -85,7 +85,7 @@ fn indexed(spec: &Field) {
     let parallelism = spec.get("parallelism");
     let completions = spec.get("completions");
 
-    // Without both numbers, the template of a CronJob gives Jobs with one completion.
+    // If neither number is set, a CronJob's template produces Jobs with one completion.
     if parallelism.is_set() {
         completions.require("when completion mode is Indexed");
     }

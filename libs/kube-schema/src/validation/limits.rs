@@ -18,7 +18,7 @@ const PRIORITY_CLASS: &str = "PriorityClass";
 const SCOPES: [&str; 6] =
     ["BestEffort", "NotBestEffort", "Terminating", "NotTerminating", PRIORITY_CLASS, "CrossNamespacePodAffinity"];
 
-/// The resources that a quota with a scope of pods can limit, besides the number of pods.
+/// The resources that a quota with a pod scope can limit, besides the number of pods.
 const COMPUTE: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 const STORAGE: [&str; 4] =
     ["ephemeral-storage", "requests.ephemeral-storage", "limits.ephemeral-storage", "requests.storage"];
@@ -91,7 +91,7 @@ pub(super) fn quota(old: &Json, spec: &Field) {
     }
 }
 
-/// Finds the scopes that would have no effect, or another effect than they state.
+/// Reports scopes that would have no effect, or a different effect than they suggest.
 fn scopes(list: &Field, scopes: &[Field], hard: &Field) {
     for scope in scopes {
         scope.one_of(&SCOPES);

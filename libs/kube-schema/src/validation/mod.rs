@@ -1,5 +1,5 @@
 //! Kubernetes' validation rules for the kinds that are stored as JSON, one file for each family of kinds. The rules
-//! rely on the schema: an object has its defaults, the right types and its required fields.
+//! assume that schema validation has passed: an object has its defaults, the right types and its required fields.
 
 mod autoscaler;
 mod cluster;
@@ -23,7 +23,7 @@ use serde_json::Value as Json;
 use self::field::collect;
 use crate::Message;
 
-/// The problems of an object, without those of its status. `old` is the stored state, or null.
+/// Validates an object, except for its status. `old` is the stored object, or null.
 pub(crate) fn of_spec(kind: Kind, old: &Json, new: &Json) -> Vec<Problem> {
     let Some(message) = Message::of(kind) else { return Vec::new() };
     collect(message, new, |object| {
@@ -59,12 +59,12 @@ pub(crate) fn of_spec(kind: Kind, old: &Json, new: &Json) -> Vec<Problem> {
     })
 }
 
-/// The part of [`of_spec`] without which a workload would get no pods, or pods that are not its own.
+/// The subset of [`of_spec`] that ensures that a workload can create pods and selects only its own.
 pub(crate) fn of_pods(kind: Kind, new: &Json) -> Vec<Problem> {
     Message::of(kind).map(|message| collect(message, new, |object| workload::pods(kind, object))).unwrap_or_default()
 }
 
-/// The problems of an object's status. `old` is the stored state.
+/// Validates an object's status. `old` is the stored object.
 pub(crate) fn of_status(kind: Kind, old: &Json, new: &Json) -> Vec<Problem> {
     let Some(message) = Message::of(kind) else { return Vec::new() };
     collect(message, new, |object| match kind {

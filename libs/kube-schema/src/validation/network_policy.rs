@@ -4,7 +4,7 @@ use minipod_proto::problem::Reason;
 
 use super::{field::Field, formats::Cidr};
 
-/// Each rule may need a list of all pods on each node.
+/// The number of rules is limited because each may require every node to hold a list of all pods.
 const MAX_RULES: usize = 250;
 
 pub(super) fn policy(spec: &Field) {

@@ -83,7 +83,7 @@ fn ports(spec: &Field) {
         port.unique(&mut numbers, (number.number(), protocol));
         let target = port.get("targetPort");
 
-        // The default of the target is the port, whose problem is reported already.
+        // `targetPort` defaults to `port`, whose error has already been reported.
         if target.json != number.json {
             target.port();
         }
@@ -125,7 +125,7 @@ fn families(spec: &Field) {
     let families = spec.get("ipFamilies");
     let policy = spec.get("ipFamilyPolicy");
 
-    // The cluster chooses no address for a headless Service without a selector.
+    // The cluster allocates no IP for a headless Service without a selector.
     let may_use_any = spec.get("clusterIP").is("None") && !spec.get("selector").is_set();
     let mut seen = HashSet::new();
     for family in families.items() {
@@ -142,7 +142,7 @@ fn families(spec: &Field) {
     }
 }
 
-/// Addresses that the stored Service has already stay valid. Nodes ignore those that they cannot use.
+/// Addresses already in the stored Service remain valid. Nodes ignore those that they cannot use.
 fn external_ips(old: &Json, spec: &Field) {
     let addresses = spec.get("externalIPs");
     let stored: HashSet<&Json> = elements(addresses.in_object(old)).iter().collect();

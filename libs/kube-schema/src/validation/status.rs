@@ -48,7 +48,7 @@ pub(super) fn job(old: &Json, object: &Field) {
 
     let is_indexed = spec.get("completionMode").is("Indexed");
     for name in ["failed", "succeeded"] {
-        // An indexed Job can shrink, and then forgets the indexes that it has lost.
+        // An Indexed Job can be scaled down, and then stops counting the removed indexes.
         let may_shrink = name == "succeeded" && is_indexed;
         let field = status.get(name);
         let is_kept = count(name) >= field.in_object(old).as_i64().unwrap_or(0);

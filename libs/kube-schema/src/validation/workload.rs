@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 use super::field::Field;
 use crate::template::pod_of;
 
-/// Checks the selector and the template of a workload. So a user learns about a field that minipod refuses when writing
-/// the workload, and not only when its pods are created.
+/// Validates a workload's selector and template, so that an unsupported field is rejected when the workload is written,
+/// not later when its pods are created.
 pub(super) fn pods(kind: Kind, object: &Field) {
     let (spec, restart_policies): (_, &[&str]) = match kind {
         Kind::Deployment | Kind::ReplicaSet | Kind::StatefulSet | Kind::DaemonSet | Kind::ReplicationController => {
@@ -67,7 +67,7 @@ fn selector(kind: Kind, spec: &Field) -> Option<LabelSelector> {
     }
 }
 
-/// A PodTemplate creates no pods, so it may have fields that minipod refuses in a pod.
+/// A PodTemplate creates no pods, so it may have fields that minipod rejects in a pod.
 pub(super) fn pod_template(template: &Field) {
     template.get("spec.ephemeralContainers").forbid("ephemeral containers not allowed in pod template");
     if let Ok(pod) = pod_of(template.json, &Json::Null) {

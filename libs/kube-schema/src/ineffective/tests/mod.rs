@@ -1,5 +1,6 @@
-//! Proves that no spec field is silently without effect: compares `testdata/fields.txt` with the schema, the source
-//! files, the warnings and the docs.
+//! Tests that no spec field is silently ignored, by comparing the classifications in `testdata/fields.txt` with the
+//! schema, the source files, the warnings and the docs. The table's header defines each classification; `foreign`, for
+//! example, means that the manifest parser rejects the field.
 
 mod source_names;
 
@@ -22,7 +23,7 @@ const DOCS: &str = "docs/reference/kubernetes-differences.md";
 /// Files with one of these in their path do not count as reading a field.
 const NO_READERS: [&str; 7] =
     ["test", "valid", "defaults", "ineffective", "libs/columns", "apiserver/kinds", "minictl"];
-/// The test reads the table when it runs, so that a change of the table needs no new build.
+/// The table is read at run time, so that editing it needs no rebuild.
 static CLASSIFICATIONS: LazyLock<String> = LazyLock::new(|| read("libs/kube-schema/testdata/fields.txt"));
 
 /// One field of one line in `fields.txt`.
@@ -32,7 +33,7 @@ struct Classification {
     argument: &'static str,
     message: &'static str,
     field: &'static str,
-    /// The name that the file uses.
+    /// The name by which the source file refers to the field.
     name_in_file: &'static str,
 }
 
@@ -147,7 +148,7 @@ fn each_classification_has_evidence() {
                 "refused" => file.contains("test") && source.contains(classification.field),
                 "data" | "ignored" => !classification.argument.is_empty(),
                 "noted" => docs.contains(&format!("`{short_name}.{}`", classification.field)),
-                // The other tests of this file have the evidence.
+                // Other tests in this file verify these classifications.
                 word => matches!(word, "foreign" | "pod" | "warned"),
             };
             if !has_evidence {
@@ -210,7 +211,7 @@ fn a_debug_container_has_few_fields_and_a_field_reference_one_version() {
     }
 }
 
-/// Adds the fields of Kubernetes that minipod's message lacks to `lacking`, each with the fields that lead to it.
+/// Adds to `lacking` the Kubernetes fields that minipod's message does not have, each with its path.
 fn compare(
     ours: &schema::Message,
     theirs: &'static Message,
@@ -232,7 +233,7 @@ fn compare(
 
 #[test]
 fn a_typed_kind_has_each_field_of_kubernetes_or_refuses_it_with_a_reason() {
-    // The tests of `unsupported` prove these refusals.
+    // The tests of `unsupported` verify that these are rejected.
     let rows = unsupported::REFUSED.iter();
     let mut refused: BTreeSet<String> = rows.map(|row| format!("core.{} {}", row.message, row.field)).collect();
     let mut failures = Vec::new();

@@ -2,14 +2,14 @@
 
 use std::collections::HashSet;
 
-/// A call with one of these names is more likely one of the standard library than the getter of a field.
+/// A call with one of these names is more likely a standard library method than a field getter.
 const STANDARD_METHODS: [&str; 7] = ["values", "keys", "count", "first", "last", "min", "max"];
 
 /// The names in a file, without those in comments and tests.
 pub struct SourceNames {
-    /// The members, getters and keys of JSON that the code reads, and the fields of its patterns.
+    /// The struct fields, getters and JSON keys that the code reads, including fields in patterns.
     read: HashSet<String>,
-    /// All words, and all whole strings.
+    /// All identifiers and string literals.
     mentioned: HashSet<String>,
 }
 
@@ -91,8 +91,8 @@ fn is_read(around: &[&str]) -> bool {
     }
 }
 
-/// The fields in patterns such as `let Type { a, b: c } = value`. The token after the braces tells a pattern from a
-/// definition and from a new value.
+/// The fields in patterns such as `let Type { a, b: c } = value`. The token after the braces distinguishes a pattern
+/// from a definition or a struct literal.
 fn fields_of_patterns<'a>(tokens: &[&'a str]) -> Vec<&'a str> {
     let mut fields = Vec::new();
     let mut open_braces = Vec::new();
