@@ -1,4 +1,7 @@
 //! The dashboard view of an app, which is a workload that no other workload owns.
+//!
+//! Among its sections, "Release" shows the rollout, "Helpers" the injected sidecars, "Sleep" whether the app is paused
+//! or scaled to zero when idle, and "Data" its PersistentVolumeClaims (`claims`).
 
 use maud::{Markup, html};
 

@@ -9,7 +9,7 @@ use crate::{Health, ProblemRow};
 /// Problems beyond this number are collapsed, so that the rest of the view stays on the first screen.
 const UNFOLDED: usize = 5;
 
-/// The problems, the critical ones first. `left_out` counts additional problems that `rows` lacks.
+/// Renders the problems, critical ones first. `left_out` counts additional problems that `rows` lacks.
 pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
     rows.sort_by_key(|row| !row.is_critical);
     let all = rows.len().saturating_add(left_out);

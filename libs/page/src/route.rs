@@ -18,7 +18,7 @@ pub enum PageRoute {
     Namespace(String),
     /// The cluster view, filtered to one node.
     Node(String),
-    /// An app.
+    /// An app (a top-level workload).
     App(AppName),
     /// A pod, which may have been deleted.
     Pod {
@@ -30,7 +30,7 @@ pub enum PageRoute {
         deleted_uid: String,
         /// The container whose log the view shows. Empty for the container that `minictl logs` chooses.
         container: String,
-        /// Whether the log is that of the run before the last restart.
+        /// Whether to show the previous container instance's log, from before the last restart.
         is_previous: bool,
     },
 }

@@ -2,7 +2,7 @@
 "use strict";
 
 const REFRESH_MS = 2000;
-// While a part loads, the first refreshes come sooner.
+// While a section is loading, the first refreshes come sooner.
 const HURRY_MS = 400;
 const HURRIED_REFRESHES = 8;
 // minictl never waits for a slow section, so a longer delay means that it has exited or is suspended.
@@ -12,8 +12,8 @@ const COPIED_MS = 2000;
 const view = document.getElementById("view");
 const address = location.pathname + location.search;
 
-// The storage of an origin belongs to one port. A cookie would go to all ports of loopback.
-// A browser may forbid the storage. The token then lasts for one view.
+// Web storage is scoped to one port, whereas a cookie would be sent to every loopback port.
+// If the browser blocks storage, the token lasts for one view.
 function storage(area, name) {
   let own = null;
   return {
@@ -25,9 +25,9 @@ function storage(area, name) {
 const token = storage("localStorage", "token");
 const scrollPosition = storage("sessionStorage", "scroll " + address);
 
-// ---------------------------------------------------------------------------------------- updates of the document
+// ---------------------------------------------------------------------------------------------------- DOM updates
 
-// Nodes with equal names are matched in their order.
+// DOM nodes with the same name are matched in order.
 function nameOf(node) {
   return node.nodeName + " " + (node.nodeType === Node.ELEMENT_NODE ? node.id || node.dataset.key || "" : "");
 }
@@ -96,7 +96,7 @@ function show(html) {
   document.title = view.querySelector("[data-title]")?.dataset.title ?? "minipod";
 }
 
-// The browser scrolls before the view is there. So the script does it again, until all has loaded or the user acts.
+// The browser scrolls before the view has rendered, so repeat it until everything has loaded or the user interacts.
 let isArriving = true;
 
 function scrollToStart() {
@@ -163,7 +163,7 @@ let isRefreshing = false;
 
 async function refresh() {
   clearTimeout(timer);
-  // A tab in the background uses its key at once, because the key expires.
+  // A background tab exchanges its key immediately, because the key expires.
   if (isRefreshing || (document.hidden && key === null)) return;
   if (shownAt > 0 && Date.now() - shownAt > REQUEST_TIMEOUT_MS) document.documentElement.toggleAttribute("data-stale", true);
   isRefreshing = true;
@@ -196,7 +196,7 @@ for (const type of ["wheel", "keydown", "pointerdown"]) {
 }
 addEventListener("pagehide", () => scrollPosition.set(String(scrollY)));
 document.addEventListener("visibilitychange", refresh);
-// Another tab has got a token.
+// Another tab has obtained a token.
 addEventListener("storage", refresh);
 // A URL that differs only in its key does not reload the page.
 addEventListener("hashchange", () => {

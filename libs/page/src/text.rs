@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// A message or a line of a log is truncated after this number of characters. Names are much shorter.
+/// Messages and log lines are truncated after this many characters. Names are much shorter.
 const MAX_CHARS: usize = 2_000;
 
 /// Replaces each control character and each of Unicode's bidirectional controls by its escape, such as `\u{1b}`. Line
@@ -30,7 +30,7 @@ pub(crate) fn cut(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Removes the colours (`ESC [ … m`) from a line of a log. Other escape sequences stay, and become visible.
+/// Removes ANSI colour codes (`ESC [ … m`) from a log line. Other escape sequences stay, and become visible.
 pub(crate) fn without_colours(line: &str) -> String {
     let mut fragments = line.split("\x1b[");
     let mut plain = fragments.next().unwrap_or_default().to_owned();
@@ -65,7 +65,7 @@ pub(crate) fn natural_order(name: &str) -> (&str, usize, &str) {
     (name.trim_end_matches(|last: char| last.is_ascii_digit()), name.len(), name)
 }
 
-/// Such as `12,345`.
+/// Formats a count, such as `12,345`.
 pub(crate) fn number(count: usize) -> String {
     match count {
         0..1_000 => count.to_string(),
@@ -73,25 +73,25 @@ pub(crate) fn number(count: usize) -> String {
     }
 }
 
-/// Such as `1 pod` or `5,000 pods`.
+/// Formats a count with its noun, such as `1 pod` or `5,000 pods`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
 }
 
-/// A value with one decimal below 10, such as `1.5`, `2` or `340`.
+/// Formats a value with at most one decimal if it is below 10, and none otherwise: `1.5`, `2`, `340`.
 fn rounded(value: f64) -> String {
     let text = if value < 10.0 { format!("{value:.1}") } else { format!("{value:.0}") };
     text.trim_end_matches(".0").to_owned()
 }
 
-/// Such as `1.5 GiB`.
+/// Formats a memory size, such as `1.5 GiB`.
 pub(crate) fn memory(bytes: u64) -> String {
     let power = (bytes.max(1).ilog2() / 10).min(4);
     let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
     format!("{} {unit}", rounded(bytes as f64 / (1u64 << (10 * power)) as f64))
 }
 
-/// Such as `250m` or `1.5 cores`.
+/// Formats a CPU amount, such as `250m` or `1.5 cores`.
 pub(crate) fn cpu(millis: u64) -> String {
     match rounded(millis as f64 / 1_000.0).as_str() {
         _ if millis < 1_000 => format!("{millis}m"),
@@ -100,7 +100,7 @@ pub(crate) fn cpu(millis: u64) -> String {
     }
 }
 
-/// Such as `0.4 ms`, `2.1 s` or `14 min`.
+/// Formats a duration, such as `0.4 ms`, `2.1 s` or `14 min`.
 pub(crate) fn duration(ms: f64) -> String {
     let units = [(172_800_000.0, 86_400_000.0, "d"), (7_200_000.0, 3_600_000.0, "h"), (120_000.0, 60_000.0, "min")];
     let larger = units.into_iter().chain([(1_000.0, 1_000.0, "s")]).find(|(from_ms, ..)| ms >= *from_ms);
@@ -108,7 +108,7 @@ pub(crate) fn duration(ms: f64) -> String {
     format!("{} {unit}", rounded(ms.max(0.0) / unit_ms))
 }
 
-/// Such as `12%`. A small part is `<1%`, so that it does not look like nothing.
+/// Formats a percentage, such as `12%`. A tiny share becomes `<1%`, so that it does not look like zero.
 pub(crate) fn format_percentage(part: u64, whole: u64) -> String {
     let percent = part as f64 * 100.0 / whole.max(1) as f64;
     if part > 0 && percent < 1.0 { "<1%".to_owned() } else { format!("{percent:.0}%") }

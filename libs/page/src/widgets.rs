@@ -1,4 +1,5 @@
-//! UI components shared by the dashboard views.
+//! UI components shared by the dashboard views. An app is a top-level workload, and is asleep while it is paused or
+//! scaled to zero for being idle.
 
 use maud::{Markup, html};
 
@@ -26,7 +27,7 @@ impl Health {
         }
     }
 
-    /// The words after a number of pods, nodes or apps.
+    /// The label that follows a count of pods, nodes or apps.
     pub(crate) fn words(self) -> &'static str {
         match self {
             Health::Failing => "failing",
@@ -74,7 +75,7 @@ pub(crate) fn section(id: &str, title: &str, same_command: &str, body: Markup) -
     }
 }
 
-/// The content of a part, or the reason why it is missing. `subject` is such as `the nodes`.
+/// Renders a section's content, or the reason why it is missing. `subject` is a phrase such as `the nodes`.
 pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T) -> Markup) -> Markup {
     match part {
         ViewPart::Shown(value) => content(value),
@@ -86,7 +87,7 @@ pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T
     }
 }
 
-/// A button that shows a command, and copies it.
+/// A button that shows a command and copies it to the clipboard.
 pub(crate) fn command(command: &str) -> Markup {
     // A shell would run the text before a line break as soon as the user pastes it.
     let command = cut(command).replace('\n', "\\n").replace('\t', "\\t");
@@ -184,7 +185,7 @@ pub(crate) fn node_link(node: &str) -> Markup {
     html! { @if !node.is_empty() { a href=(PageRoute::Node(node.to_owned()).href()) { (node) } } }
 }
 
-/// The section with the output of `minictl why`. `target` is the command's arguments.
+/// The section with the output of `minictl why`, which explains an object's state. `target` is the command's arguments.
 pub(crate) fn why(answer: &ViewPart<String>, target: &str) -> Markup {
     let body = part(answer, "the explanation", |answer| {
         html! {

@@ -1,4 +1,5 @@
-//! The table of apps (top-level workloads) in the dashboard's cluster view.
+//! The table of apps (top-level workloads) in the dashboard's cluster view. The sleep column says when an idle app is
+//! paused or scaled to zero.
 
 use maud::{Markup, html};
 

@@ -1,4 +1,5 @@
-//! The dashboard's overview of the cluster, a namespace or a node: problems, the node map, and the app table.
+//! The dashboard's overview of the cluster, a namespace or a node. It shows problems (persistent failures that the API
+//! server has diagnosed), the node map (a box of pod tiles for each node), and the table of apps (top-level workloads).
 
 mod apps;
 mod node_map;
@@ -15,7 +16,7 @@ use crate::{
     problems,
 };
 
-/// With more namespaces, the filter is a menu.
+/// With more namespaces than this, the filter becomes a menu.
 const NAMESPACES_IN_A_ROW: usize = 6;
 const MAX_NAMESPACES: usize = 300;
 
@@ -127,7 +128,8 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
     frame::framed(frame, title, &[], content)
 }
 
-/// The problems. The view says that there are none only if that is certain.
+/// Renders the problems, and a hint if no alert receiver (`AlarmTarget`) exists. The view reports no problems only if
+/// that is certain: `doubts` lists reasons why the report may be incomplete.
 fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &ProblemReport) -> Markup {
     let rows = filtered.problems(report);
     let (elsewhere, left_out) = match filtered.is_filtered() {

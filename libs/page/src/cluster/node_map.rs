@@ -10,7 +10,7 @@ use crate::text::{self, counted, natural_order, word};
 use crate::widgets::{bar, command, health_counts, more, node_link, part, section, state, state_of};
 use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 
-/// With more nodes than this, unhealthy nodes get the boxes first.
+/// With more nodes than this, unhealthy nodes have priority for a box.
 const MAX_BOXES: usize = 12;
 /// The maximum number of remaining nodes in the collapsed list.
 const MAX_LISTED: usize = 200;
@@ -92,7 +92,7 @@ pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
     section("nodes", if filtered.node.is_some() { "Pods" } else { "Nodes" }, &same_command, body)
 }
 
-/// The pods without a node, and the nodes in the order of display.
+/// The unscheduled pods, and the nodes in display order.
 fn by_node<'a>(filtered: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<'a>>) {
     let mut by_name = BTreeMap::<&str, NodeWithPods>::new();
     for pod in &filtered.pods {
@@ -117,7 +117,7 @@ fn by_node<'a>(filtered: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWit
 fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup {
     let limits = match node.health() {
         _ if is_alone => SINGLE_NODE_LIMITS,
-        // The pods of a lost node all have the same problem, so their names would add nothing.
+        // The pods of an unreachable node all have the same problem, so their names would add nothing.
         Health::Failing => TileLimits { named: 0, ..MULTI_NODE_LIMITS },
         _ => MULTI_NODE_LIMITS,
     };

@@ -1,7 +1,7 @@
 //! Renders the pods inside one box of the dashboard's node map.
 //!
-//! An unhealthy pod gets a line with its name. The others are tiles, grouped by app. If there are too many, one *stack*
-//! represents all pods of an app that have the same state.
+//! An unhealthy pod gets a line with its name. The others are tiles, grouped by app (top-level workload). If there are
+//! too many, one *stack* represents all pods of an app that have the same state.
 //!
 //! The Tab key skips an app's tiles, because the app view links to each of its pods.
 
@@ -19,11 +19,11 @@ const SIZE_STEPS_MIB: [u64; 6] = [32, 128, 256, 512, 1_024, 4_096];
 /// Display limits for one node's box.
 #[derive(Clone, Copy)]
 pub(super) struct TileLimits {
-    /// Pods with a line of their own.
+    /// The maximum number of pods that get their own line.
     pub named: usize,
-    /// Additional pods with a tile of their own. With more pods, the box has stacks.
+    /// The maximum number of other pods that get their own tile. Beyond that, the box shows stacks.
     pub single: usize,
-    /// Stacks of one app. The rest has one stack for each state.
+    /// The maximum number of per-app stacks. The remaining pods share one stack per state.
     pub stacks: usize,
 }
 
@@ -71,7 +71,7 @@ fn tile(pod: &PodTile, is_tab_stop: bool) -> Markup {
     html! {
         a.tile.(pod.state.health.class()) data-size=(size(pod)) href=(href) data-key=(pod.name) title=(description)
             aria-label=(description) tabindex=[(!is_tab_stop).then_some(-1)] {
-            // Such as `1.5G`: the whole unit does not fit.
+            // Abbreviated, as in `1.5G`, because the full unit does not fit.
             @if size(pod) >= 2 { span { (text::memory(pod.memory_bytes).replace(' ', "").trim_end_matches("iB")) } }
         }
     }

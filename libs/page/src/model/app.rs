@@ -9,9 +9,9 @@ pub struct AppView {
     pub name: AppName,
     /// The state in a few words, such as `2 of 3 ready`.
     pub state: StateText,
-    /// The problems of the app, of its pods and of its PersistentVolumeClaims (PVCs).
+    /// The persistent failures (as in `minictl problems`) of the app, its pods and its PersistentVolumeClaims (PVCs).
     pub problems: Vec<ProblemRow>,
-    /// The output of `minictl why`.
+    /// The output of `minictl why`, which explains the app's state.
     pub why: ViewPart<String>,
     /// The addresses at which the app is reachable.
     pub addresses: ViewPart<Vec<AppAddress>>,
@@ -51,7 +51,7 @@ pub struct AppClaim {
     pub used_bytes: Option<u64>,
     /// The PVC's size. 0 if it is unknown.
     pub size_bytes: u64,
-    /// The standby copy (the replica on a second node), the last backup and their problems, in the order of display.
+    /// The standby copy (the replica on a second node), the last backup and their problems, in display order.
     pub facts: Vec<LabeledValue>,
 }
 

@@ -1,4 +1,5 @@
-//! The data of the dashboard's cluster view.
+//! The data of the dashboard's cluster view: problems, apps (top-level workloads), and the node map, which draws each
+//! node as a box with a tile for each pod.
 
 use super::{AppName, Health, StateText, ViewPart};
 use crate::PageRoute;
@@ -6,7 +7,7 @@ use crate::PageRoute;
 /// Everything that the user may read. The namespace and node views filter it.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterView {
-    /// The list of `minictl problems`.
+    /// The problems that `minictl problems` lists.
     pub problems: ViewPart<ProblemReport>,
     /// The nodes. If unavailable, the node map has a bare box for each node that a pod is assigned to.
     pub nodes: ViewPart<Vec<NodeBox>>,
@@ -38,7 +39,7 @@ pub struct ProblemRow {
     pub is_critical: bool,
     /// The kind of the problem, such as `NodeLost`.
     pub kind: String,
-    /// The object's namespace. Empty for an object of the whole cluster.
+    /// The object's namespace. Empty for a cluster-scoped object.
     pub namespace: String,
     /// The object, such as `deployment/web`.
     pub object: String,
@@ -57,7 +58,7 @@ pub struct ProblemRow {
 pub struct NodeBox {
     /// The node's name.
     pub name: String,
-    /// The column STATUS of `get nodes`.
+    /// The STATUS column of `minictl get nodes`.
     pub state: StateText,
     /// Whether the gauges show the usage of the node's pods rather than of the whole machine.
     pub is_use_of_pods: bool,
@@ -70,9 +71,9 @@ pub struct NodeBox {
 /// One resource of a node.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeGauge {
-    /// The amount that the node has. 0 if it is unknown.
+    /// The node's capacity, or 0 if unknown.
     pub capacity: u64,
-    /// The sum of the requests of the node's pods, if the user may read all of them.
+    /// The total requested by the node's pods, if the user may read all of them.
     pub requested: Option<u64>,
     /// The amount in use, if the node has responded.
     pub used: Option<u64>,
@@ -89,7 +90,7 @@ pub struct PodTile {
     pub app: Option<AppName>,
     /// The pod's node. Empty if it has none.
     pub node: String,
-    /// The column STATUS of `get pods`.
+    /// The STATUS column of `minictl get pods`.
     pub state: StateText,
     /// The pod's size: the memory that it requests, or the memory that it uses if that is more. 0 if both are unknown.
     pub memory_bytes: u64,

@@ -21,7 +21,7 @@ pub enum ViewPart<T> {
     Shown(T),
     /// The user is not permitted to read this section.
     NotAllowed,
-    /// The reason why the part could not be read.
+    /// Why the section could not be read.
     Failed(String),
 }
 
@@ -38,7 +38,7 @@ impl<T> ViewPart<T> {
 /// A health level, each with its own icon and colour. The worst sorts first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// It does not work: a pod that crashes, a lost node, a critical problem.
+    /// Broken: a crashing pod, an unreachable node, a critical problem.
     Failing,
     /// It needs attention: a pod that is not ready, an old backup, a cordoned node.
     Warning,
@@ -71,7 +71,7 @@ impl StateText {
     }
 }
 
-/// A line with a title, such as "Standby copy: on node b, 4s old".
+/// A line with a title, such as "Last backup: 3h old".
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LabeledValue {
     /// The title, without a colon.
@@ -101,7 +101,7 @@ pub struct AppName {
 /// The header and footer data shared by all views.
 #[derive(Debug, Clone, Default)]
 pub struct PageFrame {
-    /// The name of the context, or the address of the API server.
+    /// The context name or the API server address.
     pub cluster: String,
     /// The authenticated user's name.
     pub user: String,

@@ -11,13 +11,13 @@ pub struct PodView {
     pub deleted_uid: Option<String>,
     /// Additional details for the header, such as the pod's IP address.
     pub facts: Vec<LabeledValue>,
-    /// The problems of the pod and of its app.
+    /// The persistent failures (as in `minictl problems`) of the pod and of its top-level workload.
     pub problems: Vec<ProblemRow>,
-    /// The output of `minictl why`.
+    /// The output of `minictl why`, which explains the pod's state.
     pub why: ViewPart<String>,
-    /// The stages of the pod's start.
+    /// The pod's startup stages.
     pub start: ViewPart<StartTimeline>,
-    /// The containers, in the order of display.
+    /// The containers, in display order.
     pub containers: Vec<ContainerCard>,
     /// Whether CPU and memory usage can be read. The containers have the samples.
     pub usage: ViewPart<()>,
@@ -34,20 +34,20 @@ pub struct StartTimeline {
     pub note: String,
 }
 
-/// A stage of a pod's start. Its times count from the moment at which the API server accepted the pod.
+/// A pod startup stage. Its times are relative to when the API server accepted the pod.
 #[derive(Debug, Clone, Default)]
 pub struct StartStage {
     /// The stage, such as `image`.
     pub name: String,
-    /// The container. Empty for a stage of the whole pod.
+    /// The container. Empty for a pod-level stage.
     pub container: String,
     /// The stage's progress.
     pub progress: StageProgress,
-    /// The beginning, if it is known.
+    /// The start time, if known.
     pub began_ms: Option<f64>,
     /// The end time, if known. For a running stage, this is the current time.
     pub ended_ms: Option<f64>,
-    /// The column DETAIL, without the words for the progress.
+    /// The DETAIL column of `minictl timeline`, without the progress text.
     pub detail: String,
 }
 
@@ -102,7 +102,7 @@ pub struct UsageSample {
 pub struct LogExcerpt {
     /// The container's name. Empty if it is unknown.
     pub container: String,
-    /// Whether this is the log of the run before the last restart.
+    /// Whether this is the previous container instance's log, from before the last restart.
     pub is_previous: bool,
     /// The text. The view shows its last 200 lines.
     pub text: ViewPart<String>,

@@ -6,11 +6,11 @@ use crate::text::{self, counted, cut};
 use crate::widgets::{MAX_ITEMS, more, part, state_of};
 use crate::{ContainerCard, PodView};
 
-/// The maximum number of points in a chart. A point of a longer series is the peak of several samples.
+/// The maximum number of points in a chart. In a longer series, each point is the peak of several samples.
 const MAX_POINTS: usize = 120;
-/// The top of a chart is this factor above the limit or the peak.
+/// The y-axis extends to this multiple of the limit or the peak.
 const HEADROOM: f64 = 1.1;
-/// A chart without a limit reaches at least these values, so that an idle container does not look busy.
+/// Without a limit, the y-axis extends to at least these values, so that an idle container does not look busy.
 const LOWEST_TOP_MILLIS: u64 = 100;
 const LOWEST_TOP_BYTES: u64 = 32 << 20;
 
@@ -83,7 +83,7 @@ fn chart(title: &str, series: &[(u64, u64)], limit: Option<u64>, lowest_top: u64
     }
 }
 
-/// The coordinate of a value. It counts from the top of the chart.
+/// A value's y coordinate, measured from the top of the chart.
 fn height(value: u64, top: f64) -> String {
     format!("{:.1}", 100.0 - value as f64 * 100.0 / top)
 }

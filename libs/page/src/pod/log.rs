@@ -11,7 +11,7 @@ use crate::{PageRoute, PodView};
 
 const MAX_LINES: usize = 200;
 
-/// `target` names the pod in a command.
+/// `target` is the arguments that identify the pod in a `minictl` command.
 pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
     let log = &view.log;
     let mut same_command = format!("minictl logs {target}");
@@ -22,7 +22,7 @@ pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
     section("log", "Log", &same_command, body)
 }
 
-/// The links to the logs of the containers, if there is more than one log.
+/// Links to each container's log, if there is more than one log.
 fn choices(view: &PodView) -> Markup {
     let mut logs = Vec::new();
     for container in view.containers.iter().take(MAX_ITEMS) {

@@ -29,8 +29,8 @@ pub(super) fn table(timeline: &StartTimeline) -> Markup {
     }
 }
 
-/// The beginning and the end of a stage's bar. The times come from the clocks of two machines, so they may be negative
-/// or in the wrong order. A stage with only one known time is a point.
+/// The start and end of a stage's bar. The times come from the clocks of two machines, so they may be negative or in
+/// the wrong order. A stage with only one known time is a point.
 fn span_ms(stage: &StartStage) -> Option<(f64, f64)> {
     let ended = stage.ended_ms.or(stage.began_ms).filter(|ms| ms.is_finite())?.max(0.0);
     Some((stage.began_ms.unwrap_or(ended).max(0.0).min(ended), ended))

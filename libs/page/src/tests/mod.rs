@@ -1,4 +1,5 @@
-//! Tests that render whole dashboard views.
+//! Tests that render whole dashboard views. An app is a top-level workload, and a problem is a persistent failure that
+//! the API server has diagnosed.
 
 mod samples;
 mod text;
@@ -16,14 +17,14 @@ fn tags(html: &str) -> impl Iterator<Item = &str> {
     html.split('<').skip(1).map(|rest| rest.split_once('>').expect("a tag ends").0)
 }
 
-/// The values of an attribute in a piece of HTML.
+/// The values of an attribute in an HTML fragment.
 fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
     let start = format!(" {attribute}=\"");
     let value = |(at, _)| html[at + start.len()..].split('"').next().expect("a value");
     html.match_indices(&start).map(value).collect()
 }
 
-/// The text of a piece of HTML, without its tags.
+/// The text of an HTML fragment, without its tags.
 fn words(html: &str) -> String {
     html.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text)).collect()
 }
@@ -36,13 +37,13 @@ fn in_shop(view: &ClusterView) -> String {
     cluster_view(&PLAIN.frame(), view, &PageRoute::Namespace("shop".to_owned()))
 }
 
-/// The number before a text, such as 1,200 in `1,200 pods`.
+/// The number before `text`, such as 1,200 in `1,200 pods`.
 fn number_before(html: &str, text: &str) -> usize {
     let before = html.split_once(text).unwrap_or_else(|| panic!("no {text:?}")).0;
     before.rsplit([' ', '>']).next().and_then(|digits| digits.replace(',', "").parse().ok()).expect("a number")
 }
 
-/// The number of pods with this class that the tiles and the stacks of a view stand for.
+/// Counts the pods with this CSS class in a view. A tile represents one pod, and a stack represents several.
 fn pods_in_tiles(html: &str, class: &str) -> usize {
     let stacks = tags(html).filter(|tag| values(tag, "class") == [format!("tile stack {class}")]);
     html.matches(&format!("class=\"tile {class}\"")).count()
@@ -97,7 +98,7 @@ fn hostile_text_is_escaped_in_every_field() {
             assert!(href.starts_with('/') && is_encoded && href.matches("name=").count() <= 1, "{name}: {href}");
         }
 
-        // The command of a problem comes from the API server as a whole. The views make all others from names.
+        // A problem's command comes verbatim from the API server. The views build all other commands from names.
         let own_commands = values(html, "data-copy").into_iter().filter(|command| command.starts_with("minictl"));
         assert_eq!(own_commands.filter(|command| command.contains(['$', '`', ';', '\''])).count(), 0, "{name}");
     }

@@ -1,4 +1,7 @@
 //! Sample dashboard views of fictional clusters, for tests and design previews.
+//!
+//! In the data, an app is a top-level workload, `release` is its rollout, `helpers` are its injected sidecars, and
+//! `sleep` means pausing or scaling to zero when idle. A standby copy is a volume replica on a second node.
 
 use crate::Health::{Asleep, Changing, Done, Failing, Good, Neutral, Warning};
 use crate::ViewPart::Shown;
@@ -25,7 +28,7 @@ impl Samples {
             .collect()
     }
 
-    /// `path` is such as `shop/deployment/web`.
+    /// `path` has the form `shop/deployment/web`.
     fn app_name(&self, path: &str) -> AppName {
         let words: Vec<String> = path.split('/').map(|word| self.text(word)).collect();
         AppName { namespace: words[0].clone(), kind: words[1].clone(), name: words[2].clone() }
@@ -151,7 +154,7 @@ impl Samples {
         view
     }
 
-    /// Each hundredth pod crashes, and the last node is lost.
+    /// Every hundredth pod is crashing, and the last node is unreachable.
     pub fn large(&self, pods: usize, nodes: usize) -> ClusterView {
         let app = |pod: usize| format!("team-{}/deployment/app-{}", pod / 50 % 20, pod / 50);
         let state = |pod: usize| if pod % 100 == 7 { (Failing, "CrashLoopBackOff") } else { (Good, "Running") };
