@@ -1,4 +1,4 @@
-//! Access rules (`Guards` in the routing table): source ranges, rate and concurrency limits, and authentication. A
+//! Access rules (`AccessRules` in the routing table): source ranges, rate and concurrency limits, and authentication. A
 //! request must pass them before its route's action runs.
 
 pub mod basic;
