@@ -252,7 +252,8 @@ async fn a_server_that_has_not_read_its_store_decides_nothing() {
         }));
 
         let request = http::Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
-        let request = request.extension(Peer { address: None, login }).body(Body::empty()).expect("a request");
+        let request =
+            request.extension(Peer { address: None, credentials: login }).body(Body::empty()).expect("a request");
         let Ok(response) = guard.clone().oneshot(request).await;
         Status::from_header_map(response.headers()).expect("a status").code()
     };
