@@ -153,27 +153,6 @@ pub fn plan<'a, 'l>(
             continue;
         }
 
-        /// Checks one proposal against the node's ledger, the pod's PVCs and the inter-pod rules, in that order.
-        fn check_proposal(
-            position: usize,
-            node: &str,
-            charge: &Charge,
-            ledger: Option<&Ledger>,
-            claims: &Claims,
-            batch_rules: Option<&BatchRules>,
-        ) -> Result<(), Box<BindResult>> {
-            let ledger = ledger.ok_or_else(|| refused(node, NodeFitError::Gone))?;
-            ledger.admits(charge).map_err(|error| refused(node, error))?;
-
-            claims.admits(position, node).map_err(|why| result(Code::NoFit, format!("{node}: {why}")))?;
-
-            if let Some(batch_rules) = batch_rules {
-                batch_rules.admits(position, node).map_err(|why| result(Code::RuleBroken, format!("{node}: {why}")))?;
-            }
-
-            Ok(())
-        }
-
         if let Some(batch_rules) = &mut batch_rules {
             batch_rules.place(position, node);
         }
@@ -196,6 +175,27 @@ pub fn plan<'a, 'l>(
         plan.refused.extend(others.into_iter().map(|position| (position, gang_refusal())));
     }
     plan
+}
+
+/// Checks one proposal against the node's ledger, the pod's PVCs and the inter-pod rules, in that order.
+fn check_proposal(
+    position: usize,
+    node: &str,
+    charge: &Charge,
+    ledger: Option<&Ledger>,
+    claims: &Claims,
+    batch_rules: Option<&BatchRules>,
+) -> Result<(), Box<BindResult>> {
+    let ledger = ledger.ok_or_else(|| refused(node, NodeFitError::Gone))?;
+    ledger.admits(charge).map_err(|error| refused(node, error))?;
+
+    claims.admits(position, node).map_err(|why| result(Code::NoFit, format!("{node}: {why}")))?;
+
+    if let Some(batch_rules) = batch_rules {
+        batch_rules.admits(position, node).map_err(|why| result(Code::RuleBroken, format!("{node}: {why}")))?;
+    }
+
+    Ok(())
 }
 
 /// The result of a pod that fails only because another pod of its all-or-none batch (a gang) cannot be bound.
