@@ -22,7 +22,7 @@ use minipod_apiserver_claim_data::decide::{
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_clock::Timers;
-use minipod_decisions::consumers::{idle_templates, named_among};
+use minipod_decisions::consumers::{idle_templates, references_in_use};
 use minipod_proto::{
     Kind, Resource,
     claim_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
@@ -157,7 +157,7 @@ fn a_target_must_fit_every_pod() {
             NodeSearch { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] }
                 .rank();
         assert_eq!(ranking.nodes.is_empty(), !refusal.is_empty(), "{own} {neighbour}: {ranking:?}");
-        assert!(ranking.why_none().contains(refusal), "{ranking:?}");
+        assert!(ranking.no_fit_message().contains(refusal), "{ranking:?}");
     }
 }
 
@@ -454,7 +454,7 @@ fn pods_templates_and_sidecars_name_images() {
 
     let named = ["docker.io/library/mariadb:latest", "sha256:12", "r:5000/model:latest", "docker.io/me/log:2"];
     let others = ["docker.io/library/mariadb:10", "docker.io/library/init:1", "r:5000/me/log:2"];
-    assert_eq!(named_among(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
+    assert_eq!(references_in_use(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
 }
 
 /// Updates the PVC's record of its copies as a complete "move", "restore" or "undo" does. A "failed undo" stops after
@@ -465,7 +465,7 @@ fn change(claim: &mut Claim, sort: &str, node: &str) {
     let is_undo = sort.ends_with("undo");
     claim.change_data(
         |data| {
-            if is_undo { record::hold_for_undo(data, &hold) } else { record::hold(data, &hold, at(0)) }
+            if is_undo { record::lock_for_undo(data, &hold) } else { record::hold(data, &hold, at(0)) }
         },
     );
     match sort {

@@ -10,7 +10,7 @@ mod message;
 use http::{HeaderName, HeaderValue, Request, request::Parts};
 use libfuzzer_sys::fuzz_target;
 use message::{
-    cookies, forwarded, framing::HeadScan, hashes, hops, proxy_protocol, target::Target, unreadable,
+    cookies, forwarded, framing::FramingHeaderScanner, hashes, hops, proxy_protocol, target::Target, unreadable,
     variables::TemplateValues,
 };
 use minipod_routing::table::Range;
@@ -40,7 +40,10 @@ fn head_of(bytes: &[u8]) -> Option<Parts> {
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    assert_eq!(bytes.chunks(3).fold(HeadScan::default(), HeadScan::after), HeadScan::default().after(bytes));
+    assert_eq!(
+        bytes.chunks(3).fold(FramingHeaderScanner::default(), FramingHeaderScanner::after),
+        FramingHeaderScanner::default().after(bytes)
+    );
     hashes::credentials(bytes);
     // A higher bcrypt cost would only slow the fuzzer down.
     let text = String::from_utf8_lossy(bytes);
@@ -49,8 +52,10 @@ fuzz_target!(|bytes: &[u8]| {
     }
 
     assert!(unreadable::outline(&text).iter().all(|part| !part.contains(' ')));
-    let mut scan = unreadable::ResetScan::default();
-    assert!(bytes.chunks(3).flat_map(|part| scan.streams(part)).eq(unreadable::ResetScan::default().streams(bytes)));
+    let mut scan = unreadable::RstStreamDetector::default();
+    assert!(
+        bytes.chunks(3).flat_map(|part| scan.streams(part)).eq(unreadable::RstStreamDetector::default().streams(bytes))
+    );
     for start in [&b"PROXY TCP"[..], b"\r\n\r\n\0\r\nQUIT\n"] {
         let bytes = [start, bytes].concat();
         if let header @ proxy_protocol::Header::Complete(length, _) = proxy_protocol::parse(&bytes) {

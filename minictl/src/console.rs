@@ -158,7 +158,7 @@ pub fn report(error: &CliError) {
     if matches!(error, CliError::Exit(_) | CliError::Closed) {
         return;
     }
-    print_stderr!("error: {}", text::block(&error.sentence()));
+    print_stderr!("error: {}", text::block(&error.message_with_causes()));
     if let Some(hint) = error.hint() {
         print_stderr!("hint: {}", text::line(&hint));
     }

@@ -148,7 +148,7 @@ impl CliError {
 
     /// The error and its causes in one line.
     #[must_use]
-    pub fn sentence(&self) -> String {
+    pub fn message_with_causes(&self) -> String {
         let mut sentence = self.to_string();
         let mut cause = self.source();
         while let Some(error) = cause {

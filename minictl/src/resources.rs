@@ -113,7 +113,7 @@ pub async fn custom(connection: &Connection, words: &[String]) -> Option<(HttpRe
             .collect::<Option<_>>()?,
         false => rest.to_vec(),
     };
-    Some((discover(connection).await.ok()?.into_iter().find(|resource| resource.is_called(word))?, names))
+    Some((discover(connection).await.ok()?.into_iter().find(|resource| resource.matches_name(word))?, names))
 }
 
 impl HttpResource {
@@ -124,7 +124,7 @@ impl HttpResource {
     }
 
     /// Whether a name such as `widgets`, `Widget` or `widgets.example.com` refers to this resource.
-    pub fn is_called(&self, word: &str) -> bool {
+    pub fn matches_name(&self, word: &str) -> bool {
         let (name, group) = word.split_once('.').unwrap_or((word, ""));
         let is_name =
             [&self.plural, &self.kind].into_iter().chain(&self.short_names).any(|own| own.eq_ignore_ascii_case(name));

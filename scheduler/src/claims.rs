@@ -117,7 +117,7 @@ impl Claims {
             self.claims_of_users.insert(pod.uid().to_owned(), keys.clone());
         }
         if !self.pods.contains_key(pod.uid()) {
-            self.volumes.set_use(pod.uid(), pod.node_name().filter(|_| is_user), &keys);
+            self.volumes.set_claim_usage(pod.uid(), pod.node_name().filter(|_| is_user), &keys);
         }
 
         let mut changed = Vec::new();
@@ -184,7 +184,7 @@ impl Claims {
         }
 
         let constraints = self.volumes.constraints(pod, &keys(pod));
-        self.volumes.set_use(pod.uid(), constraints.reservation.as_deref(), &keys(pod));
+        self.volumes.set_claim_usage(pod.uid(), constraints.reservation.as_deref(), &keys(pod));
         let mut modified = Pod::clone(pod);
         let mut claim_problem = String::new();
         let mut in_use_problem = None;

@@ -207,7 +207,7 @@ pub async fn run(
         scheduler.initial_list(&mut nodes, SchedulingLoop::handle_node).await;
         scheduler.initial_list(&mut claims, SchedulingLoop::handle_claim).await;
 
-        let listed = storage.first_lists(|change| scheduler.claims.volumes.apply(change));
+        let listed = storage.process_initial_lists(|change| scheduler.claims.volumes.apply(change));
         if tokio::time::timeout(STORAGE_WAIT, listed).await.is_err() {
             tracing::warn!("the kinds of storage are not listed yet: until then, pods with PersistentVolumes may wait");
         }

@@ -50,7 +50,7 @@ impl StorageWatch {
     }
 
     /// Handles changes until the initial lists are complete.
-    pub(crate) async fn first_lists(&mut self, mut handle: impl FnMut(Change)) {
+    pub(crate) async fn process_initial_lists(&mut self, mut handle: impl FnMut(Change)) {
         for _ in Inventory::KINDS {
             while let Some(change) = self.next().await {
                 handle(change);

@@ -102,7 +102,7 @@ impl Volumes {
     }
 
     /// Records the node, if any, on which a pod uses these PVCs.
-    pub(crate) fn set_use(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
+    pub(crate) fn set_claim_usage(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
         let before = match node.filter(|_| !keys.is_empty()) {
             Some(node) => self.uses.insert(uid.to_owned(), (node.to_owned(), keys.to_vec())),
             None => self.uses.remove(uid),

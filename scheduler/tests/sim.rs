@@ -214,7 +214,7 @@ fn mixed_workload() -> Workload {
         ..job
     }));
     jobs.sort_by_key(|job| job.submit_us);
-    Workload { name: "medley".into(), nodes: vec![Amounts([1000, 1024, 0]); 32], jobs }.at_load(0.9)
+    Workload { name: "medley".into(), nodes: vec![Amounts([1000, 1024, 0]); 32], jobs }.scaled_to_load(0.9)
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn the_simulator_rejects_overcommitment() {
     assert_eq!(world.allocate(0, 1, 9, 1), Err(AllocationError::NoRoom));
     assert_eq!(world.allocate_unit(0, 1, 1), Ok(()));
     assert!(!world.settle(0), "one of two is whole");
-    assert!(world.give_back(0));
+    assert!(world.release_unstarted_units(0));
     assert_eq!(world.free_total(), workload.capacity());
     assert_eq!(world.check(), Ok(()));
 }

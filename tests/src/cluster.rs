@@ -220,7 +220,7 @@ impl Cluster {
     /// When something remains.
     pub async fn delete_completely(&self, name: &str) {
         let pod = self.delete(name).await;
-        self.leaves_nothing(&pod).await;
+        self.assert_no_pod_leftovers(&pod).await;
     }
 
     /// Deletes a pod with its grace period, waits until the object is gone, and returns the pod as it was before the
@@ -255,7 +255,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When something remains.
-    pub async fn leaves_nothing(&self, pod: &Pod) {
+    pub async fn assert_no_pod_leftovers(&self, pod: &Pod) {
         let names = self.local.names();
         let run = names.run();
         let data = names.data();

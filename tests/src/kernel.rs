@@ -144,12 +144,12 @@ fn number(path: &str, key: &str) -> Option<u64> {
 /// logs that a node retains for deleted pods do not count: `minictl check` finds those that outlast their retention
 /// period.
 pub fn remains(uid: &str, roots: &[&Path]) -> Vec<String> {
-    remains_of(&|text| text.contains(uid), roots)
+    leftovers_of_pods(&|text| text.contains(uid), roots)
 }
 
 /// As [`remains`], for many pods at once. `names_pod` says whether a path or a command line contains the uid of one of
 /// these pods.
-pub fn remains_of(names_pod: &dyn Fn(&str) -> bool, roots: &[&Path]) -> Vec<String> {
+pub fn leftovers_of_pods(names_pod: &dyn Fn(&str) -> bool, roots: &[&Path]) -> Vec<String> {
     let alive = processes(|process| names_pod(&process.cgroup) || names_pod(&process.command));
     let mut left: Vec<String> =
         alive.iter().map(|process| format!("process {} {}", process.pid, process.command)).collect();

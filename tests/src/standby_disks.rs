@@ -65,7 +65,7 @@ pub fn damage(file: &Path, line: &str) {
 }
 
 /// Triggers a replication round for a volume that may be idle, by changing only the ctime of its directory.
-pub fn provoke_round(claim: &PersistentVolumeClaim) {
+pub fn trigger_replication_round(claim: &PersistentVolumeClaim) {
     if let Directory::At(dir) = claim.directory() {
         let permissions = fs::metadata(dir).expect("the claim's directory").permissions();
         fs::set_permissions(dir, permissions).expect("changed");

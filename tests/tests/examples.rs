@@ -450,6 +450,6 @@ async fn a_collector_ships_every_line_once_whichever_process_is_killed() {
     // Delete the sink before checking what remains of the app's pod: the sink keeps a log file whose name contains that
     // pod's uid.
     cluster.delete_completely("log-sink").await;
-    cluster.leaves_nothing(&app).await;
+    cluster.assert_no_pod_leftovers(&app).await;
     cluster.local.stop().expect("taken down");
 }

@@ -158,7 +158,7 @@ async fn a_pod_leaves_a_node_whose_agent_stands_still() {
 
     pause(&mut cluster, lost, false);
     cluster.until_reachable(lost).await;
-    cluster.leaves_nothing(&failover_pod).await;
+    cluster.assert_no_pod_leftovers(&failover_pod).await;
     patient.runs_again(&cluster, 137).await;
     stayer.assert_untouched(&cluster).await;
     neighbour.assert_untouched(&cluster).await;
@@ -178,8 +178,8 @@ async fn a_pod_leaves_a_node_that_is_cut_off() {
 
     cluster.cut_link("a", false);
     cluster.until_reachable("a").await;
-    cluster.leaves_nothing(&failover_pod.pod).await;
-    cluster.leaves_nothing(&deleted.pod).await;
+    cluster.assert_no_pod_leftovers(&failover_pod.pod).await;
+    cluster.assert_no_pod_leftovers(&deleted.pod).await;
     stayer.assert_untouched(&cluster).await;
 }
 
@@ -196,7 +196,7 @@ async fn no_pod_moves_while_fewer_than_half_are_heard() {
     pause(&mut cluster, "b", false);
     cluster.until_moved(&failover_pod.pod).await;
     cluster.local.restart("a").expect("started again");
-    cluster.leaves_nothing(&failover_pod.pod).await;
+    cluster.assert_no_pod_leftovers(&failover_pod.pod).await;
 }
 
 async fn a_node_that_cannot_work_keeps_its_pods() {
@@ -238,8 +238,8 @@ async fn an_operator_taints_a_node_and_deletes_it() {
     until_output_contains(&cluster, &["get", "events"], "TaintManagerEviction").await;
 
     assert_eq!(cluster.until_moved(&failover_pod.pod).await.node_name(), Some("b"));
-    cluster.leaves_nothing(&at_once.pod).await;
-    cluster.leaves_nothing(&soon.pod).await;
+    cluster.assert_no_pod_leftovers(&at_once.pod).await;
+    cluster.assert_no_pod_leftovers(&soon.pod).await;
     late.assert_untouched(&cluster).await;
     never.assert_untouched(&cluster).await;
 }

@@ -234,7 +234,7 @@ async fn an_api_server_with_an_empty_store_ends_no_pod_until_the_operator_says_s
     assert_eq!(app_and_other(&created), before, "the pod runs on");
     let accepted = cluster.minictl(&["node", "accept", "node"]);
     assert!(accepted.status.success(), "{}", text(&accepted.stderr));
-    cluster.leaves_nothing(&created).await;
+    cluster.assert_no_pod_leftovers(&created).await;
     until_node_is(&cluster, "AgentReady").await;
     cluster.local.stop().expect("taken down");
 }

@@ -154,7 +154,7 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     }
     cluster.until_phase(late.name(), "Running").await;
     cluster.until_phase("once", "Failed").await;
-    cluster.leaves_nothing(&failover_pod).await;
+    cluster.assert_no_pod_leftovers(&failover_pod).await;
     until_says(&cluster, &["describe", "node", "a"], "connected again after the shutdown").await;
 }
 

@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-use crate::gateway::client::{Client, until_answer};
+use crate::gateway::client::{Client, until_response};
 use crate::gateway::site::ingress;
 
 const PAGE: &str = include_str!("../../docs/guides/tracing.md");
@@ -235,7 +235,7 @@ async fn a_request_through_the_gateway_joins_the_trace_of_its_client(cluster: &C
     cluster.create_all(&ingress("web", "web.localhost")).await;
     let node = cluster.local.names().node_ip(0);
     // The Ingress has no Service, which does not matter here.
-    until_answer(node, "web.localhost", "/", "503");
+    until_response(node, "web.localhost", "/", "503");
     let mut client = Client::new(node).with_header(&format!("traceparent: 00-{trace}-{span}-01"));
     client.get("web.localhost", "/").expect("an answer");
     collector.until_trace((trace, span), &["gateway gateway.request"]).await;

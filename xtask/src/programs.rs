@@ -199,7 +199,7 @@ fn program(line: &str) -> Option<TestBinary> {
         return None;
     }
     let (kind, name) = TargetKind::with_name(line.split_once(r#""target":{"kind":[""#)?.1)?;
-    let dir = workspace::folder_of(text_after(line, r#""manifest_path":""#)?)?;
+    let dir = workspace::manifest_directory(text_after(line, r#""manifest_path":""#)?)?;
     Some(TestBinary { dir, kind, name: name.to_owned(), executable: text_after(line, r#""executable":""#)?.into() })
 }
 

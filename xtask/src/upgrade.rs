@@ -55,7 +55,7 @@ pub fn test(only: Option<&str>) -> Result<(), String> {
             }
         }
         None => {
-            test.envs(earlier_programs()?);
+            test.envs(earlier_release_binaries()?);
         }
     }
 
@@ -69,7 +69,7 @@ pub fn test(only: Option<&str>) -> Result<(), String> {
 ///
 /// # Errors
 /// When a variable does not point to a directory, or a build fails.
-pub fn earlier_programs() -> Result<Vec<(&'static str, PathBuf)>, String> {
+pub fn earlier_release_binaries() -> Result<Vec<(&'static str, PathBuf)>, String> {
     RELEASES.iter().map(|release| Ok((release.variable, programs(release)?))).collect()
 }
 

@@ -81,7 +81,7 @@ pub fn crates() -> Result<Vec<Crate>, String> {
 }
 
 fn read_crate(before_manifest: &str, from_manifest: &str) -> Option<Crate> {
-    let dir = folder_of(from_manifest.split('"').next()?)?;
+    let dir = manifest_directory(from_manifest.split('"').next()?)?;
     let package = text_after(before_manifest, r#"{"name":""#)?.to_owned();
     let read_target = |target: &str| {
         let (kind, name) = TargetKind::with_name(target)?;
@@ -94,7 +94,7 @@ fn read_crate(before_manifest: &str, from_manifest: &str) -> Option<Crate> {
 }
 
 /// The directory of a manifest, relative to the root of the source tree.
-pub fn folder_of(manifest: &str) -> Option<String> {
+pub fn manifest_directory(manifest: &str) -> Option<String> {
     let dir = Path::new(manifest).parent()?;
     Some(dir.strip_prefix(run::root()).unwrap_or(dir).display().to_string())
 }

@@ -239,7 +239,9 @@ impl Notifier {
             return NotifierStep::Save(status);
         }
 
-        let has_timer = self.tracker.awaits_end() || self.outage.awaits_end() || self.lacks_store_since.is_some();
+        let has_timer = self.tracker.has_pending_resolution()
+            || self.outage.has_pending_resolution()
+            || self.lacks_store_since.is_some();
         let longest = if has_timer { LONGEST_WAIT.min(self.unit()) } else { LONGEST_WAIT };
         let times = [outage_due, send_at, save_at].into_iter().flatten();
         NotifierStep::Wait(times.map(|at| at.saturating_sub(now.running)).fold(longest, Duration::min))

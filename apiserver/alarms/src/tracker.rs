@@ -188,7 +188,7 @@ impl AlertTracker {
     }
 
     /// Whether a problem is absent but its alert is not resolved yet.
-    pub fn awaits_end(&self) -> bool {
+    pub fn has_pending_resolution(&self) -> bool {
         !self.absent.is_empty()
     }
 

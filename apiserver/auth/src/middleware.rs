@@ -193,7 +193,7 @@ async fn serve_auth_endpoint(access: &AccessControl, caller: &Caller, request: R
         return review.respond(access, (&caller.user, ""), request).await.unwrap_or_else(|failure| failure.respond());
     }
     let response = public_endpoints::token_discovery(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
-    response.unwrap_or_else(|| HttpError::nothing_at(path).respond())
+    response.unwrap_or_else(|| HttpError::path_not_found(path).respond())
 }
 
 fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: bool) {

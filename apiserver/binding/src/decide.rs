@@ -128,7 +128,7 @@ pub struct BatchDecision {
 
 impl BatchDecision {
     /// Whether an inter-pod rule rejected any proposal.
-    pub fn rules_refuse(&self) -> bool {
+    pub fn has_inter_pod_rule_rejection(&self) -> bool {
         self.refused.iter().any(|(_, result)| result.code() == Code::RuleBroken)
     }
 }

@@ -369,7 +369,9 @@ impl Binder {
         // The cache may lag. It may still show a deleted pod that violates a rule, or lack a new pod that a rule needs.
         // So a rule's rejection is final only if the cache has reached the revision that the datastore had during this
         // call.
-        if plan.rules_refuse() && min_revision.final_refusal.is_none_or(|needed| rule_snapshot.revision < needed) {
+        if plan.has_inter_pod_rule_rejection()
+            && min_revision.final_refusal.is_none_or(|needed| rule_snapshot.revision < needed)
+        {
             let store_revision = self.registry.storage.revision().await?;
             min_revision.final_refusal = Some(store_revision);
             min_revision.next_attempt = min_revision.next_attempt.max(store_revision);

@@ -491,7 +491,7 @@ impl Cache {
     }
 
     /// When this server last learned that a node is connected to an API server other than `own`.
-    pub fn contact_elsewhere(&self, node: &str, own: &str) -> Option<Instant> {
+    pub fn last_contact_with_other_server(&self, node: &str, own: &str) -> Option<Instant> {
         let state = self.read();
         let others = state.replicas.iter().filter(|(id, _)| *id != own);
 

@@ -61,12 +61,12 @@ impl ChangeListener {
     /// Waits for changes. `None` means that some were missed and the caller must resync; the first call always returns
     /// it. Cancel safe.
     pub async fn next(&self) -> Option<Vec<States>> {
-        self.next_counted().await.0
+        self.next_with_policy_changes().await.0
     }
 
     /// Like [`ChangeListener::next`], but also returns the value of [`ChangeListener::policy_changes`] after these
     /// changes.
-    pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
+    pub async fn next_with_policy_changes(&self) -> (Option<Vec<States>>, u64) {
         self.more.notified().await;
         let mut waiting = lock(&self.waiting);
         (waiting.replace(Vec::new()), self.policy_changes())

@@ -19,14 +19,13 @@ pub struct RoutineChangeFilter {
 
 impl RoutineChangeFilter {
     /// Removes the routine changes from the events of one transaction, and may add a bookmark.
-    pub fn remove_routine(&mut self, deliveries: &mut Vec<Delivery>) {
-        let (Some(revision), count) = (deliveries.last().map(|last| last.revision), deliveries.len()) else { return };
-        deliveries
-            .retain(|event| event.kind != Type::Modified || event.entry.as_ref().is_none_or(|pod| !pod.is_routine));
-        self.skipped += count - deliveries.len();
+    pub fn remove_routine_pod_updates(&mut self, events: &mut Vec<Delivery>) {
+        let (Some(revision), count) = (events.last().map(|last| last.revision), events.len()) else { return };
+        events.retain(|event| event.kind != Type::Modified || event.entry.as_ref().is_none_or(|pod| !pod.is_routine));
+        self.skipped += count - events.len();
         if self.skipped >= BOOKMARK_AFTER {
             self.skipped = 0;
-            deliveries.push(Delivery { kind: Type::Bookmark, entry: None, revision });
+            events.push(Delivery { kind: Type::Bookmark, entry: None, revision });
         }
     }
 }

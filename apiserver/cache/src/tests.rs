@@ -627,7 +627,7 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
         revision += 1;
         cache.apply(vec![RawEvent { value: Some(pod.encode_to_vec()), ..gone(revision, "a") }], revision);
         let mut deliveries = watch.next().await.expect("an event");
-        skipping.remove_routine(&mut deliveries);
+        skipping.remove_routine_pod_updates(&mut deliveries);
         shown(&deliveries)
     };
     let restart = |pod: &mut Pod| pod.status_mut().container_statuses[0].restart_count += 1;
@@ -685,9 +685,9 @@ fn the_recovery_of_an_unreachable_node_counts_as_contact() {
     ] {
         let cache = cache(Limits::default());
         cache.apply(vec![put_node(11, before), put_node(12, after)], 12);
-        assert_eq!(cache.contact_elsewhere("n", "own").is_some(), is_contact, "{before:?} {after:?}");
+        assert_eq!(cache.last_contact_with_other_server("n", "own").is_some(), is_contact, "{before:?} {after:?}");
         cache.apply(vec![RawEvent { value: None, ..put_node(13, after) }], 13);
-        assert_eq!(cache.contact_elsewhere("n", "own"), None);
+        assert_eq!(cache.last_contact_with_other_server("n", "own"), None);
     }
 }
 

@@ -92,7 +92,7 @@ fn name_of(host: &str) -> &str {
 
 /// A self-signed certificate for a host.
 pub(crate) fn self_signed(host: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
-    sign_itself(&params(host, now, SELF_SIGNED_LIFETIME)?)
+    issue_self_signed(&params(host, now, SELF_SIGNED_LIFETIME)?)
 }
 
 /// The certificate that answers a TLS-ALPN-01 challenge (RFC 8737).
@@ -100,10 +100,10 @@ pub(crate) fn for_challenge(host: &str, key_authorization: &str, now: i64) -> Re
     let mut params = params(host, now, 7 * DAY)?;
     params.custom_extensions =
         vec![CustomExtension::new_acme_identifier(digest(&SHA256, key_authorization.as_bytes()).as_ref())];
-    sign_itself(&params)
+    issue_self_signed(&params)
 }
 
-pub(crate) fn sign_itself(params: &CertificateParams) -> Result<CertificatePair, rcgen::Error> {
+pub(crate) fn issue_self_signed(params: &CertificateParams) -> Result<CertificatePair, rcgen::Error> {
     let key = KeyPair::generate()?;
     Ok(CertificatePair { chain: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
 }
@@ -150,11 +150,11 @@ mod tests {
     #[test]
     fn the_id_has_the_key_of_the_issuer_and_the_serial_number_with_its_sign() {
         let mut params = params("a.example", EARLIEST, DAY).expect("a name");
-        assert_eq!(sign_itself(&params).expect("signed").id(), None);
+        assert_eq!(issue_self_signed(&params).expect("signed").id(), None);
         params.use_authority_key_identifier_extension = true;
         params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(vec![0xfb, 0xff]);
         params.serial_number = Some(vec![0x80, 0x01].into());
-        assert_eq!(sign_itself(&params).expect("signed").id().as_deref(), Some("-_8.AIAB"));
+        assert_eq!(issue_self_signed(&params).expect("signed").id().as_deref(), Some("-_8.AIAB"));
     }
 
     #[test]

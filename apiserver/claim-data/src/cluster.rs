@@ -287,7 +287,7 @@ pub(crate) fn backup_lock_names(claims: &[Claim]) -> Vec<String> {
 }
 
 /// Pauses a job at this step for as long as a chaos test requests it. See [`injected_bugs::steps_dir`].
-pub(crate) async fn at_step(step: &str, subject: &str) {
+pub(crate) async fn pause_at_failpoint(step: &str, subject: &str) {
     let Some(dir) = injected_bugs::steps_dir() else { return };
     let file = Path::new(&dir).join(format!("{step}.{subject}"));
     if file.exists() {

@@ -314,7 +314,7 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> JobResult<(Shared
         let work = Work::ServeDirectory { path: directory.path.clone() };
         let mut agent = NodeTask::start(&cluster.tunnels, &directory.node, &work).await?;
         agent.passed().await?;
-        let (input, output) = agent.blocking_ends();
+        let (input, output) = agent.blocking_reader_and_writer();
         return Ok((minipod_backup::remote(input, output), Some(agent)));
     }
 

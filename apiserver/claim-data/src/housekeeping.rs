@@ -33,7 +33,7 @@ use crate::{
         agenda::{cleanup_at_ms, is_reachable},
         fencing::{FencingProof, check_loss, fencing_proof},
         group::{ClaimGroup, has_standby},
-        record::{count_down, is_expired, may_be_last, needs_retiring, surplus, surplus_of_replaced},
+        record::{count_down, is_expired, may_be_only_remaining_copy, needs_retiring, surplus, surplus_of_replaced},
         target::NodeSearch,
     },
     error::{JobError, JobResult},
@@ -129,7 +129,7 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
 }
 
 /// Deletes the replaced copies that a commit has pushed beyond the limit. After a failure, [`clean_up`] does that.
-pub(crate) async fn remove_pushed_out(cluster: &Cluster, claims: &[Claim]) {
+pub(crate) async fn remove_surplus_replaced_copies(cluster: &Cluster, claims: &[Claim]) {
     for seen in claims {
         let Ok(claim) = cluster.claim(seen.namespace(), seen.name()) else { continue };
         for spare in surplus_of_replaced(&claim.data()) {
@@ -157,7 +157,7 @@ async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
 async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()> {
     if cluster.cache().has(Kind::Node, &spare.node) {
         let present = CopyName::of(claim);
-        if may_be_last(spare) {
+        if may_be_only_remaining_copy(spare) {
             let node = claim.node().unwrap_or_default();
             let inspection = cluster.inspect(node, std::slice::from_ref(&present), 0).await?;
             if inspection.claims.iter().any(|found| !found.exists) {

@@ -46,7 +46,7 @@ pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Job
 }
 
 /// The recorded copy, with the time of the last check that this server or the standby's agent remembers.
-pub async fn recall(cluster: &Cluster, claim: &Claim, copy: &Standby) -> JobResult<Standby> {
+pub async fn fetch_last_check(cluster: &Cluster, claim: &Claim, copy: &Standby) -> JobResult<Standby> {
     let state = ask_standby(cluster, claim, copy, None).await?;
 
     Ok(with_last_check(cluster, claim, copy, &state))
@@ -85,7 +85,7 @@ pub async fn oldest_copy(cluster: &Cluster, claims: &[Claim], node: &str) -> Job
     let mut copies = Vec::new();
     for claim in claims {
         if let Some(copy) = claim.data().standby.filter(|copy| copy.node == node) {
-            copies.push(recall(cluster, claim, &copy).await?);
+            copies.push(fetch_last_check(cluster, claim, &copy).await?);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
     Cluster,
     decide::idle::with_latest_time,
     error::JobResult,
-    idle::{is_allowed, is_current, recall},
+    idle::{fetch_last_check, is_allowed, is_current},
     size, standby,
 };
 
@@ -45,7 +45,7 @@ pub async fn check(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
         return Ok(interval.saturating_sub(started.elapsed()));
     }
 
-    let latest = match tokio::time::timeout(RECALL_TIMEOUT, recall(cluster, claim, &copy)).await {
+    let latest = match tokio::time::timeout(RECALL_TIMEOUT, fetch_last_check(cluster, claim, &copy)).await {
         Ok(Ok(latest)) => latest,
         _ => with_latest_time(&copy, &[cluster.confirmations.last_ms(claim, &copy)], cluster.now_ms()),
     };
@@ -70,7 +70,7 @@ async fn confirm(cluster: &Cluster, claim: &Claim, copy: &Standby) -> bool {
         }
 
         let knows_time = cluster.confirmations.last_ms(claim, copy).is_some()
-            || recall(cluster, claim, copy).await.is_ok_and(|latest| latest != *copy);
+            || fetch_last_check(cluster, claim, copy).await.is_ok_and(|latest| latest != *copy);
         let nodes = [claim.node().unwrap_or_default(), &copy.node];
         if knows_time || claim.is_lost() || nodes.iter().any(|node| cluster.check_node(node).is_err()) {
             return false;

@@ -30,7 +30,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
 
 /// Verifies the data that a restore in `namespace` found corrupt. Otherwise the next backup would reuse the same
 /// blocks.
-pub fn after_damage(cluster: &Arc<Cluster>, spec: &RestoreSpec, namespace: &str, parts: Vec<u8>) {
+pub fn verify_corrupt_parts(cluster: &Arc<Cluster>, spec: &RestoreSpec, namespace: &str, parts: Vec<u8>) {
     if DestinationClient::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found)) {
         let destination = ClusterDestination::new(cluster, &spec.destination);
         let namespace = source_namespace(spec, namespace).to_owned();

@@ -139,7 +139,7 @@ impl NodeTask {
     }
 
     /// A blocking reader and writer for the task's data stream.
-    pub fn blocking_ends(&mut self) -> (Reader, Writer<Result<TunnelFrame, Status>>) {
+    pub fn blocking_reader_and_writer(&mut self) -> (Reader, Writer<Result<TunnelFrame, Status>>) {
         let reader = Reader::new(self.data.take().unwrap_or_else(|| mpsc::channel(1).1));
         let wrap = |chunk| frame(Frame::Data(chunk));
         (reader, Writer { messages: self.outbound.clone(), wrap, chunk_bytes: FRAME_BYTES })
@@ -147,7 +147,7 @@ impl NodeTask {
 
     /// Serves the task's requests for backup repository files until the task finishes.
     pub fn serve(&mut self, storage: minipod_backup::SharedStorage) {
-        let (input, output) = self.blocking_ends();
+        let (input, output) = self.blocking_reader_and_writer();
         // An error here breaks the node's next request, and the node reports that.
         tokio::task::spawn_blocking(move || drop(minipod_backup::serve(&*storage, input, output)));
     }

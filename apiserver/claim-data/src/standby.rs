@@ -109,7 +109,7 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
     let begun_ms = cluster.now_ms();
     let sent_bytes = AtomicU64::default();
     let renewed = match choose_node(cluster, &group).await {
-        Ok(target) => round_with(cluster, &group, &target, RoundScope::ChangedClaims, &sent_bytes).await,
+        Ok(target) => replicate_to(cluster, &group, &target, RoundScope::ChangedClaims, &sent_bytes).await,
         Err(error) => Err(error),
     };
 
@@ -179,7 +179,7 @@ pub async fn first_with_space(
         }
     }
 
-    Err(unreachable.unwrap_or_else(|| JobError::Fail(ranking.why_none())))
+    Err(unreachable.unwrap_or_else(|| JobError::Fail(ranking.no_fit_message())))
 }
 
 /// What a round sends.
@@ -195,11 +195,11 @@ pub enum RoundScope {
 
 /// Runs a round for a volume move, without skipping any PVC.
 pub async fn round(cluster: &Cluster, group: &ClaimGroup, target: &str, progress: &AtomicU64) -> JobResult<()> {
-    round_with(cluster, group, target, RoundScope::AllClaims, progress).await
+    replicate_to(cluster, group, target, RoundScope::AllClaims, progress).await
 }
 
 /// Copies the group's PVCs to `target`, and records the copies. Adds the sent bytes to `progress`.
-pub async fn round_with(
+pub async fn replicate_to(
     cluster: &Cluster,
     group: &ClaimGroup,
     target: &str,

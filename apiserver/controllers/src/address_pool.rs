@@ -32,7 +32,7 @@ const GATEWAY_SWITCH: &str = "minipod.dev/gateway-at-pool";
 
 /// The addresses on which the gateway must not serve.
 #[must_use]
-pub fn closed_to_gateway(view: &dyn ClusterView) -> BTreeSet<Ipv4Addr> {
+pub fn addresses_closed_to_gateway(view: &dyn ClusterView) -> BTreeSet<Ipv4Addr> {
     let is_off = |it: &ConfigMap| it.meta().annotations.get(GATEWAY_SWITCH).is_some_and(|value| value == "off");
     let pool = exposure::stored_pool(view).filter(is_off).map(|it| exposure::pool_in(&it, view)).unwrap_or_default();
     pool.given.values().copied().filter(|address| !pool.is_of_gateway(*address)).collect()
@@ -142,7 +142,7 @@ fn allocate<'a>(
                     None => has_room && (round == AllocationPass::Recorded || !pool.retired.contains(&address)),
                 };
                 let is_wanted = named.is_empty() || named.parse() == Ok(address);
-                is_open && is_wanted && is_usable(address) && requested.exposure.may_have(address, pool)
+                is_open && is_wanted && is_usable(address) && requested.exposure.may_use_virtual_ip(address, pool)
             };
             let address = match round {
                 AllocationPass::Recorded => pool.address_of(key).filter(fits),
@@ -296,7 +296,7 @@ mod tests {
                 (Kind::ConfigMap, exposure::pool_key()),
                 SharedObject::from(minipod_proto::v1::Object::from(stored)),
             );
-            assert_eq!((allocated.as_str(), closed_to_gateway(&objects).len()), ("1:n/a", want));
+            assert_eq!((allocated.as_str(), addresses_closed_to_gateway(&objects).len()), ("1:n/a", want));
         }
     }
 }

@@ -78,7 +78,7 @@ fn fail_unbound_pod(object: &Object, context: &PlanContext, plan: &mut Controlle
         return;
     };
     let due = object.meta().deletion_timestamp.unwrap_or(context.now).plus_seconds(UNBOUND_GRACE_S);
-    if context.is_ahead(due) || context.has_come(due, plan) {
+    if context.is_ahead(due) || context.is_due_or_requeue(due, plan) {
         let mut pod = pod.clone();
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
         plan.writes.push(PlannedWrite::Status(pod.into()));

@@ -89,7 +89,7 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
         return;
     }
     revisions.trim(set.spec().revision_history_limit(), &owned, "", plan);
-    pods::delete_ended(&owned, context, plan);
+    pods::delete_terminated_pods(&owned, context, plan);
     plan.delete_pods(unwanted, "the node needs no such pod");
     let (surged, outdated) = update(set, &targets);
     plan.delete_pods(outdated, "the template has changed");

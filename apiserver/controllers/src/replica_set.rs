@@ -64,7 +64,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
         format!("{wanted} are wanted, and there were {present}")
     };
     let copies = CopiesOfSet::of(set, context.view);
-    let may_create = present < wanted && !copies.lacks_one() && !sleep::awaits_predecessor(&owned);
+    let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
         let pod = copies.new_pod(plan).map(|pod| Object::from(order.mark(pod)));
         plan.create_pods(pod.into_iter().cycle().take(count_to_usize(wanted - present).min(BURST)), &why);
@@ -72,7 +72,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
         pods::sort_for_deletion(&mut active);
         plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(count_to_usize(present - wanted).min(BURST)), &why);
     } else {
-        copies.replace_harmed(&owned, context.view, plan);
+        copies.replace_affected_pods(&owned, context.view, plan);
     }
     // Create the ConfigMap and Secret snapshots (kept for rollback) after the pods, because if a plan's first creation
     // is rejected, the others are skipped.

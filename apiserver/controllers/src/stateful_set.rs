@@ -65,7 +65,7 @@ pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext,
     revisions.trim(owner.spec().revision_history_limit(), &owned, set.current, plan);
     // A PVC must have the right owner before its pod is deleted.
     if set.release_retained_claims(plan) && set.own_claims(plan) {
-        pods::delete_ended(&owned, context, plan);
+        pods::delete_terminated_pods(&owned, context, plan);
         set.order.mark_all(&owned, plan);
         set.restore_claims(plan);
         if set.order.is_stopped {

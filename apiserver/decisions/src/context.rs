@@ -30,7 +30,7 @@ impl PlanContext<'_> {
     }
 
     /// Same as [`Self::is_past`]. If the time is still in the future, this requeues the task for that time.
-    pub fn has_come(&self, time: Time, plan: &mut ControllerPlan) -> bool {
+    pub fn is_due_or_requeue(&self, time: Time, plan: &mut ControllerPlan) -> bool {
         if !self.is_past(time) {
             plan.wake_at(time);
         }

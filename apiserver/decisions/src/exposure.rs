@@ -202,7 +202,7 @@ impl Exposure {
     }
 
     /// Whether the Service may have this virtual IP, ignoring conflicts with other Services.
-    pub fn may_have(&self, ip: Ipv4Addr, pool: &Pool) -> bool {
+    pub fn may_use_virtual_ip(&self, ip: Ipv4Addr, pool: &Pool) -> bool {
         let is_for_web =
             |port: &Port| port.protocol == "TCP" && [HTTP_PORT, HTTPS_PORT].map(u64::from).contains(&port.number);
         pool.addresses.contains(&ip)
@@ -222,12 +222,12 @@ impl Exposure {
         }
 
         self.places.retain(|exposed_at| *exposed_at != ExposedAt::Nodes);
-        self.virtual_ip = pool.address_of(&self.key).filter(|ip| self.may_have(*ip, pool));
+        self.virtual_ip = pool.address_of(&self.key).filter(|ip| self.may_use_virtual_ip(*ip, pool));
         let named = &self.named_address;
         let why = match named.parse() {
             _ if self.virtual_ip.is_some() => None,
             _ if named.is_empty() => (pool.count_free() == 0).then(|| "the pool has no free one".into()),
-            Ok(ip) if self.may_have(ip, pool) => pool.given.values().any(|given| *given == ip).then(|| {
+            Ok(ip) if self.may_use_virtual_ip(ip, pool) => pool.given.values().any(|given| *given == ip).then(|| {
                 format!(
                     "another Service has the loadBalancerIP {ip}. To share it, they need different ports, and either \
                      one namespace and the same annotation {}, or a grant: minictl address set --share",

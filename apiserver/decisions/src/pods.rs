@@ -97,7 +97,7 @@ pub fn is_available(pod: &Pod, min_ready_s: i64, context: &PlanContext, plan: &m
     // That time is from the node's clock. If it is far ahead, the pod's creation is the last time that is known.
     let since = [ready].into_iter().chain(pod.meta().creation_timestamp).find(|time| !context.is_ahead(*time));
     let due = since.unwrap_or(Time::from_unix_ms(context.steady_since_ms)).plus_seconds(min_ready_s);
-    min_ready_s == 0 || context.has_come(due, plan)
+    min_ready_s == 0 || context.is_due_or_requeue(due, plan)
 }
 
 /// Sorts pods in the order in which they should be deleted: the least valuable pod comes first.
@@ -130,17 +130,17 @@ pub fn waits_after_failures(owned: &[SharedObject], context: &PlanContext, plan:
         ended.map(|(pod, _)| created_ms(pod)).filter(|ms| (now_ms - RECENT_MS..=now_ms).contains(ms)).collect();
     let Some(last_ms) = recent.iter().max() else { return false };
     let due = Time::from_unix_ms(last_ms + (50 << recent.len().min(10)).min(MAX_BACKOFF_MS));
-    !context.has_come(due, plan)
+    !context.is_due_or_requeue(due, plan)
 }
 
 /// Deletes the pods that have terminated, so that new pods can replace them. Each pod stays until it is a few seconds
 /// old, which limits the rate of replacements if all new pods fail too.
-pub fn delete_ended(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {
+pub fn delete_terminated_pods(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {
     const LEAST_AGE_S: i64 = 3;
     let mut old_enough = Vec::new();
     for (object, _) in pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()) {
         let due = Time::from_unix_ms(created_ms(object)).plus_seconds(LEAST_AGE_S);
-        if context.is_ahead(due) || context.has_come(due, plan) {
+        if context.is_ahead(due) || context.is_due_or_requeue(due, plan) {
             old_enough.push(object);
         }
     }

@@ -121,7 +121,7 @@ impl IdentitiesApi {
 
         Ok(JoinResponse {
             daemon: daemon.name().to_owned(),
-            no_member_reason: self.members.growth().err().unwrap_or_default().to_owned(),
+            no_member_reason: self.members.member_admission().err().unwrap_or_default().to_owned(),
             seen_address: seen.map(|address| address.ip().to_string()).unwrap_or_default(),
             ..JoinResponse::default()
         })
@@ -395,19 +395,19 @@ impl IdentitiesApi {
 
         // These checks come first, so that a request that cannot succeed does not use up the token.
         let pki = self.pki()?;
-        let mut growth = None;
+        let mut member_admission = None;
         if request.wants_member {
             if !self.examine_token(&request.token).await?.is_api_server() {
                 return Err(refused(&"it is not for an API server; make one: minictl token create --for=apiserver"));
             }
-            growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
+            member_admission = Some(self.members.member_admission().map_err(Status::failed_precondition)?);
         }
 
         let signing = SigningRequest { authority: &pki.authority, request: &request.signing_request };
         let (daemon, certificate) = self.use_token(&request, &signing, &self.name_check(&request, seen)).await?;
         let shared = daemon.is_api_server().then(|| self.pki.shared());
-        let store_peers = match growth {
-            Some(growth) => growth.admit(&pki.shared.authority_key).await.map_err(|error| {
+        let store_peers = match member_admission {
+            Some(member_admission) => member_admission.admit(&pki.shared.authority_key).await.map_err(|error| {
                 Status::failed_precondition(format!("the API server at {}: {error}", self.own.secure))
             })?,
             None => Vec::new(),

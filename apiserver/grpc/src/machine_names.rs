@@ -149,7 +149,7 @@ impl<'a> NameCheck<'a> {
         // This read also brings the local list of members up to date.
         let (stored, _) = self.registry.storage.get(keys::member_name(name)).await?;
         let guard = Guard::new(keys::member_name(name), stored.as_ref().map_or(0, |item| item.revision));
-        let mut members = self.members.growth().map(MemberAdmission::named_members).unwrap_or_default();
+        let mut members = self.members.member_admission().map(MemberAdmission::named_members).unwrap_or_default();
 
         if let Some(reservation) = stored.and_then(|item| Reservation::decode(item.value.as_slice()).ok())
             && reservation.machine != self.request.machine

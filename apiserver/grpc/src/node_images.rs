@@ -25,7 +25,7 @@ impl NodeImagesApi {
         let cache = Arc::clone(&self.0.cache);
         // The search decodes every pod and template.
         let found = tokio::task::spawn_blocking(move || NamedImages {
-            references: consumers::named_among(&*cache, references),
+            references: consumers::references_in_use(&*cache, references),
             needed: consumers::needed_among(&*cache, &node, present),
         });
         found.await.map(Response::new).map_err(|_| Status::unavailable("the API server is ending"))

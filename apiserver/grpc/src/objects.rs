@@ -73,7 +73,7 @@ impl ObjectsApi {
         let edit = |old: &Object| Ok(replacement(old, &sent, subresource));
         match self.chain.update(&request, &key, &edit).await {
             // Older clients rely on NOT_FOUND to learn that the object they read has been deleted.
-            Err(error) if request.creates_after(&error) && sent.meta().uid.is_empty() => {}
+            Err(error) if request.falls_back_to_create(&error) && sent.meta().uid.is_empty() => {}
             updated => return Ok(Response::new(updated?)),
         }
 
@@ -174,8 +174,8 @@ async fn forward_events(
             () = out.closed() => return,
             error = &mut disconnected => Err(error),
         };
-        let mut deliveries = match next {
-            Ok(deliveries) => deliveries,
+        let mut events = match next {
+            Ok(events) => events,
             Err(error) => {
                 // Ignore the error if the client has disconnected.
                 let _ = out.send(Err(error.into())).await;
@@ -183,10 +183,10 @@ async fn forward_events(
             }
         };
         if let Some(routine_filter) = &mut routine_filter {
-            routine_filter.remove_routine(&mut deliveries);
+            routine_filter.remove_routine_pod_updates(&mut events);
         }
 
-        for delivery in deliveries {
+        for delivery in events {
             if out.send(Ok(EncodedEvent { kind, delivery })).await.is_err() {
                 return;
             }

@@ -90,7 +90,7 @@ impl StoresApi {
         &self,
         request: Request<StoreRemoveMemberRequest>,
     ) -> Result<Response<StoreMembers>, Status> {
-        let before = self.members.growth().map(MemberAdmission::named_members).unwrap_or_default();
+        let before = self.members.member_admission().map(MemberAdmission::named_members).unwrap_or_default();
         let members = self.members.remove(&request.into_inner().member).await?;
 
         let mut removed_urls: Vec<String> = before.into_iter().flat_map(|member| member.urls).collect();

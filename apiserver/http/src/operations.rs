@@ -36,7 +36,7 @@ pub fn run(operations: &[PatchOperation], object: Json) -> Result<Json, String> 
 ///
 /// # Errors
 /// When another operation fails, or the patch exceeds a limit.
-pub fn run_if_tests_hold(operations: &[PatchOperation], object: Json) -> Result<Option<Json>, String> {
+pub fn run_unless_test_fails(operations: &[PatchOperation], object: Json) -> Result<Option<Json>, String> {
     match run_all(operations, object) {
         Ok(patched) => Ok(Some(patched)),
         Err(PatchError { is_of_test: true, .. }) => Ok(None),

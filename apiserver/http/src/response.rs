@@ -149,7 +149,7 @@ impl HttpError {
 
     /// The path does not exist on this server.
     #[must_use]
-    pub fn nothing_at(path: &str) -> HttpError {
+    pub fn path_not_found(path: &str) -> HttpError {
         HttpError::new(404, "NotFound", format!("this server has nothing at {path}"))
     }
 

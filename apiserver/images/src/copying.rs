@@ -137,7 +137,7 @@ impl ImageReplicas {
 
     /// Copies blobs to the best node, from other nodes or from `open`. If its disk fails, the server tries the next
     /// node with enough space. Returns the node's inventory before the copy, and the blobs that the node still lacks.
-    pub(crate) async fn fill_best(
+    pub(crate) async fn copy_to_best_node(
         &self,
         nodes: Vec<String>,
         blobs: &[ImageBlob],
@@ -220,7 +220,7 @@ impl ImageReplicas {
         open: BlobOpener<'a>,
     ) -> BoxFuture<'a, Result<bool, Status>> {
         Box::pin(async move {
-            let (inventory, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
+            let (inventory, _) = self.copy_to_best_node(self.ready_nodes(), &version.blobs(), Some(open)).await?;
             self.record_copy(&image.metadata.name, version, &inventory.node).await?;
             // Write the conditions here: the restore continues immediately, and the controller would write them only
             // after creating the second replica.

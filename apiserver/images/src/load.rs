@@ -64,7 +64,7 @@ impl ImageLoad {
                 return Err(Status::unimplemented("no ready node can keep images for the cluster"));
             }
             let blobs = Vec::from_iter(BTreeSet::from_iter(files(&start).into_iter().map(|file| file.blob)));
-            let (inventory, wanted) = replicas.fill_best(nodes, &blobs, None).await?;
+            let (inventory, wanted) = replicas.copy_to_best_node(nodes, &blobs, None).await?;
             Ok(ImageLoad { replicas, chain, start, node: inventory.node, wanted })
         })
     }

@@ -256,7 +256,7 @@ impl HostPlan {
         if let Some(owner) = self.records.owner(host) {
             return if owner == namespace { Ok(()) } else { Err(HostDenial::Taken) };
         }
-        if text::is_broad(host) && self.with_routes.iter().any(|other| other != namespace) {
+        if text::is_wildcard_or_catch_all(host) && self.with_routes.iter().any(|other| other != namespace) {
             return Err(HostDenial::NotAlone);
         }
         if text::wildcard_of(host).and_then(|it| self.records.owner(&it)).is_some_and(|owner| owner != namespace) {

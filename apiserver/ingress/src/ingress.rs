@@ -95,7 +95,7 @@ pub(crate) struct InvalidPath {
 impl InvalidPath {
     fn new(path: &str, problem: &str) -> InvalidPath {
         let message = format!("the gateway does not serve the path {}: {problem}", quoted(path));
-        let refusal = Rule { text: path.to_owned(), ..Rule::new(Path::around_invalid(path), Target::Nothing) };
+        let refusal = Rule { text: path.to_owned(), ..Rule::new(Path::covering_invalid_path(path), Target::Nothing) };
         InvalidPath { note: Note::fatal(Stage::Route, "InvalidRule", message), refusal }
     }
 }
@@ -112,7 +112,7 @@ impl Rule {
             let text = format!("{}{}", self.text, if adds_slash { "/" } else { "" });
             let rule = match Path::read(&text, &PathType::ImplementationSpecific, true) {
                 Ok(path) if path.check_pattern().is_ok() => Rule::new(path, self.target.clone()),
-                _ => Rule::new(Path::around_invalid(&text), Target::Nothing),
+                _ => Rule::new(Path::covering_invalid_path(&text), Target::Nothing),
             };
             Box::new(Rule { text: self.text.clone(), is_exact: self.is_exact, ..rule })
         })
@@ -325,7 +325,7 @@ impl Ingress {
         // An upgrade must not narrow the paths that an access rule protects, and an earlier version used a regex for
         // every rewrite.
         let stays_pattern = options.is_stored && options.is_guarded() && options.forward.rewrite.is_some();
-        match Path::read(&text, &rule.path_type, options.makes_pattern(&text) || stays_pattern) {
+        match Path::read(&text, &rule.path_type, options.treats_path_as_regex(&text) || stays_pattern) {
             Ok(path) => {
                 let is_exact = rule.path_type == PathType::Exact;
                 Some(Rule { text, is_exact, ..Rule::new(path, self.target(&rule.backend, Some(host))) })

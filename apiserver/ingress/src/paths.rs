@@ -110,7 +110,7 @@ impl Path {
     }
 
     /// A matcher for all paths that an invalid one may have meant.
-    pub fn around_invalid(text: &str) -> Path {
+    pub fn covering_invalid_path(text: &str) -> Path {
         let start: String = plain_start(text).chars().take(PATH_BYTES / 4).collect();
         let start = normalise(&percent_encoded(&start, b"")).map_or_else(|_| "/".to_owned(), |it| it.into_owned());
         Path::new(PathMatch::Pattern(regex::escape(&start)), Rank::Length(Reverse(text.len())), &start)

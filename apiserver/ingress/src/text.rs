@@ -35,13 +35,13 @@ pub(crate) fn is_host(text: &str) -> bool {
 }
 
 /// Whether a host matches many names.
-pub(crate) fn is_broad(host: &str) -> bool {
+pub(crate) fn is_wildcard_or_catch_all(host: &str) -> bool {
     host.is_empty() || host.starts_with('*')
 }
 
 /// The wildcard that covers a single name.
 pub(crate) fn wildcard_of(host: &str) -> Option<String> {
-    host.split_once('.').filter(|_| !is_broad(host)).map(|(_, parent)| format!("*.{parent}"))
+    host.split_once('.').filter(|_| !is_wildcard_or_catch_all(host)).map(|(_, parent)| format!("*.{parent}"))
 }
 
 /// Whether the text is a `token` of RFC 9110, such as the name of a header, a method or a cookie.

@@ -20,7 +20,7 @@ fn a_path_fits_exactly_when_the_gateway_chooses_it() {
         let text = format!("/{rest}");
         let path = Path::read(&text, &types[random.usize(..3)], random.bool());
         let path = path.and_then(|path| path.check_pattern().map(|()| path));
-        let path = path.unwrap_or_else(|_| Path::around_invalid(&text));
+        let path = path.unwrap_or_else(|_| Path::covering_invalid_path(&text));
         let route = Route { path: path.test.clone(), action: Action::Forward(Box::default()), ..Route::default() };
         let matcher = Matcher::new(&[route]).expect("the gateway can compile every test");
         for request in requests {

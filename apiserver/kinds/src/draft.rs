@@ -252,7 +252,7 @@ impl ObjectDraft {
     }
 
     /// See [`semantic_equality::preserve_representation`].
-    pub(crate) fn keep_spelling(&mut self, stored: &ObjectDraft) {
+    pub(crate) fn preserve_stored_representation(&mut self, stored: &ObjectDraft) {
         semantic_equality::preserve_representation(&stored.object, &mut self.object);
         let Some(kind) = self.kind_of().filter(|kind| *kind != Kind::Custom && kind.is_open()) else { return };
         let Some(before) = Some(stored.content()).filter(|content| content.is_object()) else { return };

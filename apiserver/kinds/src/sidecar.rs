@@ -38,7 +38,7 @@ impl Strategy for SidecarStrategy {
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(old) = old {
             // A different representation of the same template is not a new revision.
-            new.keep_spelling(old);
+            new.preserve_stored_representation(old);
         }
         if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
             record_spec(&mut sidecar, old.and_then(read).map(|old| old.spec).as_ref(), context.now);

@@ -42,7 +42,7 @@ impl KubernetesApi {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
                 let response = public_endpoints::health(request.uri(), self.chain.registry.cache.unhealthy_reason());
-                return response.ok_or_else(|| HttpError::nothing_at(path));
+                return response.ok_or_else(|| HttpError::path_not_found(path));
             }
             ("/metrics/slis", _) => {
                 return Ok(response::text(200, &health_metrics(self.chain.registry.cache.unhealthy_reason())));
@@ -80,7 +80,7 @@ impl KubernetesApi {
                 None => resource_list(&all, path).or_else(|| group(&all, path.strip_prefix("/apis/")?)),
             },
         };
-        found.map(|found| response::json(200, &found)).ok_or_else(|| HttpError::nothing_at(path))
+        found.map(|found| response::json(200, &found)).ok_or_else(|| HttpError::path_not_found(path))
     }
 
     /// The OpenAPI document for the kinds under an API path.

@@ -177,7 +177,7 @@ impl<'a> Apply<'a> {
     }
 
     /// The object's new state, with updated field ownership. `old` is `None` if the object does not exist.
-    pub fn onto(&self, old: Option<&Object>) -> Result<Object, ApiError> {
+    pub fn apply_to_object(&self, old: Option<&Object>) -> Result<Object, ApiError> {
         let Apply { scope, call, fields, writer } = self;
         // Controllers specify the uid, so that an apply does not recreate a deleted object.
         let is_export = is_export(fields, writer);

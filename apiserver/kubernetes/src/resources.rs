@@ -159,7 +159,7 @@ pub fn check(call: &ResourceRequest, served: Option<&CustomVersion>, path: &str)
     };
     let custom = served.map(custom);
     let resource =
-        custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| HttpError::nothing_at(path))?;
+        custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| HttpError::path_not_found(path))?;
     let is_of_all_namespaces = call.name.is_empty() && matches!(call.verb, "list" | "watch");
     let is_valid_scope = if call.namespace.is_empty() {
         !resource.is_namespaced || is_of_all_namespaces
@@ -172,7 +172,7 @@ pub fn check(call: &ResourceRequest, served: Option<&CustomVersion>, path: &str)
     }
 
     if !is_valid_scope {
-        let mut failure = HttpError::nothing_at(path);
+        let mut failure = HttpError::path_not_found(path);
         let scope = if resource.is_namespaced { "a namespace" } else { "no namespace" };
         failure.message += &format!(": {} belong to {scope}", resource.plural);
         return Err(failure);

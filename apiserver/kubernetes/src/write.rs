@@ -137,13 +137,13 @@ impl KubernetesApi {
         let key = scope.key(call)?;
         let update = WriteRequest { is_apply: true, ..params.request(Operation::Update, scope) };
         let apply = Apply::new(scope, call, body, update.field_owner(self.chain.registry.now()))?;
-        let applied = |old: &Object| apply.onto(Some(old));
+        let applied = |old: &Object| apply.apply_to_object(Some(old));
         match self.chain.update(&update, &key, &applied).await {
-            Err(error) if update.creates_after(&error) => {}
+            Err(error) if update.falls_back_to_create(&error) => {}
             updated => return Ok((200, updated?)),
         }
 
-        match self.store_new(&update, apply.onto(None)?).await {
+        match self.store_new(&update, apply.apply_to_object(None)?).await {
             // Another client has created the object since the update failed.
             Err(ApiError::Exists { .. }) => Ok((200, self.chain.update(&update, &key, &applied).await?)),
             created => Ok((201, created?)),
@@ -172,7 +172,7 @@ impl KubernetesApi {
 
         let update = params.request(Operation::Update, scope);
         match self.chain.update(&update, &scope.key(call)?, &replaced).await {
-            Err(error) if update.creates_after(&error) => {}
+            Err(error) if update.falls_back_to_create(&error) => {}
             updated => return Ok((200, updated?)),
         }
 

@@ -10,8 +10,9 @@ impl Members {
     /// # Errors
     /// When no member responds with the list of members.
     pub async fn addresses(&self) -> Result<Vec<String>, RemoteError> {
-        let (_, known) = self.first().await?;
-        let mut all: Vec<String> = known.into_iter().flat_map(|it| [it.peer_urls, it.client_urls]).flatten().collect();
+        let (_, member_list) = self.first_responding_member().await?;
+        let mut all: Vec<String> =
+            member_list.into_iter().flat_map(|it| [it.peer_urls, it.client_urls]).flatten().collect();
         if let Backend::Etcd(members) = &*self.0 {
             all.extend(members.iter().map(|member| member.address.clone()));
         }

@@ -204,19 +204,19 @@ impl MemberAdmission {
         let replica = store.replica().clone();
         let server = store.peer_server();
         let is_serving = OnceCell::new_with(listener.as_ref().map(drop));
-        let growth = MemberAdmission { settings, replica, server, status, is_serving };
+        let member_admission = MemberAdmission { settings, replica, server, status, is_serving };
         if let Some(listener) = listener {
-            growth.serve(listener);
+            member_admission.serve(listener);
         }
-        if !growth.settings.record.join_at.is_empty() {
+        if !member_admission.settings.record.join_at.is_empty() {
             tokio::spawn(record_promotion(
-                growth.replica.clone(),
-                growth.settings.record.clone(),
-                growth.settings.dir.clone(),
+                member_admission.replica.clone(),
+                member_admission.settings.record.clone(),
+                member_admission.settings.dir.clone(),
             ));
         }
 
-        growth
+        member_admission
     }
 
     fn serve(&self, listener: TcpListener) {

@@ -99,10 +99,10 @@ impl Etcd {
 struct EmbeddedStore {
     store: MemberClient,
     /// `--peers`; empty without that flag.
-    listed: PeerMembers,
+    static_members: PeerMembers,
     dialer: Dialer,
     /// Admits new members. `None` with `--peers`, whose member list is fixed.
-    growth: Option<MemberAdmission>,
+    member_admission: Option<MemberAdmission>,
 }
 
 /// The target of a status query.
@@ -119,13 +119,23 @@ type StatusReply = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
     /// The embedded datastore in this process, with the static membership `listed`.
-    pub fn listed(store: MemberClient, listed: PeerMembers, dialer: Dialer) -> Members {
-        Members(Arc::new(Backend::Embedded(Box::new(EmbeddedStore { store, listed, dialer, growth: None }))))
+    pub fn with_static_members(store: MemberClient, static_members: PeerMembers, dialer: Dialer) -> Members {
+        Members(Arc::new(Backend::Embedded(Box::new(EmbeddedStore {
+            store,
+            static_members,
+            dialer,
+            member_admission: None,
+        }))))
     }
 
     /// The embedded datastore of this process, which other API servers can join.
-    pub fn growing(store: MemberClient, growth: MemberAdmission, dialer: Dialer) -> Members {
-        let own = EmbeddedStore { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
+    pub fn joinable(store: MemberClient, member_admission: MemberAdmission, dialer: Dialer) -> Members {
+        let own = EmbeddedStore {
+            store,
+            static_members: PeerMembers::default(),
+            dialer,
+            member_admission: Some(member_admission),
+        };
         Members(Arc::new(Backend::Embedded(Box::new(own))))
     }
 
@@ -133,9 +143,9 @@ impl Members {
     ///
     /// # Errors
     /// The reason why they cannot join this datastore, with what to do instead.
-    pub fn growth(&self) -> Result<&MemberAdmission, &'static str> {
+    pub fn member_admission(&self) -> Result<&MemberAdmission, &'static str> {
         match &*self.0 {
-            Backend::Embedded(own) => own.growth.as_ref().ok_or(
+            Backend::Embedded(own) => own.member_admission.as_ref().ok_or(
                 "the members of this cluster's store are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
                  list and a place in it",
             ),
@@ -186,7 +196,7 @@ impl Members {
     /// # Errors
     /// When no member responds with the list of members.
     pub async fn report(&self) -> Result<Vec<v1::StoreMember>, ApiError> {
-        let (first, statuses) = tokio::join!(self.first(), self.statuses());
+        let (first, statuses) = tokio::join!(self.first_responding_member(), self.statuses());
         let (_, known) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
 
         let own_ids: Vec<u64> = statuses.iter().filter_map(|(_, reply)| Some(reply.as_ref().ok()?.member_id)).collect();
@@ -241,7 +251,7 @@ impl Members {
     /// # Errors
     /// When no member responds. The last member's error is returned.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
-        let (client, _) = self.first().await?;
+        let (client, _) = self.first_responding_member().await?;
         client.snapshot().await
     }
 
@@ -267,11 +277,12 @@ impl Members {
     /// # Errors
     /// When the member cannot be added. The error says what to do instead.
     pub async fn add(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
-        let listed = match &*self.0 {
-            Backend::Embedded(own) => Some(&own.listed),
+        let static_members = match &*self.0 {
+            Backend::Embedded(own) => Some(&own.static_members),
             Backend::Etcd(_) => None,
         };
-        let urls = change::check_addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
+        let urls =
+            change::check_addition(&self.report().await?, member, static_members).map_err(ApiError::Precondition)?;
 
         self.change_membership(|remote: MemberClient| {
             let urls = urls.clone();
@@ -303,7 +314,7 @@ impl Members {
         let started = Instant::now();
         loop {
             let changed = async {
-                let (client, _) = self.first().await?;
+                let (client, _) = self.first_responding_member().await?;
                 alter(client).await
             };
             match changed.await {
@@ -316,7 +327,7 @@ impl Members {
     }
 
     /// The member in this process, or the first etcd member that responds, with its member list.
-    async fn first(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
+    async fn first_responding_member(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
         let members = match &*self.0 {
             Backend::Embedded(own) => return Ok((own.store.clone(), own.store.members().await?)),
             Backend::Etcd(members) => members,

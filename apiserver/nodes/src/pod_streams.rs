@@ -8,7 +8,7 @@ use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::{
     Tenant, Tunnel, Tunnels,
-    streams::{Input, OUTPUT_QUEUE_CAPACITY, Output, connect, connect_with_end, pump_data},
+    streams::{Input, OUTPUT_QUEUE_CAPACITY, Output, connect, connect_with_final_frame, pump_data},
 };
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -95,7 +95,7 @@ impl PodStreams {
         start.container = container;
         let tunnel = self.enter(user, &pod, &node, RequestKind::Attach(start), outputs).await?;
         let success = ExecFrame { frame: Some(exec_frame::Frame::ExitCode(0)) };
-        Ok(connect_with_end(tunnel, input, (detach == Detach::AfterInput).then_some(success)))
+        Ok(connect_with_final_frame(tunnel, input, (detach == Detach::AfterInput).then_some(success)))
     }
 
     /// Connects to a port of a pod.

@@ -153,7 +153,7 @@ impl Evaluation<'_> {
             Some(Delay::RecoversUntil(until_ms)) => until_ms.min(latest_ms),
             _ => return false,
         };
-        let has_time = !self.has_come_ms(until_ms);
+        let has_time = !self.is_due_or_requeue_ms(until_ms);
         if has_time {
             self.set_aside(id.clone(), Delay::RecoversUntil(until_ms));
         }
@@ -185,7 +185,9 @@ impl Evaluation<'_> {
     pub fn linger(&mut self) {
         for (id, earlier) in self.before.iter().filter(|(_, earlier)| earlier.has_begun) {
             let missed_ms = earlier.missed_ms.unwrap_or(i64::MAX).min(self.timers.now_ms);
-            if !self.found.contains_key(id) && !self.has_come_ms(missed_ms + self.time_scale.ms(id.kind.lingers_s())) {
+            if !self.found.contains_key(id)
+                && !self.is_due_or_requeue_ms(missed_ms + self.time_scale.ms(id.kind.lingers_s()))
+            {
                 let observation = Observation { missed_ms: Some(missed_ms), ..self.unlisted(id, earlier.since_ms) };
                 self.found.insert(id.clone(), observation);
             }
@@ -218,9 +220,9 @@ impl Evaluation<'_> {
         if kind.lasts_s() == 0 {
             return true;
         }
-        let has_lasted = self.has_come_ms(since_ms.saturating_add(self.time_scale.ms(kind.lasts_s())));
+        let has_lasted = self.is_due_or_requeue_ms(since_ms.saturating_add(self.time_scale.ms(kind.lasts_s())));
         let is_old = self.facts.is_mere_restart && !kind.may_come_from_restart() && self.was_due(kind, since_ms);
-        let is_due = has_lasted && (is_old || self.has_come_ms(settled_ms));
+        let is_due = has_lasted && (is_old || self.is_due_or_requeue_ms(settled_ms));
         self.holds_back |= has_lasted && !is_due;
         is_due
     }
@@ -231,12 +233,12 @@ impl Evaluation<'_> {
     }
 
     /// Whether this time has come. If not, this schedules another evaluation at that time.
-    pub fn has_come(&mut self, time: Time) -> bool {
-        self.has_come_ms(time.unix_ms())
+    pub fn is_due_or_requeue(&mut self, time: Time) -> bool {
+        self.is_due_or_requeue_ms(time.unix_ms())
     }
 
-    /// As [`Evaluation::has_come`], in milliseconds since 1970.
-    pub fn has_come_ms(&mut self, time_ms: i64) -> bool {
+    /// As [`Evaluation::is_due_or_requeue`], in milliseconds since 1970.
+    pub fn is_due_or_requeue_ms(&mut self, time_ms: i64) -> bool {
         if time_ms > self.timers.now_ms {
             self.next_ms = Some(self.next_ms.map_or(time_ms, |next_ms| next_ms.min(time_ms)));
         }

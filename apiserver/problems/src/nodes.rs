@@ -142,7 +142,7 @@ impl<'a> SuspectNodes<'a> {
     }
 
     /// An out-of-service node that matches the pod's selectors, if no working node does.
-    pub fn only_choice(&self, pod: &Pod) -> Option<String> {
+    pub fn only_matching_node(&self, pod: &Pod) -> Option<String> {
         let allows = |node: &&Node| scheduling::node_matches(pod.spec(), &node.meta().labels, node.name());
         let suspects = self.nodes.values().filter_map(|(stored, _)| stored.as_node());
         let closed = suspects.filter(|node| is_out_of_service(node)).find(allows)?;
@@ -217,7 +217,7 @@ impl<'a> SuspectNodes<'a> {
 fn is_unavailable(node: &Node, evaluation: &mut Evaluation) -> bool {
     let Some(ready) = condition_if_true(node, "Ready") else { return true };
     let since_ms = ready.last_transition_time.map(|time| time.unix_ms()).filter(|ms| !evaluation.timers.is_ahead(*ms));
-    since_ms.is_some_and(|since_ms| !evaluation.has_come_ms(since_ms + PROBED_WITHIN_MS))
+    since_ms.is_some_and(|since_ms| !evaluation.is_due_or_requeue_ms(since_ms + PROBED_WITHIN_MS))
 }
 
 /// Whether all nodes that an agent cannot reach are among `words`. Its message contains `from COUNT nodes: `, and then

@@ -157,9 +157,9 @@ impl ProblemTracker {
         data::find(&mut evaluation);
         evaluation.linger();
         if evaluation.found.values().any(|found| !found.has_begun) {
-            evaluation.has_come_ms(warm_up_until_ms);
+            evaluation.is_due_or_requeue_ms(warm_up_until_ms);
         }
-        let is_settled = evaluation.has_come_ms(timers.steady_since_ms + time_scale.ms(SETTLE_S));
+        let is_settled = evaluation.is_due_or_requeue_ms(timers.steady_since_ms + time_scale.ms(SETTLE_S));
         let holds_back = evaluation.holds_back;
         let reevaluate_at = evaluation.next_ms.map(Time::from_unix_ms);
         let early = evaluation.early_reports;

@@ -70,8 +70,8 @@ impl ProblemFinder {
         }
         let finder = Arc::clone(self);
         tokio::task::spawn_blocking(move || finder.current_blocking()).await.unwrap_or_else(|error| {
-            let doubts = vec![format!("the search for problems has failed: {error}")];
-            (Arc::new(FoundProblems { doubts, ..FoundProblems::default() }), KEEP_UNUSED)
+            let caveats = vec![format!("the search for problems has failed: {error}")];
+            (Arc::new(FoundProblems { caveats, ..FoundProblems::default() }), KEEP_UNUSED)
         })
     }
 

@@ -42,7 +42,7 @@ fn render(found: &FoundProblems) -> String {
     let help = "1 if minipod_problems is complete and up to date.";
     registry
         .gauge("minipod_problems_certain", &[], help)
-        .set((found.doubts.is_empty() && found.unproven.is_empty()).into());
+        .set((found.caveats.is_empty() && found.unproven.is_empty()).into());
     registry.render()
 }
 

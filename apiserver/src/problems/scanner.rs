@@ -47,7 +47,7 @@ pub struct FoundProblems {
     /// The `unconfirmed` states that predate the scanner and have no stored start time. They may have lasted for days.
     pub unproven: Vec<ProblemId>,
     /// Reasons why the list may be incomplete or outdated.
-    pub doubts: Vec<String>,
+    pub caveats: Vec<String>,
     /// See [`ProblemReport::is_settled`].
     pub is_settled: bool,
 }
@@ -58,7 +58,7 @@ impl FoundProblems {
     /// relearned.
     #[must_use]
     pub fn is_certain(&self) -> bool {
-        self.doubts.is_empty() && self.is_settled
+        self.caveats.is_empty() && self.is_settled
     }
 
     fn of(report: &ProblemReport, inputs: &ScanInputs, awaits_node: bool) -> FoundProblems {
@@ -81,7 +81,7 @@ impl FoundProblems {
         let mut unconfirmed: Vec<String> = report.unconfirmed.iter().map(ToString::to_string).collect();
         unconfirmed.sort_unstable();
 
-        let doubts = uncertainty.into_iter().map(str::to_owned).collect();
+        let caveats = uncertainty.into_iter().map(str::to_owned).collect();
         let early_reports = report.early_reports.iter().filter(|_| inputs.is_filled);
         let early_reports = early_reports.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
         FoundProblems {
@@ -89,7 +89,7 @@ impl FoundProblems {
             early_reports,
             unconfirmed,
             unproven: report.unproven.clone(),
-            doubts,
+            caveats,
             is_settled: report.is_settled,
         }
     }

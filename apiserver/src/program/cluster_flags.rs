@@ -40,7 +40,7 @@ impl ClusterFlags {
         let defaults = Settings::default();
         let pods = self.cluster_cidr.unwrap_or(defaults.pods);
         let pods = pods.with_node_bits(self.node_cidr_mask_size.unwrap_or(NODE_BITS))?;
-        let services = self.service_cidr.unwrap_or(ServiceRange::default_beside(pods));
+        let services = self.service_cidr.unwrap_or(ServiceRange::default_not_overlapping(pods));
         if services.overlaps(pods) {
             return Err(format!("--service-cidr: \"{services}\", want a range outside of --cluster-cidr {pods}"));
         }

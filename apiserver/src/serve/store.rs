@@ -63,7 +63,7 @@ pub async fn open(
         StoreBackend::Embedded(dir) => open_joinable(dir, config, dialer, tunnels.identity(), metrics).await?,
         StoreBackend::Replica(replica) => {
             let store = open_replica(replica, config, &dialer, tunnels, metrics).await?;
-            let members = Members::listed(own_member(&store).await?, replica.members.clone(), dialer);
+            let members = Members::with_static_members(own_member(&store).await?, replica.members.clone(), dialer);
             (store, members)
         }
     };
@@ -108,7 +108,7 @@ async fn open_joinable(
     let store = open_embedded(options, config, metrics).await?;
     let own = own_member(&store).await?;
     let dialer = Dialer { tls: Some(seat.tls.clone()), ..dialer };
-    let members = Members::growing(own.clone(), MemberAdmission::new(seat, &store, own, listener), dialer);
+    let members = Members::joinable(own.clone(), MemberAdmission::new(seat, &store, own, listener), dialer);
     Ok((store, members))
 }
 

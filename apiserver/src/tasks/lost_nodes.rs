@@ -41,7 +41,7 @@ impl<'a> LostPodRemover<'a> {
     }
 
     /// Moves or deletes the pods that must leave lost nodes now. The next call retries after a failure.
-    pub(super) async fn empty_lost(&mut self) -> Result<(), ApiError> {
+    pub(super) async fn evict_from_lost_nodes(&mut self) -> Result<(), ApiError> {
         let NodeMonitor { registry, sessions, recorder, grace, .. } = self.task;
         let nodes = &registry.cache.evicting_nodes();
         let already_reported = std::mem::take(&mut self.blocked_nodes);

@@ -149,7 +149,7 @@ impl NodeMonitor {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
                     // This makes agents and watchers connect to another API server, which may still reach the
                     // datastore.
-                    sessions.end_all(CloseReason::NoStore);
+                    sessions.close_all_sessions(CloseReason::NoStore);
                     registry.cache.disconnect_watchers();
                 }
                 continue;
@@ -174,7 +174,7 @@ impl NodeMonitor {
                 < CLEANUP_INTERVAL_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX)
             {
                 // Between two cleanups, only the nodes that have missed a heartbeat are checked.
-                let quiet = sessions.quiet_nodes(grace / 3, Instant::now());
+                let quiet = sessions.nodes_without_recent_contact(grace / 3, Instant::now());
                 nodes.extend(quiet.iter().filter_map(|name| cache.get(Kind::Node, name)));
             } else {
                 (last_cleanup, nodes) = (Instant::now(), cache.all(Kind::Node));
@@ -186,7 +186,7 @@ impl NodeMonitor {
             if let Err(error) = self.mark_unreachable(&nodes).await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }
-            if let Err(error) = remover.empty_lost().await {
+            if let Err(error) = remover.evict_from_lost_nodes().await {
                 tracing::warn!(%error, "a pod cannot be taken from its node yet");
             }
         }
@@ -196,7 +196,7 @@ impl NodeMonitor {
     /// kept while any server has that session.
     async fn forget_deleted(&self) -> Result<(), ApiError> {
         let NodeMonitor { registry, sessions, .. } = self;
-        sessions.end_revoked();
+        sessions.close_revoked();
         sessions.forget(|name| registry.cache.has(Kind::Node, name));
         sessions.notify_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
         for (node, revision) in registry.cache.orphaned_sessions() {

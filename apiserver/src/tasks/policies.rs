@@ -34,7 +34,7 @@ async fn run(registry: Arc<Registry>, change_listener: Arc<ChangeListener>, tabl
     super::retry::caught_up(&registry).await;
     let mut resolver = Resolver::default();
     loop {
-        let (changes, policy_changes) = change_listener.next_counted().await;
+        let (changes, policy_changes) = change_listener.next_with_policy_changes().await;
         let start = Instant::now();
         match changes {
             Some(changes) => {

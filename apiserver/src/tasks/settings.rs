@@ -94,7 +94,7 @@ impl SettingsTask {
         }
         // A node agent learns the ranges when it registers, so close its stream (session) to make it register again.
         if before.is_some_and(|before| before.pods != settings.pods || before.services != settings.services) {
-            self.sessions.end_all(CloseReason::NewRanges);
+            self.sessions.close_all_sessions(CloseReason::NewRanges);
         }
     }
 

@@ -93,7 +93,7 @@ impl StoreError {
 
     /// For several writes that were sent as one transaction: whether a single write may have caused this error. Nothing
     /// was written then, so the caller can retry each write alone.
-    pub fn may_be_of_one(&self) -> bool {
+    pub fn may_be_caused_by_one_write(&self) -> bool {
         matches!(self, StoreError::TooLarge { .. } | StoreError::Full { .. } | StoreError::Refused { .. })
     }
 }

@@ -68,16 +68,16 @@ async fn a_backup_reads_only_new_layers_and_keeps_an_image_that_has_lost_its_cop
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     load(&world, "web:1", &[0, 1], true);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!((asked(&world), restorable(&world).await), (vec![0, 1], vec![0, 1]));
     load(&world, "web:1", &[0, 2], true);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!((asked(&world), restorable(&world).await), (vec![2], vec![0, 2]));
 
     world.state().blobs.clear();
     load(&world, "web:1", &[0, 2], false);
     load(&world, "lost:1", &[3], false);
-    world.pass_days(3).await;
+    world.advance_days(3).await;
     assert_eq!((missing(&world).await, restorable(&world).await), (vec!["image lost:1".to_owned()], vec![0, 2]));
     let status = world.plan("").status;
     assert_eq!(status.phase, Phase::Succeeded);
@@ -93,7 +93,7 @@ async fn a_retry_adds_an_image_that_was_unavailable_or_invalid() {
         load(&world, "db:1", &[1], true);
         world.state().blobs.remove(&digest(1));
         world.state().blobs.extend(given.map(|wrong| (digest(1), wrong)));
-        world.pass_days(1).await;
+        world.advance_days(1).await;
         let status = world.plan("").status;
         assert!(status.phase == Phase::Failed && status.message.ends_with(reason), "{status:?}");
         assert_eq!((missing(&world).await, restorable(&world).await), (vec!["image db:1".to_owned()], vec![0]));
@@ -112,11 +112,11 @@ async fn an_image_that_does_not_fit_costs_neither_the_store_nor_the_other_images
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     load(&world, "web:1", &[0], true);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     load(&world, "large:1", &[1, 2, 3], true);
     let used_bytes = world.disk.state().used_bytes();
     world.disk.state().capacity_bytes = Some(used_bytes + 2 * LAYER_BYTES);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!((missing(&world).await, restorable(&world).await), (vec!["image large:1".to_owned()], vec![0]));
 }
 
@@ -125,7 +125,7 @@ async fn the_next_backup_heals_a_layer_that_a_check_has_found_damaged() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     load(&world, "web:1", &[0], true);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     {
         let disk = &mut *world.disk.state();
         let largest = disk.packs(&dir_of("")).into_iter().max_by_key(|pack| disk.files[pack].len()).unwrap();
@@ -134,6 +134,6 @@ async fn the_next_backup_heals_a_layer_that_a_check_has_found_damaged() {
     assert_eq!(protect::verify(&*world, "", 100).await.unwrap().damaged_files, 1);
     assert_eq!(restorable(&world).await, [0; 0]);
 
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(restorable(&world).await, [0]);
 }

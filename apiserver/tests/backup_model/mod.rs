@@ -58,7 +58,7 @@ impl History {
         }
 
         self.heal();
-        world.pass_days(3).await;
+        world.advance_days(3).await;
         self.checker.check(&world).await?;
         let last = world.listed("").await.pop().unwrap_or_default();
         let is_healed = last.missing.is_empty() && last.total_claims == CLAIMS.len() as u64;

@@ -10,7 +10,7 @@ use futures_util::{
 };
 use minipod_api_types::ClusterView;
 use minipod_apiserver_claim_data::protect::{
-    BackupEnvironment, ClaimsJob, Destination, JobError, JobResult, LockedRepository, WakeOutcome,
+    BackupEnvironment, Destination, JobError, JobResult, LockedRepository, SaveClaimsRequest, WakeOutcome,
 };
 use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
@@ -130,7 +130,7 @@ pub struct ModelEnvironment {
 }
 
 impl ModelEnvironment {
-    fn save_claim(&self, job: &ClaimsJob<'_>, claim: &Claim) -> JobResult<ClaimCopy> {
+    fn save_claim(&self, request: &SaveClaimsRequest<'_>, claim: &Claim) -> JobResult<ClaimCopy> {
         let time_ms = self.world.now().unix_ms();
         let mut state = self.world.state();
         state.journal.push(claim.key());
@@ -146,14 +146,14 @@ impl ModelEnvironment {
         let tree = SourceVolume {
             root,
             claim: claim.name().to_owned(),
-            backup: job.backup.to_owned(),
+            backup: request.backup.to_owned(),
             host: "node".to_owned(),
             scratch: dir.path().to_owned(),
             sync: SyncPoint::now(),
             exclude: Vec::new(),
             stop: Arc::default(),
         };
-        let snapshot = job.into.repository.save_quiesced(&tree, None, Arc::default())?.snapshot;
+        let snapshot = request.into.repository.save_quiesced(&tree, None, Arc::default())?.snapshot;
         state.saved.insert(snapshot.clone(), (claim.key(), seconds));
         Ok(ClaimCopy { name: tree.claim, uid: claim.uid().to_owned(), snapshot, time_ms, ..ClaimCopy::default() })
     }
@@ -221,14 +221,14 @@ impl BackupEnvironment for ModelEnvironment {
         Box::pin(ready(if hook.command[0] == "false" { Err(JobError::Fail("exit code 1".to_owned())) } else { Ok(()) }))
     }
 
-    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
+    fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
         let deleted = std::mem::take(&mut self.world.state().deleted_by_next_save);
         self.world.remove(minipod_proto::Kind::Namespace, deleted);
-        if self.world.state().hanging == job.claims[0].key() {
-            self.world.state().stuck.insert(job.claims[0].namespace().to_owned());
+        if self.world.state().hanging == request.claims[0].key() {
+            self.world.state().stuck.insert(request.claims[0].namespace().to_owned());
             return Box::pin(pending());
         }
-        Box::pin(ready(job.claims.iter().map(|claim| self.save_claim(&job, claim)).collect()))
+        Box::pin(ready(request.claims.iter().map(|claim| self.save_claim(&request, claim)).collect()))
     }
 
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream {

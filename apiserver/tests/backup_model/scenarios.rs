@@ -43,9 +43,9 @@ fn journal(world: &World) -> Vec<String> {
 async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     world.kill_node_of("shop/db");
-    world.pass_days(3).await;
+    world.advance_days(3).await;
     assert_eq!(shown(&world, "shop").await, ["0106 db files", "0109! files"]);
     assert_eq!(world.plan("").status.message, "namespace shop: claim db: its node is silent");
     assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "its node is silent");
@@ -66,7 +66,7 @@ async fn a_retry_keeps_the_claims_and_namespaces_that_were_deleted_since_the_fir
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     world.kill_node_of("shop/db");
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     let first = world.listed("shop").await.remove(0);
     let mut made_anew = world.claim("shop/files").unwrap();
     made_anew.meta_mut().uid = "empty".into();
@@ -89,7 +89,7 @@ async fn the_remains_of_a_deleted_namespace_are_no_whole_backup() {
     let mut blog = world.apply("{apiVersion: v1, kind: Namespace, metadata: {name: blog}}");
     blog.meta_mut().unwrap().deletion_timestamp = Some(world.now());
     world.put(blog);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert!(world.listed("blog").await[0].is_partial);
     assert_eq!(shown(&world, "").await, ["0106"]);
 }
@@ -99,7 +99,7 @@ async fn a_namespace_that_goes_during_a_backup_of_the_cluster_is_not_missing() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     world.state().deleted_by_next_save = "shop";
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(shown(&world, "").await, ["0106"]);
     assert_eq!(world.listed("").await[0].namespaces, ["blog"]);
     assert_eq!(world.plan("").status.phase, Phase::Succeeded);
@@ -109,7 +109,7 @@ async fn a_namespace_that_goes_during_a_backup_of_the_cluster_is_not_missing() {
 async fn maintenance_marks_the_claims_of_a_vanished_repository() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     world.state().repositories.remove("shop");
     world.disk.state().files.retain(|name, _| !name.starts_with(&dir_of("shop")));
     protect::maintain(&*world, &world.destination()).await;
@@ -123,20 +123,20 @@ async fn a_restored_cluster_writes_nothing_before_a_claim_is_back_and_keeps_what
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     world.add_plan("blog", NIGHTLY).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     world.kill_node_of("shop/db");
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     let before = (world.listed("").await, world.listed("blog").await);
     world.restore_store(&before.0[1].name);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     for key in CLAIMS {
         world.remove_node_of(key);
     }
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!((world.listed("").await, world.listed("blog").await), before);
 
     world.revive("blog/posts");
-    world.pass_days(2).await;
+    world.advance_days(2).await;
     assert_eq!(shown(&world, "").await, ["0106", "0107!", "0111!"]);
     assert_eq!(shown(&world, "shop").await, ["0106 db files", "0107! files", "0111!"]);
     assert!(world.plan("").status.awaits_claims);
@@ -145,7 +145,7 @@ async fn a_restored_cluster_writes_nothing_before_a_claim_is_back_and_keeps_what
     world.remove(Kind::PersistentVolumeClaim, "shop/files");
     world.pass(HOUR).await;
     assert!(!world.plan("").status.awaits_claims);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(shown(&world, "shop").await, ["0112 db"]);
 }
 
@@ -153,18 +153,18 @@ async fn a_restored_cluster_writes_nothing_before_a_claim_is_back_and_keeps_what
 async fn a_claim_that_is_newer_than_the_restored_store_keeps_its_last_backup() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     world.kill_node_of("shop/db");
     world.revive("blog/new");
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     world.restore_store(&world.listed("").await[0].name);
     world.state().failures.clear();
-    world.pass_days(2).await;
+    world.advance_days(2).await;
     assert_eq!(shown(&world, "blog").await, ["0107 new posts", "0109 posts"]);
     assert_eq!(world.plan("").status.unknown_claims, ["blog/new"]);
 
     world.revive("blog/new");
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(shown(&world, "blog").await, ["0110 new posts"]);
 }
 
@@ -176,7 +176,7 @@ async fn a_schedule_goes_on_after_a_clock_was_ahead() {
     world.pass(0).await;
     world.state().clock_error_seconds = 0;
     world.pass(0).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(shown(&world, "blog").await, ["0205 posts", "0106 posts"]);
     assert_eq!(describe(newest_good_copy(&world.listed("blog").await, "posts").unwrap().0), "0106 posts");
     assert_eq!(world.destination().care().cared_at, Some(world.now()));
@@ -186,7 +186,7 @@ async fn a_schedule_goes_on_after_a_clock_was_ahead() {
 async fn booting_with_a_clock_in_the_past_neither_displaces_nor_loses_backups() {
     let world = World::new();
     world.add_plan("blog", "'0 3 * * *', keep: 2").await;
-    world.pass_days(2).await;
+    world.advance_days(2).await;
     for (off_seconds, want) in [(60, ["0106 posts", "0107 posts"]), (DAY, ["0107 posts", "0108 posts"])] {
         world.state().clock_error_seconds = -400 * DAY;
         world.pass(off_seconds).await;
@@ -222,7 +222,7 @@ async fn a_namespace_that_hangs_delays_neither_the_others_nor_the_store() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     world.state().hanging = "blog/posts";
-    world.pass_days(2).await;
+    world.advance_days(2).await;
     assert_eq!(shown(&world, "shop").await, ["0107 db files"]);
     assert_eq!(world.listed("").await[0].missing, ["blog/"]);
     assert!(world.plan("").status.message.starts_with("namespace blog: "));
@@ -248,7 +248,7 @@ async fn a_failed_hook_costs_the_claims_of_its_pod_and_the_hooks_after_a_backup_
                         {namespace: shop, selector: {}, command: [lock]}], \
                 afterHooks: [{namespace: shop, selector: {}, command: [unlock]}]";
     world.add_plan("", spec).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(journal(&world), ["false in db", "lock in files", "shop/files", "unlock in db", "unlock in files"]);
 
     world.pass(HOUR).await;
@@ -276,7 +276,7 @@ async fn hooks_keep_their_workloads_awake_and_one_that_does_not_wake_costs_only_
     let both = "selector: {matchExpressions: [{key: app, operator: In, values: [db, files]}]}";
     let spec = format!("'0 3 * * *', hooks: [{{{both}, command: [lock]}}], afterHooks: [{{{both}, command: [free]}}]");
     world.add_plan("shop", &spec).await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     let first = ["wake db", "wake files", "lock in files", "shop/files", "free in files", "db sleeps", "files sleeps"];
     assert_eq!(journal(&world), first);
     let problem = world.claim("shop/db").unwrap().data().backup_problem;
@@ -292,18 +292,18 @@ async fn hooks_keep_their_workloads_awake_and_one_that_does_not_wake_costs_only_
 async fn maintenance_finds_corruption_within_a_month_and_the_next_backup_repairs_it() {
     let world = World::new();
     world.add_plan("blog", "'0 3 6 * *'").await;
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     let packs = world.disk.state().packs(&dir_of("blog"));
     for name in &packs {
         world.disk.state().flip_first_bit(name);
     }
-    world.pass_days(27).await;
+    world.advance_days(27).await;
     assert_eq!(shown(&world, "blog").await, ["0106! posts"]);
     assert!(world.destination().care().damage["blog"].ends_with("damaged: auto-20260106-120000"));
     let record = world.claim("blog/posts").unwrap().data();
     assert!(record.backup.is_none() && record.backup_problem.contains("damaged"), "{record:?}");
 
-    world.pass_days(4).await;
+    world.advance_days(4).await;
     let newest = world.listed("blog").await.pop().unwrap();
     assert_eq!(describe(&newest), "0206 posts");
     restore(&world, "blog", &newest).unwrap();
@@ -313,10 +313,10 @@ async fn maintenance_finds_corruption_within_a_month_and_the_next_backup_repairs
 async fn a_deletion_frees_space_in_a_full_destination() {
     let world = World::new();
     world.add_plan("blog", "'0 3 * * *'").await;
-    world.pass_days(2).await;
+    world.advance_days(2).await;
     let used_bytes = world.disk.state().used_bytes();
     world.disk.state().capacity_bytes = Some(used_bytes);
-    world.pass_days(1).await;
+    world.advance_days(1).await;
     assert_eq!(world.plan("blog").status.phase, Phase::Failed);
 
     for backup in world.backups("blog").await.unwrap() {
@@ -361,7 +361,7 @@ async fn a_deletion_spares_the_backup_of_the_same_name_in_another_namespace() {
     for namespace in ["blog", "shop"] {
         world.add_plan(namespace, "'0 3 * * *'").await;
     }
-    world.pass_days(2).await;
+    world.advance_days(2).await;
 
     let of_blog = world.backups("blog").await.unwrap();
     let of_shop = world.backups("shop").await.unwrap();

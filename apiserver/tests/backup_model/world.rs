@@ -234,7 +234,7 @@ impl World {
         }
     }
 
-    pub async fn pass_days(self: &Arc<Self>, days: u32) {
+    pub async fn advance_days(self: &Arc<Self>, days: u32) {
         for _ in 0..days {
             self.pass(DAY).await;
         }

@@ -188,7 +188,7 @@ impl Sessions {
     /// How long ago any API server last heard from a node. A node that this server sees for the first time counts as
     /// just contacted.
     pub fn silence(&self, node: &str, now: Instant) -> Duration {
-        let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
+        let elsewhere = self.cache.last_contact_with_other_server(node, &self.identity.id);
         let mut contacts = lock(&self.contacts);
         let last = match contacts.get_mut(node) {
             Some(last) => last,
@@ -203,7 +203,7 @@ impl Sessions {
 
     /// The known nodes whose last recorded contact is older than `age`, sorted by name. Another server may have heard
     /// from them since, which [`Sessions::silence`] takes into account.
-    pub fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
+    pub fn nodes_without_recent_contact(&self, age: Duration, now: Instant) -> Vec<String> {
         let contacts = lock(&self.contacts);
         let quiet = contacts.iter().filter(|(_, last)| now.saturating_duration_since(**last) > age);
         let mut names: Vec<String> = quiet.map(|(name, _)| name.clone()).collect();
@@ -212,14 +212,14 @@ impl Sessions {
     }
 
     /// Closes all sessions, so that their agents connect to other API servers.
-    pub fn end_all(&self, why: CloseReason) {
+    pub fn close_all_sessions(&self, why: CloseReason) {
         for handle in lock(&self.open).values() {
             handle.end.send_replace(Some(why));
         }
     }
 
     /// Closes the sessions whose certificates were revoked after they began.
-    pub fn end_revoked(&self) {
+    pub fn close_revoked(&self) {
         for (node, handle) in lock(&self.open).iter() {
             if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
                 handle.end.send_replace(Some(CloseReason::Revoked));

@@ -129,12 +129,12 @@ pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status
 
 /// Starts a task that forwards messages in both directions, until the agent or the user closes the stream.
 pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
-    connect_with_end(tunnel, input, None)
+    connect_with_final_frame(tunnel, input, None)
 }
 
 /// As [`connect`], for an attach. If the container's input stays open, the user gets `end` soon after the container has
 /// received all of the user's input.
-pub fn connect_with_end<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>, end: Option<T>) -> Output<T> {
+pub fn connect_with_final_frame<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>, end: Option<T>) -> Output<T> {
     let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     tokio::spawn(pump(tunnel, input, out, end));
     ReceiverStream::new(receiver)

@@ -136,7 +136,7 @@ impl<'a> WriteRequest<'a> {
 
     /// The requests that webhooks and policies get for this one. They get a scale change twice: as a `scale` write, and
     /// as an update of the whole object. Otherwise `kubectl scale` would bypass a rule on `spec.replicas`.
-    pub(crate) fn as_reviewed(&self) -> impl Iterator<Item = WriteRequest<'a>> + use<'a> {
+    pub(crate) fn requests_for_admission(&self) -> impl Iterator<Item = WriteRequest<'a>> + use<'a> {
         let whole = (self.subresource == Subresource::Scale).then(|| self.clone().with_subresource(Subresource::None));
         std::iter::once(self.clone()).chain(whole)
     }

@@ -47,7 +47,7 @@ impl Error {
         if let Cause::Damage(part) = self.cause { part } else { None }
     }
 
-    pub(crate) fn about_volume(self) -> Error {
+    pub(crate) fn into_volume_error(self) -> Error {
         Error { cause: Cause::Volume, ..self }
     }
 
@@ -95,7 +95,7 @@ impl Error {
 
 impl From<minipod_tree_copy::Error> for Error {
     fn from(error: minipod_tree_copy::Error) -> Error {
-        if error.is_invalid_input() { Error::of(&error).about_volume() } else { Error::of(&error) }
+        if error.is_invalid_input() { Error::of(&error).into_volume_error() } else { Error::of(&error) }
     }
 }
 

@@ -356,7 +356,7 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Cell::ReadyReplicas => {
             let sleep = match CannotWake::while_down(&object["status"]) {
                 Some(obstacle) => Some(format!("cannot wake: {}", obstacle.cause.reason())),
-                None => Sleeping::of(&object["status"]).and_then(|sleeping| sleep::in_brief(&sleeping, now)),
+                None => Sleeping::of(&object["status"]).and_then(|sleeping| sleep::status_summary(&sleeping, now)),
             };
             let sleep = sleep.map(|text| format!(" ({text})")).unwrap_or_default();
             format!("{}/{}{sleep}", count(".status.readyReplicas"), count(".spec.replicas"))

@@ -9,7 +9,7 @@ use crate::age;
 
 /// Such as `sleeping since 2026-05-01T08:00:00Z`. `None` for a workload that has not slept.
 #[must_use]
-pub fn in_brief(sleeping: &Sleeping, now: Time) -> Option<String> {
+pub fn status_summary(sleeping: &Sleeping, now: Time) -> Option<String> {
     let age = age::since(Some(sleeping.since), now);
     match sleeping.state {
         State::Frozen | State::Stopped => Some(format!("sleeping since {}", sleeping.since)),

@@ -2,7 +2,7 @@
 //!
 //! Processes join their spans with a *traceparent*, the W3C Trace Context string that identifies a trace and one of its
 //! spans. The API server keeps the traceparent with the pod. An empty traceparent means that the pod has no trace.
-//! `Span::child`, `PastSpan::send` and `passed_on` then return immediately, without an allocation.
+//! `Span::child`, `PastSpan::send` and `propagated_traceparent` then return immediately, without an allocation.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -55,7 +55,7 @@ fn sampled(context: &Context) -> String {
 
 /// The traceparent that a process passes on when it creates no span of its own.
 #[must_use]
-pub fn passed_on(caller: &str) -> String {
+pub fn propagated_traceparent(caller: &str) -> String {
     if caller.is_empty() { String::new() } else { sampled(&context(caller)) }
 }
 
@@ -250,7 +250,11 @@ mod tests {
             ("yesterday".to_owned(), false, ""),
             (String::new(), false, ""),
         ] {
-            assert_eq!((parse(&caller).is_some(), passed_on(&caller).as_str()), (is_valid, kept), "{caller:?}");
+            assert_eq!(
+                (parse(&caller).is_some(), propagated_traceparent(&caller).as_str()),
+                (is_valid, kept),
+                "{caller:?}"
+            );
             assert_eq!(trace_id(&caller).as_deref(), is_valid.then_some(TRACE), "{caller:?}");
         }
     }

@@ -208,7 +208,7 @@ fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
 /// Compares two entries, taking into account that equal relative paths differ between directories.
 fn is_same_entry(section: &str, first: &YamlNode, second: &YamlNode) -> bool {
     let may_have_paths = section == "services" || first.get("file").is_some();
-    first.means_the_same(second) && (!may_have_paths || first.origin.directory == second.origin.directory)
+    first.equals_ignoring_location(second) && (!may_have_paths || first.origin.directory == second.origin.directory)
 }
 
 /// Resolves the `extends` of one document.

@@ -114,11 +114,11 @@ impl YamlNode {
     }
 
     /// Compares values, ignoring their locations.
-    pub fn means_the_same(&self, other: &Self) -> bool {
+    pub fn equals_ignoring_location(&self, other: &Self) -> bool {
         self.text() == other.text()
             && self.map().into_iter().flat_map(BTreeMap::keys).eq(other.map().into_iter().flat_map(BTreeMap::keys))
             && self.children().count() == other.children().count()
-            && self.children().zip(other.children()).all(|(own, other)| own.means_the_same(other))
+            && self.children().zip(other.children()).all(|(own, other)| own.equals_ignoring_location(other))
     }
 
     /// Formats the value for a message, without revealing the value of any variable.

@@ -97,12 +97,12 @@ impl<'a> ProjectAccessPoints<'a> {
             let spec = json!({
                 "type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "selector": selector, "ports": fixed,
             });
-            draft.add_own(member, Kind::Service, &fixed_name, (first, "ports"), json!({"spec": spec}));
+            draft.add_service_object(member, Kind::Service, &fixed_name, (first, "ports"), json!({"spec": spec}));
         }
 
         if !any.is_empty() {
             let spec = json!({"type": "NodePort", "selector": selector, "ports": any});
-            draft.add_own(member, Kind::Service, &any_name, (first, "ports"), json!({"spec": spec}));
+            draft.add_service_object(member, Kind::Service, &any_name, (first, "ports"), json!({"spec": spec}));
         }
 
         let ports: Vec<_> =
@@ -220,7 +220,7 @@ impl<'a> ProjectAccessPoints<'a> {
         let backend = label_of(&[&member.id, "http"]);
         let spec =
             json!({"selector": {SERVICE_LABEL: leader.id}, "ports": [service_port(port, port, PortProtocol::Tcp)]});
-        draft.add_own(member, Kind::Service, &backend, (location, KEY), json!({"spec": spec}));
+        draft.add_service_object(member, Kind::Service, &backend, (location, KEY), json!({"spec": spec}));
 
         let path = extension.path.as_deref().unwrap_or("/");
         let service = json!({"name": backend, "port": {"number": port}});
@@ -251,7 +251,7 @@ impl<'a> ProjectAccessPoints<'a> {
             spec["tls"] = json!([{"hosts": with_tls}]);
         }
 
-        draft.add_own(member, Kind::Ingress, &member.id, (location, KEY), json!({"spec": spec}));
+        draft.add_service_object(member, Kind::Ingress, &member.id, (location, KEY), json!({"spec": spec}));
         let gateway = json!({
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}},
             "podSelector": {"matchLabels": {POD_LABEL_KEY: POD_LABEL_VALUE}},

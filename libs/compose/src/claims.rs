@@ -101,7 +101,7 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
 /// A PVC is provisioned on the node of the first pod that uses it. If two pods landed on different nodes, a third that
 /// shares a PVC with each could never start. So all pods linked through PVCs reference one common PVC, even if they do
 /// not mount it. Unlike pod affinity, this also works while the other pods do not exist, and the PVCs move together.
-pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &mut [PodDraft]) {
+pub(crate) fn colocate_pods_sharing_claims(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &mut [PodDraft]) {
     let mut users: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (position, pod) in pods.iter().enumerate() {
         pod.claims.iter().for_each(|claim| users.entry(claim.clone()).or_default().push(position));

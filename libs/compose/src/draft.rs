@@ -32,7 +32,14 @@ pub(crate) struct ProjectDraft<'a> {
 
 impl ProjectDraft<'_> {
     /// Adds an object that belongs to this service alone.
-    pub fn add_own(&mut self, member: &PodMember, kind: Kind, name: &str, at: (&FileLocation, &str), fields: Value) {
+    pub fn add_service_object(
+        &mut self,
+        member: &PodMember,
+        kind: Kind,
+        name: &str,
+        at: (&FileLocation, &str),
+        fields: Value,
+    ) {
         let location = at.0.clone();
         let key = member.key(at.1);
         let owner = Some(member.id.clone());

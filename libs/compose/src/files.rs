@@ -171,7 +171,7 @@ pub(crate) fn mount_local(
 
     let fields = fields_of(kind, &files);
     pod.contents.update(fields.to_string());
-    draft.add_own(member, kind, &name, (&mount.location, "volumes"), fields);
+    draft.add_service_object(member, kind, &name, (&mount.location, "volumes"), fields);
 }
 
 /// An entry of the project's `configs` or `secrets`.
@@ -271,7 +271,7 @@ pub(crate) fn mount_contents(
                 Some(ContentObject::Copied(kind, fields)) => {
                     let name = label_of(&[&member.id, section.trim_end_matches('s'), source]);
                     pod.contents.update(short_hash(&fields.to_string(), 64));
-                    draft.add_own(member, *kind, &name, (location, &key), fields.clone());
+                    draft.add_service_object(member, *kind, &name, (location, &key), fields.clone());
                     (*kind, name)
                 }
             };

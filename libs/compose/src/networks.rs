@@ -140,7 +140,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
     }
 
     let name = label_of(&["service", &leader.id]);
-    draft.add_own(leader, Kind::NetworkPolicy, &name, (&leader.service.location, ""), json!({"spec": spec}));
+    draft.add_service_object(leader, Kind::NetworkPolicy, &name, (&leader.service.location, ""), json!({"spec": spec}));
 }
 
 /// Translates `extra_hosts` and the `dns*` keys. `has_peers` says whether the service can reach other services by name.

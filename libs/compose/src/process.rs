@@ -244,5 +244,5 @@ fn add_secret_env(
 
     let fields = json!({"data": data});
     pod.contents.update(fields.to_string());
-    draft.add_own(member, Kind::Secret, &secret, (&member.service.location, "environment"), fields);
+    draft.add_service_object(member, Kind::Secret, &secret, (&member.service.location, "environment"), fields);
 }

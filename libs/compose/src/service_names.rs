@@ -88,7 +88,13 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
             }
         }
 
-        draft.add_own(leader, Kind::Service, &leader.id, (&leader.service.location, ""), json!({"spec": spec}));
+        draft.add_service_object(
+            leader,
+            Kind::Service,
+            &leader.id,
+            (&leader.service.location, ""),
+            json!({"spec": spec}),
+        );
         hidden.push(!checks.is_empty() && !stops && !has_one_version && !calls_itself);
     }
 
@@ -131,7 +137,7 @@ fn add_alias<'a>(
     } else {
         let target = format!("{}.{}.svc.cluster.local", leader.id, draft.namespace);
         let spec = json!({"type": "ExternalName", "externalName": target});
-        draft.add_own(leader, Kind::Service, &id, (other.location, "aliases"), json!({"spec": spec}));
+        draft.add_service_object(leader, Kind::Service, &id, (other.location, "aliases"), json!({"spec": spec}));
         owners.insert(id, leader.name);
         return;
     };

@@ -70,7 +70,7 @@ pub fn translate(
     };
     let mut pods: Vec<PodDraft> =
         groups.iter().map(|group| pod::of_group(&mut draft, &mut pod_context, group)).collect();
-    claims::keep_together(&mut draft, &groups, &mut pods);
+    claims::colocate_pods_sharing_claims(&mut draft, &groups, &mut pods);
     let hidden = service_names::add_all(&mut draft, &groups, &mut pods);
     let mut services = Vec::new();
     let mut earlier = BTreeMap::new();

@@ -69,7 +69,7 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
         false => deployment(draft, group, &pod, is_loaded),
     };
     fields["spec"]["template"] = template;
-    draft.add_own(leader, kind_of(group), &leader.id, (&leader.service.location, ""), fields);
+    draft.add_service_object(leader, kind_of(group), &leader.id, (&leader.service.location, ""), fields);
     draft.objects.add_users(kind_of(group), &leader.id, &group.names());
     fingerprint
 }

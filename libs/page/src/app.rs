@@ -5,7 +5,7 @@
 
 use maud::{Markup, html};
 
-use crate::text::{self, cut, natural_order, word};
+use crate::text::{self, natural_order, shell_safe_name, truncate_message};
 use crate::widgets::{self, MAX_ITEMS, address, bar, facts, health_counts, more, node_link, part, section, state_of};
 use crate::{
     AppAddress, AppClaim, AppView, DeletedPod, LabeledValue, PageFrame, PageRoute, PodTile, ViewPart, frame, problems,
@@ -15,7 +15,7 @@ use crate::{
 pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
     let app = &view.name;
     let target = view.name.in_command();
-    let namespace = word(&app.namespace);
+    let namespace = shell_safe_name(&app.namespace);
     let history = match app.kind.as_str() {
         "deployment" | "statefulset" | "daemonset" => format!("minictl rollout history {target}"),
         _ => format!("minictl describe {target}"),
@@ -75,7 +75,7 @@ fn facts_card(lines: &[LabeledValue]) -> Markup {
 fn sentences(lines: &[String]) -> Markup {
     html! {
         div.card.answer {
-            @for line in lines.iter().take(MAX_ITEMS) { p { (cut(line)) } }
+            @for line in lines.iter().take(MAX_ITEMS) { p { (truncate_message(line)) } }
             (more(lines.len(), MAX_ITEMS, "line"))
         }
     }

@@ -2,7 +2,7 @@
 
 use maud::{DOCTYPE, Markup, html};
 
-use crate::text::{self, cut};
+use crate::text::{self, truncate_message};
 use crate::widgets::{command, state};
 use crate::{Health, PageFrame, PageRoute};
 
@@ -71,14 +71,14 @@ pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, 
                 span role="alert" { (state(Health::Warning, "minictl cannot read the cluster.")) }
                 p {
                     @if !outage.age.is_empty() { "The data below is " (outage.age) " old. " }
-                    @if !outage.reason.is_empty() { "The reason: " (cut(&outage.reason)) }
+                    @if !outage.reason.is_empty() { "The reason: " (truncate_message(&outage.reason)) }
                 }
             }
         }
         main id="main" tabindex="-1" data-title={ (title) " · minipod" } {
             (content)
             @if !frame.footnotes.is_empty() {
-                footer id="footnotes" { @for sentence in &frame.footnotes { p.note { (cut(sentence)) } } }
+                footer id="footnotes" { @for sentence in &frame.footnotes { p.note { (truncate_message(sentence)) } } }
             }
         }
     };
@@ -119,7 +119,7 @@ pub fn notice_view(frame: &PageFrame, notice: &PageNotice) -> String {
         } @else {
             div.door {
                 h1 { (title) }
-                p { (cut(&message)) }
+                p { (truncate_message(&message)) }
                 (command(helpful))
                 p { a href="/" { "Show the cluster" } }
             }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::text::{self, cut};
+use crate::text::{self, truncate_message};
 use crate::widgets::{MAX_ITEMS, command, more, section, state};
 use crate::{Health, ProblemRow};
 
@@ -31,7 +31,7 @@ pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
 
 /// The problems section of an app or pod view. Omitted if there are none.
 pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Markup {
-    let same_command = format!("minictl problems -n {}", text::word(namespace));
+    let same_command = format!("minictl problems -n {}", text::shell_safe_name(namespace));
     html! { @if !rows.is_empty() { (section("problems", "Problems", &same_command, list(rows.iter().collect(), 0))) } }
 }
 
@@ -53,7 +53,7 @@ fn problem(row: &ProblemRow) -> Markup {
                     @if !row.namespace.is_empty() { span.quiet { " in " (row.namespace) } }
                     " " span.badge { (row.kind) }
                 }
-                p { (cut(&row.cause)) }
+                p { (truncate_message(&row.cause)) }
             }
             (command(&row.command))
         }

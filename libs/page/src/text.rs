@@ -23,7 +23,7 @@ pub(crate) fn with_visible_controls(html: &str) -> String {
 }
 
 /// Truncates a long message and marks it as truncated.
-pub(crate) fn cut(text: &str) -> Cow<'_, str> {
+pub(crate) fn truncate_message(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
         None => text.into(),
@@ -55,7 +55,7 @@ pub(crate) fn is_web_url(url: &str) -> bool {
 }
 
 /// A name as a command argument. No valid name needs quotes in any shell, so any other string becomes `NAME`.
-pub(crate) fn word(name: &str) -> &str {
+pub(crate) fn shell_safe_name(name: &str) -> &str {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     if is_plain && name.starts_with(|first: char| first.is_ascii_alphanumeric()) { name } else { "NAME" }
 }

@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 
-use crate::text::{self, cut};
+use crate::text::{self, truncate_message};
 use crate::{AppName, Health, LabeledValue, PageRoute, StateText, ViewPart};
 
 /// The maximum length of a list in an app or pod view.
@@ -54,7 +54,12 @@ impl Health {
 impl AppName {
     /// The arguments that identify the app in a command, such as `deployment/web -n shop`.
     pub(crate) fn in_command(&self) -> String {
-        format!("{}/{} -n {}", text::word(&self.kind), text::word(&self.name), text::word(&self.namespace))
+        format!(
+            "{}/{} -n {}",
+            text::shell_safe_name(&self.kind),
+            text::shell_safe_name(&self.name),
+            text::shell_safe_name(&self.namespace)
+        )
     }
 
     pub(crate) fn href(&self) -> String {
@@ -90,7 +95,7 @@ pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T
 /// A button that shows a command and copies it to the clipboard.
 pub(crate) fn command(command: &str) -> Markup {
     // A shell would run the text before a line break as soon as the user pastes it.
-    let command = cut(command).replace('\n', "\\n").replace('\t', "\\t");
+    let command = truncate_message(command).replace('\n', "\\n").replace('\t', "\\t");
     let action = format!("Copy: {command}");
     html! {
         @if !command.is_empty() {
@@ -112,7 +117,7 @@ pub(crate) fn command(command: &str) -> Markup {
 
 /// A status string with its health icon.
 pub(crate) fn state(health: Health, words: &str) -> Markup {
-    html! { @if !words.is_empty() { span.state.(health.class()) { span { (cut(words)) } } } }
+    html! { @if !words.is_empty() { span.state.(health.class()) { span { (truncate_message(words)) } } } }
 }
 
 pub(crate) fn state_of(value: &StateText) -> Markup {
@@ -145,7 +150,7 @@ pub(crate) fn facts(facts: &[LabeledValue]) -> Markup {
         @if !facts.is_empty() {
             dl.facts {
                 @for fact in facts.iter().take(MAX_ITEMS) {
-                    div { dt { (cut(&fact.title)) } dd { (state_of(&fact.value)) } }
+                    div { dt { (truncate_message(&fact.title)) } dd { (state_of(&fact.value)) } }
                 }
             }
         }
@@ -175,7 +180,7 @@ pub(crate) fn address(url: &str) -> Markup {
         @if text::is_web_url(url) {
             a.url href=(url) target="_blank" rel="noreferrer" { (url) }
         } @else {
-            span.url { (cut(url)) }
+            span.url { (truncate_message(url)) }
         }
     }
 }
@@ -192,7 +197,7 @@ pub(crate) fn why(answer: &ViewPart<String>, target: &str) -> Markup {
             div.card.answer {
                 @for line in answer.lines().take(MAX_WHY_LINES) {
                     @let words = line.trim_start_matches(' ');
-                    p data-depth=(((line.len() - words.len()) / 2).min(3)) { (cut(words)) }
+                    p data-depth=(((line.len() - words.len()) / 2).min(3)) { (truncate_message(words)) }
                 }
                 (more(answer.lines().count(), MAX_WHY_LINES, "line"))
             }

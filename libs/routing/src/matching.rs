@@ -7,7 +7,7 @@ use regex::{Regex, RegexBuilder};
 
 use crate::{
     conditions::{CompiledConditions, Request},
-    path::{canonical_encoding, decode_unreserved, has_dots, lenient_reading},
+    path::{canonical_encoding, decode_unreserved, has_dot_segments, lenient_reading},
     route::{AccessRules, Action, PathMatch, Route},
 };
 
@@ -137,7 +137,7 @@ impl Matcher {
     /// Whether the path may be forwarded exactly as the client `sent` it. That is safe if no interpretation of it
     /// bypasses an access rule or reaches a backend path that the site does not expose.
     #[must_use]
-    pub fn may_keep(&self, index: usize, request: &Request<'_>, sent: &str) -> bool {
+    pub fn may_forward_raw_path(&self, index: usize, request: &Request<'_>, sent: &str) -> bool {
         if self.catch_all == Some(index) {
             return true;
         }
@@ -145,7 +145,7 @@ impl Matcher {
         // An external auth server evaluates the normalized path, while a backend may leave the letters encoded.
         let could_mislead_server = self.uses_external_auth[index] && decoded.len() != sent.len();
         // URL parsers treat the first segment of `//a/admin` as a host.
-        let could_leave = has_dots(sent) || sent.starts_with("//") || could_mislead_server;
+        let could_leave = has_dot_segments(sent) || sent.starts_with("//") || could_mislead_server;
         !could_leave && [sent, &decoded].into_iter().all(|reading| self.first(reading, request) == Some(index))
     }
 

@@ -34,7 +34,7 @@ impl PathError {
 /// See [`PathError`].
 pub fn normalise(path: &str) -> Result<Cow<'_, str>, PathError> {
     match normalise_with_hidden_dots(path)? {
-        Cow::Owned(normal) if has_dots(&normal) => Err(PathError::HiddenDots),
+        Cow::Owned(normal) if has_dot_segments(&normal) => Err(PathError::HiddenDots),
         normal => Ok(normal),
     }
 }
@@ -56,7 +56,7 @@ pub fn normalise_with_hidden_dots(path: &str) -> Result<Cow<'_, str>, PathError>
 
 /// Whether some backend would find a segment `.` or `..` in a path.
 #[must_use]
-pub fn has_dots(path: &str) -> bool {
+pub fn has_dot_segments(path: &str) -> bool {
     let Ok(decoded) = decode_unreserved(path) else { return true };
     split_loosely(&decoded).split('/').any(|segment| segment == "." || segment == "..")
 }

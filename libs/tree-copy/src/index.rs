@@ -29,7 +29,7 @@ impl IndexWriter {
 
     pub(crate) fn add_item(&mut self, item: Item) -> Result<(), Error> {
         Frame::Item(Cow::Borrowed(&item)).write(&mut self.file).during(WRITE)?;
-        let shared = Item { atime: None, stamp: None, is_update: false, ..item };
+        let shared = Item { atime: None, stat_fingerprint: None, is_update: false, ..item };
         Frame::Item(Cow::Owned(shared)).write(&mut self.digest).during(WRITE)
     }
 
@@ -85,7 +85,7 @@ impl Index {
     pub(crate) fn send(&mut self, output: &mut impl Write) -> Result<(), Error> {
         while !matches!(self.next, Frame::Done) {
             if let Frame::Item(item) = &mut self.next {
-                item.to_mut().stamp = None;
+                item.to_mut().stat_fingerprint = None;
             }
             self.next.write(output).during("send the index of the copy")?;
             self.next = Frame::read(&mut self.file).during(READ)?;

@@ -32,7 +32,7 @@ pub(crate) struct Item {
     pub xattrs: Vec<Xattr>,
     /// Set only in a local index, and only if the ctime is trusted (see `SyncPoint`).
     #[prost(message, optional, tag = "12")]
-    pub stamp: Option<Stamp>,
+    pub stat_fingerprint: Option<StatFingerprint>,
     /// Set only in the copy stream: the receiver already has this regular file, and the blocks that follow are
     /// differences.
     #[prost(bool, tag = "13")]
@@ -63,16 +63,16 @@ pub(crate) struct Xattr {
 /// Identifies a version of a file. It includes the inode, because renaming a directory can put a different file at a
 /// path without changing its ctime.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct Stamp {
+pub(crate) struct StatFingerprint {
     #[prost(uint64, tag = "1")]
     inode: u64,
     #[prost(message, optional, tag = "2")]
     ctime: Option<Timestamp>,
 }
 
-impl Stamp {
-    pub(crate) fn of(entry: &Entry) -> Stamp {
-        Stamp { inode: entry.inode, ctime: Some(entry.ctime) }
+impl StatFingerprint {
+    pub(crate) fn of(entry: &Entry) -> StatFingerprint {
+        StatFingerprint { inode: entry.inode, ctime: Some(entry.ctime) }
     }
 }
 
@@ -101,7 +101,7 @@ impl Item {
             mtime: Some(attributes.mtime),
             atime: Some(attributes.atime),
             xattrs: attributes.xattrs.iter().cloned().map(|(name, value)| Xattr { name, value }).collect(),
-            stamp: None,
+            stat_fingerprint: None,
             is_update: false,
         }
     }

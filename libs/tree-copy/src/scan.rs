@@ -8,7 +8,7 @@ use crate::entry::{Entry, FileKind, LinkGroups, compare_paths, is_below};
 use crate::error::{Context, Error};
 use crate::frame::{BlockHash, Frame};
 use crate::index::{Index, IndexWriter};
-use crate::item::{Item, Kind, Stamp};
+use crate::item::{Item, Kind, StatFingerprint};
 use crate::sync_point::SyncPoint;
 use crate::walk::Walker;
 use std::borrow::Cow;
@@ -106,17 +106,17 @@ impl Scan<'_> {
         }
 
         let bytes_after = self.totals.bytes + self.walker.data_bytes();
-        let stamp = Stamp::of(entry);
+        let stat_fingerprint = StatFingerprint::of(entry);
         match old {
-            Some(old) if old.stamp == Some(stamp) && old.size == entry.size => self.keep(old)?,
+            Some(old) if old.stat_fingerprint == Some(stat_fingerprint) && old.size == entry.size => self.keep(old)?,
             _ => {
                 let is_update = entry.kind == FileKind::File && old.is_some_and(|old| old.is(Kind::File));
                 let file = self.walker.open(entry)?;
 
                 // A file that was just unlinked is reported as all zeros, and the next scan corrects that.
                 let is_whole = file.is_some() || entry.kind != FileKind::File;
-                let stamp = (is_whole && self.sync.trusts_ctime(entry.ctime)).then_some(stamp);
-                self.report(Item { is_update, ..Item::of(entry) }, stamp)?;
+                let stat_fingerprint = (is_whole && self.sync.trusts_ctime(entry.ctime)).then_some(stat_fingerprint);
+                self.report(Item { is_update, ..Item::of(entry) }, stat_fingerprint)?;
                 if let Some(file) = file {
                     self.compare_blocks(&file, entry, bytes_after)?;
                 }
@@ -128,9 +128,9 @@ impl Scan<'_> {
         Ok(())
     }
 
-    fn report(&mut self, item: Item, stamp: Option<Stamp>) -> Result<(), Error> {
+    fn report(&mut self, item: Item, stat_fingerprint: Option<StatFingerprint>) -> Result<(), Error> {
         self.changes.change(&Frame::Item(Cow::Borrowed(&item)))?;
-        self.next.add_item(Item { stamp, ..item })
+        self.next.add_item(Item { stat_fingerprint, ..item })
     }
 
     fn keep(&mut self, old: Item) -> Result<(), Error> {

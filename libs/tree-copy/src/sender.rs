@@ -57,7 +57,7 @@ impl<R: Read, W: Write> Sender<R, W> {
         let previous = self.index.take().ok_or_else(|| invalid("the copy has ended")).during("start a pass")?;
         let sync = match kind {
             Pass::Live => SyncPoint::make_at(&self.root)?,
-            Pass::Last => SyncPoint::NEVER,
+            Pass::Last => SyncPoint::TRUST_NO_CTIME,
         };
 
         let mut changes = Outgoing { stream: &mut self.stream, progress, unchecked_bytes: 0 };
@@ -94,7 +94,7 @@ impl<R: Read, W: Write> Stream<R, W> {
         loop {
             match Frame::read(&mut self.input).during(RECEIVE)? {
                 // The receiver's inodes and ctimes say nothing about this machine's files.
-                Frame::Item(item) => index.add_item(Item { stamp: None, ..item.into_owned() })?,
+                Frame::Item(item) => index.add_item(Item { stat_fingerprint: None, ..item.into_owned() })?,
                 Frame::Hash { number, hash } => index.add_hash(number, hash)?,
                 response => return accept(response).and_then(|()| index.finish()),
             }

@@ -26,7 +26,7 @@ pub struct SyncPoint {
 }
 
 impl SyncPoint {
-    pub(crate) const NEVER: SyncPoint = SyncPoint { since_epoch: None };
+    pub(crate) const TRUST_NO_CTIME: SyncPoint = SyncPoint { since_epoch: None };
 
     /// Syncs the file system of `root`.
     pub fn make(root: &Path) -> Result<SyncPoint, Error> {
@@ -38,7 +38,7 @@ impl SyncPoint {
         let start = SyncPoint::now();
         handle::sync_file_system(root)?;
         let magic = rustix::fs::fstatfs(root).during("inspect the file system")?.f_type as u32;
-        Ok(if UNRELIABLE_FILE_SYSTEMS.contains(&magic) { SyncPoint::NEVER } else { start })
+        Ok(if UNRELIABLE_FILE_SYSTEMS.contains(&magic) { SyncPoint::TRUST_NO_CTIME } else { start })
     }
 
     /// The current time, for a caller who flushes by other means right afterwards, as a btrfs snapshot does.

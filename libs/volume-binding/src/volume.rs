@@ -134,7 +134,7 @@ impl Volume {
 
     /// Whether the volume is pre-bound to a PVC through its `claimRef`. The classes need not match in that case.
     #[must_use]
-    pub fn is_promised_to(&self, claim: &PersistentVolumeClaim) -> bool {
+    pub fn is_prebound_to(&self, claim: &PersistentVolumeClaim) -> bool {
         self.is_reserved_for(claim)
             && !self.is_inactive()
             && (self.is_bound_to(claim) || self.mismatch(claim).is_none())

@@ -45,12 +45,12 @@ impl Inventory {
         let has_open_claim = claims.iter().any(|claim| self.needs_node(claim));
         let counted =
             claims.iter().filter(|it| !(has_open_claim && it.selected_node().is_some() && it.volume_name().is_empty()));
-        counted.filter_map(|claim| self.wait_of(claim)).min_by_key(VolumeWaitReason::is_in_progress)
+        counted.filter_map(|claim| self.volume_wait_reason(claim)).min_by_key(VolumeWaitReason::is_in_progress)
     }
 
     /// `None` if the PVC has its volume, or only waits for its first pod.
     #[must_use]
-    pub fn wait_of(&self, claim: &Claim) -> Option<VolumeWaitReason> {
+    pub fn volume_wait_reason(&self, claim: &Claim) -> Option<VolumeWaitReason> {
         if !claim.volume_name().is_empty() {
             return self.wait_for_named(claim);
         }
@@ -60,7 +60,7 @@ impl Inventory {
         let class = self.classes.get(class_name);
         let provisioner = class.and_then(|class| class.external_provisioner());
         let has_offer = self.offers(claim).next().is_some();
-        let is_promised = self.volumes().any(|volume| volume.is_promised_to(claim));
+        let is_promised = self.volumes().any(|volume| volume.is_prebound_to(claim));
         if !is_promised && self.needs_node(claim) && (has_offer || provisioner.is_some()) {
             return None;
         }

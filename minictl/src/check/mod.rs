@@ -44,7 +44,7 @@ pub async fn run(client: &Client) -> Result<Report, ClientError> {
     loop {
         let evaluation = rules::evaluate(&cluster_state);
         let Some(next) = suspects.note(&evaluation, begun.elapsed()) else {
-            return Ok(Report::new(&cluster_state, suspects.into_proven(), &evaluation));
+            return Ok(Report::new(&cluster_state, suspects.into_confirmed_violations(), &evaluation));
         };
         tokio::time::sleep(next.delay).await;
         gather::refresh(client, &mut cluster_state, Some(&next.sources)).await?;

@@ -78,7 +78,7 @@ impl FindingTracker {
     }
 
     /// The confirmed violations with their messages.
-    pub fn into_proven(self) -> Vec<(Invariant, String)> {
+    pub fn into_confirmed_violations(self) -> Vec<(Invariant, String)> {
         self.proven.into_iter().map(|((invariant, _), text)| (invariant, text)).collect()
     }
 }
@@ -137,7 +137,11 @@ mod tests {
                 let next = suspects.note(&evaluation(pass), Duration::from_secs(6 * index as u64));
                 assert_eq!(next.is_some(), index + 1 < passes.len(), "{why}: after look {index}");
             }
-            assert_eq!(suspects.into_proven().into_iter().map(|(_, text)| text).collect::<String>(), proven, "{why}");
+            assert_eq!(
+                suspects.into_confirmed_violations().into_iter().map(|(_, text)| text).collect::<String>(),
+                proven,
+                "{why}"
+            );
         }
     }
 

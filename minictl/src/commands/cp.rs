@@ -102,7 +102,7 @@ pub async fn run(connection: &Connection, options: &CopyArgs) -> Result<(), CliE
             done => return done,
         };
         left = left.saturating_sub(1).max(-1);
-        print_stderr!("{}; copying again", text::line(&error.sentence()));
+        print_stderr!("{}; copying again", text::line(&error.message_with_causes()));
         sleep(RETRY_DELAY).await;
     }
 }

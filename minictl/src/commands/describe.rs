@@ -37,7 +37,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     }
 
     let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
-    let all_nodes = super::network::nodes_around(&connection.client, &nodes).await;
+    let all_nodes = super::network::list_nodes_for_findings(&connection.client, &nodes).await;
     let network_reports = NetworkReports::new(&all_nodes);
     let now = minipod_clock::now().into();
     for (index, object) in objects.iter().enumerate() {

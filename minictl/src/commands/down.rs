@@ -49,7 +49,7 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
         });
     }
 
-    let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_kept()).collect();
+    let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_detached()).collect();
     let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     if asks_first(options, kept.len(), is_interactive) && !confirm(&kept) {
         return Err(CliError::usage("no cluster was ended", "end one of them: minictl down NAME"));
@@ -84,7 +84,8 @@ fn asks_first(options: &DownArgs, clusters: usize, is_interactive: bool) -> bool
 fn find<'a>(known: &'a [KnownCluster], name: &str) -> Result<&'a KnownCluster, CliError> {
     let found = known.iter().find(|known| (!name.is_empty() && known.name == name) || known.number.to_string() == name);
     found.ok_or_else(|| {
-        let kept: Vec<String> = known.iter().filter(|known| known.is_kept() || known.keeps_data()).map(label).collect();
+        let kept: Vec<String> =
+            known.iter().filter(|known| known.is_detached() || known.keeps_data()).map(label).collect();
         let hint = if kept.is_empty() { "there is none".to_owned() } else { format!("there is: {}", kept.join(", ")) };
         CliError::usage(format!("this machine has no cluster {name:?}"), hint)
     })

@@ -59,7 +59,7 @@ pub async fn wake_owners_of_claims(
     for owner in woken {
         let left = WAKE_TIMEOUT.saturating_sub(begun.elapsed());
         if let Err(error) = waking::until_awake(connection, &owner, AwaitedPods::All, left).await {
-            print_warning!("{}", error.sentence());
+            print_warning!("{}", error.message_with_causes());
         }
     }
 

@@ -29,7 +29,7 @@ pub async fn run(connection: &Connection, options: &ExplainArgs) -> Result<(), C
     let (word, path) = options.path.split_once('.').unwrap_or((&options.path, ""));
     let mut all = resources::discover(connection).await?.into_iter();
     let found = all.find(|one| {
-        one.is_called(word) && options.api_version.as_ref().is_none_or(|wanted| *wanted == one.api_version)
+        one.matches_name(word) && options.api_version.as_ref().is_none_or(|wanted| *wanted == one.api_version)
     });
 
     let missing = || {

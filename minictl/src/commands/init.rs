@@ -64,7 +64,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     let kubeconfig_path = StoreDir::of(&server_options).admin_kubeconfig();
     let address_before = own_server(&kubeconfig_path).ok().map(|client| client.servers());
-    address::open_ipv6_if_new(&mut server_options);
+    address::listen_on_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
         restore(snapshot, &mut server_options)?;
         // A progress journal left by an earlier `backup recover` does not apply to this datastore. Most machines have
@@ -78,9 +78,9 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
 
     if options.no_encryption {
-        new_cluster::finish()?;
+        new_cluster::clear_encryption_pending()?;
     } else if StoreDir::of(&server_options).is_unused() && server_options.get("MINIPOD_APISERVER_JOIN").is_none() {
-        new_cluster::begin()?;
+        new_cluster::mark_encryption_pending()?;
     }
 
     let client = start_server(&mut server_options, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
@@ -101,7 +101,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         join_own_node(&client, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     }
 
-    if new_cluster::is_unfinished() {
+    if new_cluster::is_encryption_pending() {
         encrypt_new_cluster(&client).await.inspect_err(|_| remind_of_encryption())?;
     } else if !options.no_encryption {
         network::warn_if_unencrypted(&client).await;
@@ -119,19 +119,20 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
 /// Enables network encryption in a new cluster, if this machine's node supports it.
 async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
     // If there are other nodes, the cluster is already in use: it predates this machine, or `init` failed long ago.
-    let own = saved_node_name(&OptionsFile::read(Service::Agent)?);
-    if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own.as_deref()) {
+    let own_node_name = saved_node_name(&OptionsFile::read(Service::Agent)?);
+    if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own_node_name.as_deref())
+    {
         network::warn_if_unencrypted(client).await;
     } else if let EncryptOutcome::Unencrypted(why) = network::turn_on(client).await? {
         print_warning!("the network between the nodes is not encrypted: {why}");
         print_stderr!("when that is mended: minictl network encrypt");
     }
-    new_cluster::finish()
+    new_cluster::clear_encryption_pending()
 }
 
 /// Call it when `init` fails. The services may recover by themselves, and the cluster would then stay unencrypted.
 fn remind_of_encryption() {
-    if new_cluster::is_unfinished() {
+    if new_cluster::is_encryption_pending() {
         print_stderr!("run `minictl init` again to encrypt the new cluster's network, or add --no-encryption");
     }
 }
@@ -151,10 +152,10 @@ pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArg
     server_options.save()?;
     Service::ApiServer.start()?;
     let connect = async || {
-        let client = own_server(&kubeconfig_path).map_err(|error| error.sentence())?;
+        let client = own_server(&kubeconfig_path).map_err(|error| error.message_with_causes())?;
         client.who_am_i().await.map_err(|error| error.to_string())?;
         // A server with a new address may have rewritten the file just before responding.
-        own_server(&kubeconfig_path).map_err(|error| error.sentence())
+        own_server(&kubeconfig_path).map_err(|error| error.message_with_causes())
     };
     Service::ApiServer.wait(connect).await
 }
@@ -181,10 +182,10 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
     // A corrupt snapshot must not take down a working server.
     minipod_store::admin::verify_snapshot(snapshot)?;
     Service::ApiServer.stop()?;
-    new_cluster::finish()?;
+    new_cluster::clear_encryption_pending()?;
     let dir = StoreDir::of(server_options);
     dir.set_aside(store::has_keys(snapshot))?;
-    store::restore_alone(snapshot, &dir.0)?;
+    store::restore_single_member(snapshot, &dir.0)?;
     server_options.remove("MINIPOD_APISERVER_JOIN");
     server_options.save()
 }

@@ -97,7 +97,7 @@ async fn report_paths(node: &str) -> Result<(), CliError> {
     }
     .await;
     if let Err(error) = reported {
-        print_warning!("the paths to the other nodes are not known: {}", error.sentence());
+        print_warning!("the paths to the other nodes are not known: {}", error.message_with_causes());
     }
     Ok(())
 }
@@ -202,7 +202,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     options.save()?;
     Service::Agent.start()?;
     let is_ready = async || {
-        let client = client_at(&kubeconfig_path, &[]).map_err(|error| error.sentence())?;
+        let client = client_at(&kubeconfig_path, &[]).map_err(|error| error.message_with_causes())?;
         let node: Node = client.get("", &name).await.map_err(|error| error.to_string())?;
         let why = node.condition("Ready").map_or("it has not reported yet", |ready| &ready.message);
         if node.is_ready() { Ok(()) } else { Err(format!("node {name} is not ready: {why}")) }

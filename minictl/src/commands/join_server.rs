@@ -66,7 +66,7 @@ pub async fn join_as_server(
             "set that variable in /etc/minipod/apiserver.env, and join again",
         ));
     }
-    address::open_ipv6_if_new(&mut options);
+    address::listen_on_ipv6_if_new(&mut options);
     let dir = StoreDir::of(&options);
     let kubeconfig_path = dir.admin_kubeconfig();
     let own_ca = std::fs::read_to_string(kubeconfig_path.with_file_name(CA_CERTIFICATE));
@@ -102,14 +102,14 @@ pub async fn join_as_server(
     if is_new_member && let Some(advertised) = options.get(ADVERTISE) {
         give_up_join_at_other_address(token, &dir, &advertised).await?;
     }
-    new_cluster::finish()?;
+    new_cluster::clear_encryption_pending()?;
     address::save(machine.address)?;
     options.set("MINIPOD_APISERVER_JOIN", &token.to_string());
     options.set("MINIPOD_NAME", &name);
     options.save()?;
     Service::ApiServer.start()?;
     let voters_with_own = async || {
-        let own = own_server(&kubeconfig_path).map_err(|error| error.sentence())?;
+        let own = own_server(&kubeconfig_path).map_err(|error| error.message_with_causes())?;
         let mut voters = own.store_status().await.map_err(|error| error.to_string())?.members;
         voters.retain(|member| !member.is_learner);
         match own_member(&voters, dir.member(), &name) {

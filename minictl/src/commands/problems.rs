@@ -8,7 +8,7 @@ use minipod_client::ClientError;
 use minipod_proto::manifest;
 use minipod_proto::v1::ProblemList;
 
-use super::top::one_screen;
+use super::top::fit_to_screen;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_note, print_warning};
 use crate::error::CliError;
@@ -96,7 +96,7 @@ async fn watch(
     loop {
         let content = Some(ProblemList { now: None, young: Vec::new(), ..list.clone() });
         if is_redrawn {
-            print(&one_screen(&render(&list, namespace)))?;
+            print(&fit_to_screen(&render(&list, namespace)))?;
         } else if content != shown {
             if shown.is_some() && !matches!(format, Some(ProblemsFormat::Json)) {
                 print("---\n")?;

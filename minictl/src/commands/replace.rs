@@ -69,13 +69,13 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
     }
 
     // From here on objects are deleted. An error with one of them must not prevent the creation of the others.
-    let all = objects.len();
+    let object_count = objects.len();
     let mut errors = Vec::new();
     let mut deleted = Vec::new();
     for object in objects {
         let (Some(kind), meta) = (object.kind_of(), object.meta()) else { continue };
-        let how = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
-        match connection.client.delete_object(kind, &meta.namespace, &meta.name, &how).await {
+        let delete_options = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
+        match connection.client.delete_object(kind, &meta.namespace, &meta.name, &delete_options).await {
             Ok((_, gone)) => deleted.push((kind, object, gone)),
             Err(error) if error.is_not_found() => deleted.push((kind, object, true)),
             Err(error) => errors.push(error.into()),
@@ -106,5 +106,5 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
         }
     }
 
-    console::report_all(errors, all)
+    console::report_all(errors, object_count)
 }

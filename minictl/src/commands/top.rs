@@ -65,7 +65,7 @@ pub struct TopArgs {
 
 /// Output that replaces the content of the terminal. It is truncated to the terminal's height, because more lines would
 /// push the first ones, which matter most, off the screen.
-pub(super) fn one_screen(text: &str) -> String {
+pub(super) fn fit_to_screen(text: &str) -> String {
     let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
     std::iter::once(CLEAR_SCREEN).chain(text.split_inclusive('\n').take(height - 2)).collect()
 }
@@ -93,7 +93,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         let table = usage::table(&report, layout, options.sort_by);
         let mut shown = if table.is_empty() { String::new() } else { table.render(!options.no_headers) };
         if is_redrawn {
-            shown = one_screen(&shown);
+            shown = fit_to_screen(&shown);
         }
 
         print(&shown)?;

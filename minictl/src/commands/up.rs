@@ -135,8 +135,8 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     // The "site ports" are loopback ports that forward Ingress traffic. This minictl serves them, because the one in
     // --bin-dir may be a different version.
     let ports = cluster.open_site_ports(&bin_dir(None)?).map_err(CliError::from);
-    let ports =
-        ports.inspect_err(|error| print_stderr!("warning: no port leads to the gateways: {}", error.sentence()));
+    let ports = ports
+        .inspect_err(|error| print_stderr!("warning: no port leads to the gateways: {}", error.message_with_causes()));
     let usage = usage(&cluster, &images, ports.ok())?;
     cluster.keep()?;
     print_stderr!("the cluster is up; its nodes are network namespaces of this machine");

@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
     let mut failed = 0;
     while let Some(result) = results.next().await {
         if let Err(error) = result {
-            print_stderr!("error: {}", text::line(&error.sentence()));
+            print_stderr!("error: {}", text::line(&error.message_with_causes()));
             failed += 1;
         }
     }

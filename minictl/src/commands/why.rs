@@ -197,7 +197,7 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
 
 /// A line for each finding about a node's network paths with at least the severity `least`.
 async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) -> String {
-    let all = super::network::nodes_around(&connection.client, &[node]).await;
+    let all = super::network::list_nodes_for_findings(&connection.client, &[node]).await;
     let mut findings = NetworkReports::new(&all).findings_for(node);
     findings.retain(|finding| finding.severity <= least);
     network::shortened(findings).iter().map(|finding| format!("{}\n", text::line(&finding.text))).collect()

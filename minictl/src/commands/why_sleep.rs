@@ -57,5 +57,5 @@ pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     }
 
     let responses: Vec<_> = futures_util::future::join_all(requests).await.into_iter().flatten().collect();
-    why_sleep::of_use(&responses, pods.first().map_or("", |pod| pod.namespace()))
+    why_sleep::describe_active_clients(&responses, pods.first().map_or("", |pod| pod.namespace()))
 }

@@ -176,7 +176,7 @@ mod tests {
     fn an_invalid_config_file_is_reported() {
         for text in ["contexts: 7", "contexts: [{server: x}]", "kind: Pod", "a: b", "{", "currentContext: [a]"] {
             let error = ConfigFile::parse(text, Path::new("c.yaml")).unwrap_err();
-            assert!(error.sentence().contains("c.yaml"), "{text}: {}", error.sentence());
+            assert!(error.message_with_causes().contains("c.yaml"), "{text}: {}", error.message_with_causes());
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Assigns a free number to a new cluster on this machine. The cluster's directories and addresses are derived from the
-//! number, so several clusters can run side by side. A [`Slot`] is a number with a file lock on it. A number is in use
+//! number, so several clusters can run side by side. A [`ClusterSlot`] is a number with a file lock on it. A number is in use
 //! while a process holds its lock, while its cluster has saved data, or while its cluster is *kept*. A kept cluster
 //! keeps running without an owning process, as after `minictl up`.
 
@@ -8,7 +8,7 @@ use std::fs::File;
 use super::directories::{self, BaseDir};
 use super::error::LocalError;
 use super::remove::remove;
-use super::slot::{SLOTS, Slot, clusters, make_dir, saved_file};
+use super::slot::{ClusterSlot, SLOTS, clusters, make_dir, saved_file};
 
 /// Lock file for assigning names, so that two clusters never get the same name.
 const NAMES_LOCK: &str = "names.lock";
@@ -19,7 +19,7 @@ const NAMES_LOCK: &str = "names.lock";
 ///
 /// # Errors
 /// When no number is free, another cluster has the name, or the directories cannot be created.
-pub(super) fn allocate(name: &str) -> Result<Slot, LocalError> {
+pub(super) fn allocate(name: &str) -> Result<ClusterSlot, LocalError> {
     if name.is_empty() {
         return allocate_number();
     }
@@ -32,7 +32,7 @@ pub(super) fn allocate(name: &str) -> Result<Slot, LocalError> {
     let _names = locked.map_err(LocalError::file("lock", path))?;
 
     for known in clusters().into_iter().filter(|known| known.name == name) {
-        match Slot::lock(known.number)?.filter(|slot| !slot.is_kept()) {
+        match ClusterSlot::lock(known.number)?.filter(|slot| !slot.is_detached()) {
             // The cluster is neither locked nor kept, so the process that owned it has crashed.
             Some(slot) => remove(&slot)?,
             None => return Err(LocalError::NameTaken { name: name.to_owned(), number: known.number }),
@@ -40,24 +40,24 @@ pub(super) fn allocate(name: &str) -> Result<Slot, LocalError> {
     }
 
     let slot = match clusters().into_iter().find(|known| known.name == name && known.keeps_data()) {
-        Some(saved) => Slot::lock(saved.number)?.ok_or(LocalError::Owned(saved.number))?,
+        Some(saved) => ClusterSlot::lock(saved.number)?.ok_or(LocalError::Owned(saved.number))?,
         None => allocate_number()?,
     };
     slot.set_name(name)?;
     Ok(slot)
 }
 
-fn allocate_number() -> Result<Slot, LocalError> {
+fn allocate_number() -> Result<ClusterSlot, LocalError> {
     for number in (0..SLOTS).filter(|number| !saved_file(*number).exists()) {
-        let Some(slot) = Slot::lock(number)? else { continue };
-        if slot.is_kept() || saved_file(number).exists() {
+        let Some(slot) = ClusterSlot::lock(number)? else { continue };
+        if slot.is_detached() || saved_file(number).exists() {
             continue;
         }
 
         remove(&slot)?;
         // `remove` has also deleted the lock file, so the old lock no longer excludes other processes. Create and lock
         // a new file. If another process was faster, try the next number.
-        let Some(slot) = Slot::lock(number)? else { continue };
+        let Some(slot) = ClusterSlot::lock(number)? else { continue };
         make_dir(&slot.data())?;
         return Ok(slot);
     }

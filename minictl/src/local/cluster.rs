@@ -23,7 +23,7 @@ use super::remove::{power_off, remove};
 use super::saved::SavedCluster;
 use super::servers::{self, ServerAddresses};
 use super::site_ports::{self, SitePorts};
-use super::slot::Slot;
+use super::slot::ClusterSlot;
 use super::uplink::{self, Nameservers};
 
 /// How long the nodes may take to become ready. An emulated machine can need most of a minute.
@@ -41,7 +41,7 @@ const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
 /// A running cluster. Dropping this value removes the cluster, unless [`keep`](LocalCluster::keep) was called.
 #[derive(Debug)]
 pub struct LocalCluster {
-    slot: Slot,
+    slot: ClusterSlot,
     /// False after the cluster was kept or removed.
     is_owned: bool,
     options: Options,
@@ -377,7 +377,7 @@ impl LocalCluster {
 
     /// The cluster's number, names and directories.
     #[must_use]
-    pub fn names(&self) -> &Slot {
+    pub fn names(&self) -> &ClusterSlot {
         &self.slot
     }
 

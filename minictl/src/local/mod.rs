@@ -41,4 +41,4 @@ pub(crate) use remove::{CLAIM_DISKS, attached_claim_disks, mounts_below, unmount
 pub use remove::{delete_data, remove, remove_abandoned, remove_all, remove_one};
 pub use site_ports::SitePorts;
 pub(crate) use site_ports::{FORWARDER, forward};
-pub use slot::{KnownCluster, Slot, clusters, kept};
+pub use slot::{ClusterSlot, KnownCluster, clusters, kept};

@@ -10,9 +10,9 @@ use std::process::Command;
 
 use super::error::LocalError;
 use super::process;
-use super::slot::Slot;
+use super::slot::ClusterSlot;
 
-/// The name of the bridge, in the namespace [`Slot::switch_netns`].
+/// The name of the bridge, in the namespace [`ClusterSlot::switch_netns`].
 const BRIDGE: &str = "switch";
 /// The name of the bridge's end of the veth pair that connects this machine.
 const HOST: &str = "host";
@@ -20,9 +20,9 @@ const HOST: &str = "host";
 const WIREGUARD: &str = "mpw";
 
 /// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that has its
-/// own. This machine gets the address [`Slot::gateway`] in the network. API servers without their own namespace listen
+/// own. This machine gets the address [`ClusterSlot::gateway`] in the network. API servers without their own namespace listen
 /// on that address.
-pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
+pub(super) fn create(slot: &ClusterSlot, machines: usize) -> Result<(), LocalError> {
     let switch = slot.switch_netns();
     let host = slot.host_link();
     ip(&["netns", "add", &switch])?;
@@ -35,7 +35,7 @@ pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
     (0..machines).try_for_each(|index| add_machine(slot, index))
 }
 
-fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
+fn add_machine(slot: &ClusterSlot, index: usize) -> Result<(), LocalError> {
     let switch = slot.switch_netns();
     let netns = slot.netns(index);
     let outer = slot.switch_port(index);
@@ -56,7 +56,7 @@ fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
 
 /// Replaces a machine's network namespace with a new one. The machine loses its links, routes and firewall rules, as
 /// after a reboot.
-pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
+pub(super) fn renew_machine(slot: &ClusterSlot, index: usize) -> Result<(), LocalError> {
     ip(&["-n", &slot.switch_netns(), "link", "delete", &slot.switch_port(index)])?;
     delete_netns(&slot.netns(index))?;
     add_machine(slot, index)
@@ -75,7 +75,7 @@ fn delete_netns(name: &str) -> Result<(), LocalError> {
 }
 
 /// Removes all existing parts of the network. Returns an error message for each part that it could not remove.
-pub(super) fn remove(slot: &Slot) -> Vec<String> {
+pub(super) fn remove(slot: &ClusterSlot) -> Vec<String> {
     let mut leftovers = Vec::new();
     // This deletes the links before the namespaces. Otherwise the kernel would remove the links some time after their
     // namespace, and the next cluster with this number may need the links' names before then. Links such as `mp1h0`,

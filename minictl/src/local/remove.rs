@@ -1,4 +1,4 @@
-//! Removes a cluster that runs on this machine: its processes, pods, network, cgroups, mounts and files. A [`Slot`] is
+//! Removes a cluster that runs on this machine: its processes, pods, network, cgroups, mounts and files. A [`ClusterSlot`] is
 //! the cluster's number with a lock file, and provides the names of all these parts.
 
 use std::fs;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 
 use super::directories::{self, BaseDir};
 use super::error::LocalError;
-use super::slot::{Slot, saved_file};
+use super::slot::{ClusterSlot, saved_file};
 use super::{network, process, uplink};
 
 /// How long a daemon may take to exit after SIGTERM.
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// [`LocalError::Leftovers`] with all parts that could not be removed.
-pub fn remove(slot: &Slot) -> Result<(), LocalError> {
+pub fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
     stop_daemons(slot);
     let mut leftovers = Vec::new();
 
@@ -64,7 +64,7 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
 
 /// Removes the parts of a node that a machine loses when it is switched off: processes, cgroups, mounts, the run
 /// directory, and the state of its network. The node's data directory stays. The caller must have stopped the agent.
-pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
+pub(super) fn power_off(slot: &ClusterSlot, index: usize) -> Result<(), LocalError> {
     let run = slot.node_run_dir(index);
     let name = slot.node_cgroup(index);
     let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
@@ -88,7 +88,7 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
 pub fn remove_abandoned() -> Result<Vec<u8>, LocalError> {
     let mut removed = Vec::new();
     for number in BaseDir::Run.numbers() {
-        if let Some(slot) = Slot::lock(number)? {
+        if let Some(slot) = ClusterSlot::lock(number)? {
             remove(&slot)?;
             removed.push(number);
         }
@@ -101,7 +101,7 @@ pub fn remove_abandoned() -> Result<Vec<u8>, LocalError> {
 /// # Errors
 /// When the cluster belongs to a running process, and the same errors as [`remove`].
 pub fn remove_one(number: u8) -> Result<(), LocalError> {
-    remove(&Slot::lock(number)?.ok_or(LocalError::Owned(number))?)
+    remove(&ClusterSlot::lock(number)?.ok_or(LocalError::Owned(number))?)
 }
 
 /// Removes one cluster with its saved data.
@@ -109,7 +109,7 @@ pub fn remove_one(number: u8) -> Result<(), LocalError> {
 /// # Errors
 /// As [`remove_one`].
 pub fn delete_data(number: u8) -> Result<(), LocalError> {
-    let slot = Slot::lock(number)?.ok_or(LocalError::Owned(number))?;
+    let slot = ClusterSlot::lock(number)?.ok_or(LocalError::Owned(number))?;
     // The file is missing if the cluster keeps no data.
     let _ = fs::remove_file(saved_file(number));
     remove(&slot)
@@ -128,7 +128,7 @@ pub fn remove_all(keeps_data: bool) -> Result<(), LocalError> {
     Ok(())
 }
 
-fn stop_daemons(slot: &Slot) {
+fn stop_daemons(slot: &ClusterSlot) {
     let daemons = slot.recorded_processes();
     let living =
         || daemons.iter().filter(|(pid, start)| process::start_ticks(*pid) == Some(*start)).map(|(pid, _)| *pid);
@@ -159,7 +159,7 @@ fn kill_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
 }
 
 /// The top cgroup of each node's pods, in every hierarchy.
-fn cgroups(slot: &Slot) -> Vec<PathBuf> {
+fn cgroups(slot: &ClusterSlot) -> Vec<PathBuf> {
     let mounts = fs::read(mountinfo::OF_PROCESS).unwrap_or_default();
     let prefix = slot.cgroup_prefix();
     let mut roots = Vec::new();

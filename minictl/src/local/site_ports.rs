@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use super::directories::BaseDir;
 use super::error::LocalError;
 use super::process;
-use super::slot::Slot;
+use super::slot::ClusterSlot;
 
 /// The first argument with which minictl runs as the forwarder. The addresses of the nodes follow.
 pub(crate) const FORWARDER: &str = "forward-to-gateways";
@@ -69,7 +69,12 @@ impl SitePorts {
 }
 
 /// Opens the ports and starts the forwarder, which stops with the cluster. `bin_dir` contains the minictl binary.
-pub(super) fn open(slot: &Slot, nodes: usize, servers: Vec<String>, bin_dir: &Path) -> Result<SitePorts, LocalError> {
+pub(super) fn open(
+    slot: &ClusterSlot,
+    nodes: usize,
+    servers: Vec<String>,
+    bin_dir: &Path,
+) -> Result<SitePorts, LocalError> {
     let listen = |first: u16| {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = bind(first + u16::from(slot.number())).or_else(|_| bind(0))?;

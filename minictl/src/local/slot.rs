@@ -31,15 +31,15 @@ const PROCESSES_FILE: &str = "processes";
 
 /// A cluster's number, and the lock on it. The lock is released when this value is dropped or the process exits.
 #[derive(Debug)]
-pub struct Slot {
+pub struct ClusterSlot {
     number: u8,
     /// The lock is held as long as the cluster belongs to this process.
     _lock: File,
 }
 
-impl Slot {
+impl ClusterSlot {
     /// Locks a number. `None` if another process holds the lock, or is currently removing the number's directory.
-    pub(super) fn lock(number: u8) -> Result<Option<Slot>, LocalError> {
+    pub(super) fn lock(number: u8) -> Result<Option<ClusterSlot>, LocalError> {
         directories::prepare()?;
         let dir = BaseDir::Run.of(number);
         make_dir(&dir)?;
@@ -57,7 +57,7 @@ impl Slot {
         // Another process may have removed the file after it was opened here. Then this lock is worthless, because a
         // third process can create and lock a new file.
         let is_same = fs::metadata(&path).is_ok_and(|now| file.metadata().is_ok_and(|mine| same_file(&now, &mine)));
-        Ok(is_same.then_some(Slot { number, _lock: file }))
+        Ok(is_same.then_some(ClusterSlot { number, _lock: file }))
     }
 
     /// The cluster's number.
@@ -120,7 +120,7 @@ impl Slot {
         format!("mp{}s", self.number)
     }
 
-    /// The link that connects a node to the bridge, in the namespace [`Slot::switch_netns`].
+    /// The link that connects a node to the bridge, in the namespace [`ClusterSlot::switch_netns`].
     #[must_use]
     pub fn switch_port(&self, index: usize) -> String {
         format!("node{index}")
@@ -203,7 +203,7 @@ impl Slot {
         fs::write(&path, server).map_err(LocalError::file("write", path))
     }
 
-    pub(super) fn is_kept(&self) -> bool {
+    pub(super) fn is_detached(&self) -> bool {
         self.run().join(KEPT_FILE).exists()
     }
 }
@@ -223,7 +223,7 @@ pub struct KnownCluster {
 impl KnownCluster {
     /// Whether the cluster is kept, as after `minictl up`.
     #[must_use]
-    pub fn is_kept(&self) -> bool {
+    pub fn is_detached(&self) -> bool {
         !self.server.is_empty()
     }
 
@@ -264,7 +264,7 @@ pub(super) fn saved_file(number: u8) -> PathBuf {
 /// The clusters that are kept.
 #[must_use]
 pub fn kept() -> Vec<KnownCluster> {
-    clusters().into_iter().filter(KnownCluster::is_kept).collect()
+    clusters().into_iter().filter(KnownCluster::is_detached).collect()
 }
 
 /// The number of user id ranges that a cluster has. One range has the `IDS_PER_POD` ids of one pod. Each node needs at

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use super::error::LocalError;
 use super::process;
-use super::slot::Slot;
+use super::slot::ClusterSlot;
 
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 /// The file in the cluster's run directory with the nftables rules. If the file is missing, the cluster has installed
@@ -66,7 +66,7 @@ impl Nameservers {
 }
 
 /// Connects the first `nodes` namespaces of a cluster to the machine's networks.
-pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Result<(), LocalError> {
+pub(super) fn create(slot: &ClusterSlot, nodes: usize, nameservers: &Nameservers) -> Result<(), LocalError> {
     let nft = process::find("nft").ok_or(LocalError::NotInstalled("nft", "nftables"))?;
     let table = table(slot);
     let link = slot.host_link();
@@ -115,7 +115,7 @@ pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Re
 }
 
 /// Removes the cluster's firewall rules from the machine.
-pub(super) fn remove(slot: &Slot) -> Result<(), LocalError> {
+pub(super) fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
     let Some(nft) = process::find("nft").filter(|_| slot.run().join(RULES_FILE).exists()) else { return Ok(()) };
     let chain = forward_chain();
     for rule in accepting_rules(slot).iter().filter(|rule| chain.lines().any(|line| line == *rule)) {
@@ -125,12 +125,12 @@ pub(super) fn remove(slot: &Slot) -> Result<(), LocalError> {
     process::run(Command::new(nft).arg(format!("add table ip {0}; delete table ip {0}", table(slot))), "nft")
 }
 
-fn table(slot: &Slot) -> String {
+fn table(slot: &ClusterSlot) -> String {
     format!("minipod_uplink_{}", slot.number())
 }
 
 /// The rules for the machine's own FORWARD chain, as `iptables -S` prints them.
-fn accepting_rules(slot: &Slot) -> [String; 2] {
+fn accepting_rules(slot: &ClusterSlot) -> [String; 2] {
     ["-i", "-o"].map(|side| format!("-A FORWARD {side} {} -j ACCEPT", slot.host_link()))
 }
 

@@ -350,7 +350,7 @@ mod tests {
             ("none", "no manifests"),
         ] {
             let source = [dir.path().join(file).display().to_string()];
-            let error = read_in_namespace(&source, false, "default", true).expect_err(file).sentence();
+            let error = read_in_namespace(&source, false, "default", true).expect_err(file).message_with_causes();
             assert!(error.contains(says), "{file}: {error}");
         }
     }

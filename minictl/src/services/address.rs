@@ -59,7 +59,7 @@ pub fn save(given: Option<IpAddr>) -> Result<(), CliError> {
 
 /// Makes a new API server listen on IPv6 too, unless its options say otherwise. An existing one is left unchanged,
 /// because its firewall may cover only IPv4.
-pub fn open_ipv6_if_new(options: &mut OptionsFile) {
+pub fn listen_on_ipv6_if_new(options: &mut OptionsFile) {
     if StoreDir::of(options).is_unused() && options.get(IPV6).is_none() {
         options.set(IPV6, "true");
     }

@@ -13,18 +13,18 @@ fn path() -> PathBuf {
 }
 
 /// Call this before the API server initializes its datastore.
-pub fn begin() -> Result<(), CliError> {
+pub fn mark_encryption_pending() -> Result<(), CliError> {
     fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
     fs::write(path(), "`minictl init` has not finished.\n").map_err(CliError::file("write", path()))
 }
 
 /// Whether network encryption is still pending for this machine's cluster.
-pub fn is_unfinished() -> bool {
+pub fn is_encryption_pending() -> bool {
     path().exists()
 }
 
 /// Call this once encryption has been decided either way, and when the machine gets another cluster's datastore.
-pub fn finish() -> Result<(), CliError> {
+pub fn clear_encryption_pending() -> Result<(), CliError> {
     match fs::remove_file(path()) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(CliError::file("remove", path())),

@@ -51,7 +51,7 @@ pub fn has_copy(image: &ClusterImage, version: &ImageVersion) -> bool {
 }
 
 /// Whether a pod's image reference resolves to a cluster image that has a replica.
-pub fn is_kept(images: &[ClusterImage], reference: &str) -> bool {
+pub fn resolves_to_replica(images: &[ClusterImage], reference: &str) -> bool {
     images.iter().any(|image| image.named_by(reference).iter().any(|version| has_copy(image, version)))
 }
 
@@ -95,7 +95,7 @@ pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<Str
         let holders = BTreeSet::from_iter(image.named_by(reference).into_iter().flat_map(|version| &version.nodes));
         let holders = Vec::from_iter(holders.into_iter().map(String::as_str)).join(", ");
         let fetched = format!("{belongs}; the node's next attempt fetches it from {holders}");
-        if is_kept(std::slice::from_ref(image), reference) { Some(fetched) } else { unavailable(image) }
+        if resolves_to_replica(std::slice::from_ref(image), reference) { Some(fetched) } else { unavailable(image) }
     };
     failed_pulls(pod).into_iter().filter_map(explain).collect()
 }

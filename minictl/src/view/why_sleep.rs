@@ -1,6 +1,6 @@
 //! `minictl why` for a workload that sleeps (scales to zero or freezes) when idle, and for its Services and pods.
 
-use minipod_columns::sleep::in_brief;
+use minipod_columns::sleep::status_summary;
 use minipod_proto::sleep::{CannotWake, DeniedWake, Depth, FAILED, Hold, Obstacle, POD_CONDITION, Sleeping, State};
 use minipod_proto::sleep_ignore::{CLIENTS, PATHS, PORTS};
 use minipod_proto::v1::{Pod, PodClient, PodUse, Time};
@@ -31,7 +31,7 @@ pub fn of_workload(status: &Json, now: Time) -> Vec<String> {
 
 fn state(sleeping: &Sleeping, now: Time) -> String {
     let Sleeping { state, message, .. } = sleeping;
-    let brief = in_brief(sleeping, now).unwrap_or_default();
+    let brief = status_summary(sleeping, now).unwrap_or_default();
     match state {
         State::Frozen => format!("{brief}: {message}. The next packet wakes it"),
         State::Stopped => format!("{brief}: {message}. The next connection to one of its Services wakes it"),
@@ -43,7 +43,7 @@ fn state(sleeping: &Sleeping, now: Time) -> String {
 }
 
 /// Says which clients keep some pods awake. `responses` has each pod's name with its node's usage report.
-pub fn of_use(responses: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
+pub fn describe_active_clients(responses: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for (pod, response) in responses {
         let visits = response.visits.iter().map(|visit| format!("{visit}, which still runs"));
@@ -151,6 +151,6 @@ pod a is kept awake by:
 pod b has had no use for 7s
 the clients of pod c are unknown: its node is silent
 the annotations minipod.dev/sleep-ignore-ports and minipod.dev/sleep-ignore-clients leave a port or a client out";
-        assert_eq!(of_use(&responses, "shop").join("\n"), expected);
+        assert_eq!(describe_active_clients(&responses, "shop").join("\n"), expected);
     }
 }

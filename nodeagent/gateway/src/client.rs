@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::{
     access::connections::RequestSlot,
     limits::Limits,
-    message::{forwarded, framing::HeadScan, proxy_protocol::Origin},
+    message::{forwarded, framing::FramingHeaderScanner, proxy_protocol::Origin},
     socket::Tunnel,
 };
 
@@ -77,7 +77,7 @@ pub struct Client {
     /// Whether data has moved since the tunnel last checked.
     pub has_traffic: Cell<bool>,
     /// The framing headers seen in the incoming HTTP/1 request head.
-    pub scan: Cell<HeadScan>,
+    pub scan: Cell<FramingHeaderScanner>,
     /// The streams that h2 has reset because of a client error, since the connection last checked.
     pub malformed: RefCell<Vec<u32>>,
     /// Counts against the route's concurrency limit while the connection is a tunnel.

@@ -9,7 +9,7 @@ use minipod_routing::{
     conditions::Request,
     gateway_api::{Listener, Mode, Port},
     matching::RouteMatch,
-    path::{PathError, has_dots},
+    path::{PathError, has_dot_segments},
     route::PathMatch,
 };
 use rustls::{SignatureScheme, sign::CertifiedKey};
@@ -44,7 +44,7 @@ pub struct MatchedRoute<'a> {
 }
 
 impl MatchedRoute<'_> {
-    fn may_keep(&self, request: &Request<'_>, sent: &str) -> bool {
+    fn may_forward_raw_path(&self, request: &Request<'_>, sent: &str) -> bool {
         fn segments(path: &str) -> impl Iterator<Item = &str> {
             path.split('/').filter(|segment| !segment.is_empty())
         }
@@ -56,14 +56,14 @@ impl MatchedRoute<'_> {
         // Some backends choose their handler before they decode. For them, `/%6Fpen` is outside of the route `/open`.
         let mut pairs = segments(sent).zip(segments(request.path)).take(named);
         let is_plain = pairs.all(|(sent, normal)| sent.eq_ignore_ascii_case(normal));
-        is_plain && self.is_first_site && self.site.matcher.may_keep(self.index, request, sent)
+        is_plain && self.is_first_site && self.site.matcher.may_forward_raw_path(self.index, request, sent)
     }
 
     /// The path and query to send upstream: exactly as the client sent them if that is safe, otherwise normalized.
     pub fn upstream_path<'t>(&self, target: &'t Target, request: &Request<'_>) -> Result<&'t PathAndQuery, LocalReply> {
         match target.unusual() {
-            Some(sent) if self.may_keep(request, sent.path()) => Ok(sent),
-            Some(_) if has_dots(target.path()) => Err(LocalReply::bad(PathError::HiddenDots.text())),
+            Some(sent) if self.may_forward_raw_path(request, sent.path()) => Ok(sent),
+            Some(_) if has_dot_segments(target.path()) => Err(LocalReply::bad(PathError::HiddenDots.text())),
             _ => Ok(target.path_and_query()),
         }
     }

@@ -25,8 +25,8 @@ use crate::{
         forwarded::{self, ClientIdentity, REQUEST_ID},
         hops,
         local_reply::LocalReply,
+        malformed,
         target::{self, Target},
-        unreadable,
         variables::TemplateValues,
     },
     report::{
@@ -120,7 +120,7 @@ fn check_size(head: &Parts, limit: usize) -> Result<(), LocalReply> {
     let headers = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD);
     let path = head.uri.path_and_query().map(|path| path.as_str().len());
     if head.version == Version::HTTP_2 && headers.chain(path).sum::<usize>() > limit {
-        return Err(LocalReply::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, unreadable::TOO_LARGE));
+        return Err(LocalReply::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, malformed::TOO_LARGE));
     }
     Ok(())
 }

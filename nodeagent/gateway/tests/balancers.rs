@@ -50,7 +50,7 @@ async fn the_proxy_protocol_is_required_from_listed_balancers_and_only_trusted_f
         stream.write_all(part).await.expect("a part of the header");
         tokio::time::sleep(SHORT / 20).await;
     }
-    let connector = TlsConnector::from(Arc::new(trusting(&[&certificate], "h2")));
+    let connector = TlsConnector::from(Arc::new(tls_config_trusting(&[&certificate], "h2")));
     let stream = with_timeout(connector.connect(HOST.try_into().expect("a name"), stream)).await.expect("TLS");
     assert_eq!(Connection::over(stream, true).await.fetch(get("/")).await.seen("x-forwarded-for"), ["192.0.2.9"]);
 

@@ -42,7 +42,9 @@ impl Load {
     fn start(gateway: &Gateway, trusted: &[&Certificate], may_drain: bool) -> Load {
         let mut load = Load { clients: JoinSet::new(), responses: Arc::default(), must_stop: Arc::default() };
         for (is_h2, protocol) in [(false, "http/1.1"), (true, "h2")] {
-            for (address, tls) in [(gateway.http, None), (gateway.https, Some(trusting(trusted, protocol).into()))] {
+            for (address, tls) in
+                [(gateway.http, None), (gateway.https, Some(tls_config_trusting(trusted, protocol).into()))]
+            {
                 for requests_of_connection in [5, usize::MAX] {
                     let behaviour =
                         ClientBehaviour { address, tls: tls.clone(), is_h2, may_drain, requests_of_connection };
@@ -141,7 +143,7 @@ async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
     load.wait_for_responses(100).await;
     load.end().await;
     assert_echoes(&mut tunnel).await;
-    tls(gateway.https, HOST, &trusting(&[new], "h2").into()).await.expect("the new certificate");
+    tls(gateway.https, HOST, &tls_config_trusting(&[new], "h2").into()).await.expect("the new certificate");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

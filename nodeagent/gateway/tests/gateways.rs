@@ -144,7 +144,7 @@ async fn sni_decides_who_terminates_tls() {
     ];
     rows.extend([&own, &second, &ended].map(|certificate| Row::Certificate(certificate.clone())));
     let gateway = start(&rows, address, vec![]).await;
-    let config = Arc::new(trusting(&[&own, &second, &ended, &of_pod], "http/1.1"));
+    let config = Arc::new(tls_config_trusting(&[&own, &second, &ended, &of_pod], "http/1.1"));
 
     for entry_point in [address, gateway.https] {
         assert_eq!(rest(&mut tls(entry_point, "pod.test", &config).await.expect("TLS")).await, "from the pod");

@@ -63,7 +63,7 @@ async fn each_ingress_has_its_metrics_and_its_log() {
 #[tokio::test]
 async fn the_log_of_an_ingress_has_its_malformed_requests() {
     let certificate = certificate("tls", HOST);
-    let config = Arc::new(trusting(&[&certificate], "h2"));
+    let config = Arc::new(tls_config_trusting(&[&certificate], "h2"));
     let settings = Row::Settings(Settings { default_certificate: Some("tls".into()), ..Settings::default() });
     let gateway = Gateway::start(&[site(HOST, [route("/a", web())]), settings, Row::Certificate(certificate)]).await;
     for (path, more) in [("/a?b=\"c\"", String::new()), ("/a/%", String::new()), ("/a/many", "A: b\r\n".repeat(100))] {

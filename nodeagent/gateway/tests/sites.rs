@@ -44,7 +44,7 @@ async fn an_internal_route_answers_only_at_its_addresses() {
             assert_eq!(reply.status, want, "{host}{path} at {address}");
         }
     }
-    let config = Arc::new(trusting(&[&certificate], "h2"));
+    let config = Arc::new(tls_config_trusting(&[&certificate], "h2"));
     assert!(tls(gateway.https, HOST, &config).await.is_ok() && tls(public_tls, HOST, &config).await.is_err());
 
     rows[0] = Row::Settings(Settings { foreign_addresses: vec![public.ip()], ..settings });
@@ -58,7 +58,7 @@ async fn an_internal_route_answers_only_at_its_addresses() {
 async fn tls_responses_have_hsts_unless_the_app_sets_its_own() {
     let backend = Backend::start("a");
     let certificate = certificate("tls", HOST);
-    let config = Arc::new(trusting(&[&certificate], "h2"));
+    let config = Arc::new(tls_config_trusting(&[&certificate], "h2"));
     let site = Site { hsts: Some("max-age=9".into()), ..with_certificate([route("/a", web())]) };
     let gateway =
         Gateway::start(&[Row::Site(site), Row::Certificate(certificate), endpoints("web", &[backend.address])]).await;

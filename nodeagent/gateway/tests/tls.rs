@@ -48,11 +48,11 @@ async fn the_name_chooses_the_certificate_and_alpn_the_protocol() {
         ("broken.test", &default),
         ("127.0.0.1", &default),
     ] {
-        tls(gateway.https, host, &trusting(&[want], "h2").into()).await.expect(host);
+        tls(gateway.https, host, &tls_config_trusting(&[want], "h2").into()).await.expect(host);
     }
 
     for protocol in ["h2", "http/1.1"] {
-        let stream = tls(gateway.https, HOST, &trusting(&[&own], protocol).into()).await.expect("TLS");
+        let stream = tls(gateway.https, HOST, &tls_config_trusting(&[&own], protocol).into()).await.expect("TLS");
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()));
         let mut connection = Connection::over(stream, protocol == "h2").await;
         assert_eq!(connection.fetch(get("/")).await.seen("x-forwarded-proto"), ["https"]);
@@ -96,9 +96,9 @@ async fn an_acme_challenge_precedes_redirects_and_access_rules() {
     assert_eq!(gateway.fetch(get("/.well-known/acme-challenge/other")).await.status, 308);
     assert_eq!(gateway.fetch(get("/.well-known/acme-challenge/t0k").header("host", "other.test")).await.status, 404);
 
-    let acme = trusting(&[&proof], "acme-tls/1").into();
+    let acme = tls_config_trusting(&[&proof], "acme-tls/1").into();
     let mut stream = tls(gateway.https, HOST, &acme).await.expect("the challenge's certificate");
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"acme-tls/1"[..]));
     assert_eq!(rest(&mut stream).await, "");
-    tls(gateway.https, HOST, &trusting(&[&own], "h2").into()).await.expect("the site's certificate");
+    tls(gateway.https, HOST, &tls_config_trusting(&[&own], "h2").into()).await.expect("the site's certificate");
 }

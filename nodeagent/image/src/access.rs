@@ -136,14 +136,14 @@ impl Access {
     }
 
     /// Adds the permissions of an older record of the same image.
-    pub fn add_older(&mut self, older: &Self) {
+    pub fn merge_older(&mut self, older: &Self) {
         for (repository, grant) in &older.0 {
             match self.0.entry(repository.clone()) {
                 Entry::Vacant(entry) => drop(entry.insert(grant.clone())),
                 Entry::Occupied(mut own) => {
                     let own = own.get_mut();
                     own.everybody |= grant.everybody;
-                    own.credential_hashes.add_older(&grant.credential_hashes);
+                    own.credential_hashes.merge_older(&grant.credential_hashes);
                     own.is_partial &= grant.is_partial;
                 }
             }
@@ -218,7 +218,7 @@ mod tests {
 
         let mut both = Access::default();
         both.grant(&one, "r/a", Some(&wrong));
-        both.add_older(&access);
+        both.merge_older(&access);
         assert!(both.allows(&one, "r/a", has(&wrong)) && both.allows(&one, "r/a", has(&right)));
 
         let text = serde_json::to_string(&both).expect("written");
@@ -278,7 +278,7 @@ mod tests {
         // Once a repository has sent all layers, the record remembers it.
         let mut whole = Access::default();
         whole.grant(&image, "r/b", Some(&wrong));
-        partial.add_older(&whole);
+        partial.merge_older(&whole);
         assert!(partial.repository_may_grant(&image, "r/b", None) && partial.repository_may_grant(&image, "r/a", None));
 
         access.grant(&image, "r/b", None);
@@ -304,7 +304,7 @@ mod tests {
 
         let mut newer = Access::default();
         newer.grant(&image, "r/a", Some(&pod_credentials(300)));
-        newer.add_older(&access);
+        newer.merge_older(&access);
         let known: Vec<usize> =
             (0..=300).filter(|number| newer.allows(&image, "r/a", |_| vec![pod_credentials(*number)])).collect();
         assert_eq!(known, (201..=300).collect::<Vec<_>>());

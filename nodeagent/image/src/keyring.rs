@@ -44,7 +44,7 @@ impl Keyring {
 
     /// The credential helper that has the credentials for an image's repository.
     #[must_use]
-    pub fn helper_of(&self, repository: &str) -> Option<&str> {
+    pub fn credential_helper_for(&self, repository: &str) -> Option<&str> {
         let (_, helper) = self.helpers.iter().find(|(scope, _)| covers_repository(scope, repository))?;
         Some(helper)
     }

@@ -92,7 +92,7 @@ impl Layers {
     }
 
     /// Moves an unpacked layer, which the caller has pinned, to its final location. The layer is not flushed yet.
-    pub(super) fn move_in(&self, from: &Path, diff: &Digest) -> Result<(), ImageError> {
+    pub(super) fn commit_layer(&self, from: &Path, diff: &Digest) -> Result<(), ImageError> {
         let layer_dir = self.layer_dir(diff);
         // Take the lock before the rename, so that a load which finds the layer also finds it in `unflushed`.
         let mut unflushed = lock(&self.unflushed);
@@ -133,7 +133,7 @@ impl Layers {
 
     /// Moves each unused layer in `layers` to the directory `to`. A layer is unused if it is not pinned and no image
     /// has it. Each layer moves in one rename, so that a crash leaves no incomplete layer under its digest.
-    pub(super) fn move_out(
+    pub(super) fn move_unused_layers(
         &self,
         layers: &[Digest],
         layers_of_images: impl FnOnce() -> HashSet<Digest>,
@@ -209,7 +209,7 @@ mod tests {
             let from = layers.temporary_dir().expect("make");
             std::fs::write(from.join("bytes"), "1").expect("write");
             layers.pin(layer);
-            layers.move_in(&from, layer).expect("move in");
+            layers.commit_layer(&from, layer).expect("move in");
         };
 
         let unflushed_count = || all.iter().filter(|layer| layers.has_unflushed(std::slice::from_ref(*layer))).count();
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(unflushed_count(), 1, "it was there");
         layers.unpin(&all);
         let to = layers.temporary_dir().expect("make");
-        let removed = layers.move_out(&all[..1], HashSet::new, &to).expect("move out");
+        let removed = layers.move_unused_layers(&all[..1], HashSet::new, &to).expect("move out");
         assert_eq!(removed, RemovedLayers { layers: 1, bytes: 1 });
         assert_eq!(unflushed_count(), 0, "what is gone is not waited for");
     }

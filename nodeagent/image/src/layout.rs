@@ -90,7 +90,7 @@ impl Drop for Layout {
     fn drop(&mut self) {
         run_blocking(|| {
             self.store.layers().unpin(&self.pinned);
-            let moved = self.store.move_out(&self.pinned, &self.dir);
+            let moved = self.store.move_unused_layers(&self.pinned, &self.dir);
             let dir = std::mem::take(&mut self.dir);
             let has_layers = moved.as_ref().is_ok_and(|moved| moved.layers > 0);
             let remove = move || {

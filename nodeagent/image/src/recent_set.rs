@@ -38,7 +38,7 @@ impl<T: PartialEq + Clone> RecentSet<T> {
     }
 
     /// Adds the values of another set. They count as older than all values of this set.
-    pub fn add_older(&mut self, older: &Self) {
+    pub fn merge_older(&mut self, older: &Self) {
         let others: Vec<T> = older.0.iter().filter(|value| !self.contains(value)).cloned().collect();
         self.0.splice(..0, others);
         self.drop_oldest();

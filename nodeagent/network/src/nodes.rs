@@ -255,7 +255,7 @@ impl OtherNodes {
             awaits_sources: self.view.awaits_sources,
             implementation: self.encryption.implementation(),
             key: self.encryption.key(),
-            paths: diagnosis::notable(paths),
+            paths: diagnosis::degraded_paths(paths),
         }
     }
 

@@ -133,7 +133,7 @@ impl PreparedResources {
         }
 
         let tree = shared_memory::make(SHARED_MEMORY).map_err(text)?;
-        shared_memory::mount_alone(&tree).map_err(text)?;
+        shared_memory::make_only_mount(&tree).map_err(text)?;
         self.namespaces = Some(Namespaces { shared, memory: Some(memory) });
         Ok(())
     }

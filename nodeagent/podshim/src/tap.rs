@@ -44,12 +44,12 @@ impl FirstClient {
     const OVERFLOWED: u8 = 3;
 
     /// Starts buffering output. With `blocks_when_full`, the container blocks when the pipe is full.
-    pub fn start_keeping(&self, blocks_when_full: bool) {
+    pub fn start_buffering(&self, blocks_when_full: bool) {
         self.0.store(if blocks_when_full { Self::BLOCKING } else { Self::BUFFERING }, Ordering::Relaxed);
     }
 
     /// Stops buffering output. Returns whether all output since the container's start is in the pipe.
-    pub fn stop_keeping(&self) -> bool {
+    pub fn stop_buffering(&self) -> bool {
         matches!(self.0.swap(Self::INACTIVE, Ordering::Relaxed), Self::BUFFERING | Self::BLOCKING)
     }
 
@@ -158,17 +158,17 @@ mod tests {
         let chunk = [b'x'; 100 << 10];
         let (mut client, tap) = pipe();
         let first = FirstClient::default();
-        first.start_keeping(false);
+        first.start_buffering(false);
         let mut taps = [tap];
         copy_to_all(&mut taps, b"short", 1, &first);
-        assert!(first.stop_keeping(), "all is there");
+        assert!(first.stop_buffering(), "all is there");
         assert_eq!(read(&mut client), 5);
-        first.start_keeping(false);
+        first.start_buffering(false);
         copy_to_all(&mut taps, &chunk, 1, &first);
-        assert!(!first.stop_keeping(), "the pipe had no room for all");
+        assert!(!first.stop_buffering(), "the pipe had no room for all");
         assert_eq!(read(&mut client), 64 << 10);
 
-        first.start_keeping(true);
+        first.start_buffering(true);
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| copy_to_all(&mut taps, &chunk, 1, &first));
             let mut got = 0;
@@ -177,8 +177,8 @@ mod tests {
             }
             writer.join().expect("it ends");
         });
-        assert!(first.stop_keeping(), "nothing was lost");
-        first.start_keeping(true);
+        assert!(first.stop_buffering(), "nothing was lost");
+        first.start_buffering(true);
         drop(client);
         copy_to_all(&mut taps, &chunk, 1, &first);
         assert!(taps[0].is_none(), "nobody is waited for whose end is closed");

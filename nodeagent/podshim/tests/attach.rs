@@ -248,7 +248,7 @@ fn a_client_that_disconnects_with_pending_input_leaks_nothing() {
     // The container starts reading its input, so the pipe is writable, but the user has disconnected.
     assert_eq!(pod.exec("a", &["touch", "/go"], false).expect("runs").finish().2, 0);
     until("the first line", || pod.output("a", 0), |output| output == "got one\n");
-    assert!(!pod.spins(), "the supervisor spins");
+    assert!(!pod.is_busy_looping(), "the supervisor spins");
     pod.stop();
 }
 

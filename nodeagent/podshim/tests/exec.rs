@@ -410,5 +410,5 @@ fn a_client_disconnect_is_detected_while_stdin_is_full() {
     assert!(alive(pid));
     drop(process);
     until("the process of a user who is gone", || alive(pid), |alive| !alive);
-    assert!(!pod.spins(), "the supervisor spins");
+    assert!(!pod.is_busy_looping(), "the supervisor spins");
 }

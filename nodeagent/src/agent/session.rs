@@ -170,7 +170,7 @@ impl SessionHandler for Agent {
         self.streams.pages.close_unused_files();
         // Pod operations leave freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once per node status refresh.
-        if self.host.node.refresh_status() && self.host.steps.take_has_worked() {
+        if self.host.node.refresh_status() && self.host.steps.take_activity_flag() {
             crate::free_memory::request_release();
         }
         self.update_metrics();

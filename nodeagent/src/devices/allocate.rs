@@ -17,7 +17,7 @@ impl DeviceManager {
     /// Whether the container needs [`Self::prepare_start`].
     #[must_use]
     pub fn concerns(&self, spec: &PodSpec, container: &Container) -> bool {
-        !self.wanted_by(container).is_empty() || nvidia::gets_all(spec, container)
+        !self.wanted_by(container).is_empty() || nvidia::gets_driver_without_allocation(spec, container)
     }
 
     /// The container's limits for device plugin resources. Other extended resources need no allocation.
@@ -59,7 +59,7 @@ impl DeviceManager {
             edits.add_response(grant.response);
         }
 
-        if cdi_names.is_empty() && nvidia::gets_all(spec, container) {
+        if cdi_names.is_empty() && nvidia::gets_driver_without_allocation(spec, container) {
             cdi_names.push(nvidia::cdi_name("all"));
         }
 

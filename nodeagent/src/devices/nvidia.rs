@@ -18,7 +18,7 @@ const MOUNTS_DIR: &str = "/var/run/nvidia-container-devices";
 
 /// Whether the container gets the driver's files without an allocation, as the plugin itself needs. It gains no device
 /// by that, because a privileged container has them all.
-pub(super) fn gets_all(spec: &PodSpec, container: &Container) -> bool {
+pub(super) fn gets_driver_without_allocation(spec: &PodSpec, container: &Container) -> bool {
     spec.additions.as_ref().is_some_and(|additions| HANDLERS.contains(&additions.runtime_handler.as_str()))
         && container.security_context.as_deref().is_some_and(is_privileged)
 }

@@ -108,7 +108,7 @@ impl Freezer {
 
     /// Whether a probe of this pod could fail now because of a freeze.
     #[must_use]
-    pub fn has_disturbed(&self, uid: &str) -> bool {
+    pub fn may_cause_probe_failure(&self, uid: &str) -> bool {
         lock(&self.pods).get(uid).is_some_and(PodFreeze::disturbs)
     }
 }
@@ -294,7 +294,7 @@ mod tests {
         let first = freezer.freeze(uids).expect("frozen");
         let second = freezer.freeze(uids).expect("frozen twice");
         drop(first);
-        assert!(!pod.writes_within(SHORT) && second.is_intact() && freezer.has_disturbed("pod"));
+        assert!(!pod.writes_within(SHORT) && second.is_intact() && freezer.may_cause_probe_failure("pod"));
 
         drop(second);
         assert!(pod.writes_within(LONG));

@@ -60,13 +60,13 @@ impl Resources {
     /// The values for a container's cgroup.
     #[must_use]
     pub fn of_cgroup(spec: &PodSpec, container: &Container) -> Self {
-        Self::of(container.resources.as_ref()).inheriting(spec)
+        Self::of(container.resources.as_ref()).with_inherited_pod_limits(spec)
     }
 
     /// Adds those limits of `spec.resources` that a container lacks, because runtimes such as Java size themselves by
     /// their own cgroup. The container's status does not show them.
     #[must_use]
-    pub fn inheriting(self, spec: &PodSpec) -> Self {
+    pub fn with_inherited_pod_limits(self, spec: &PodSpec) -> Self {
         let pod = Self::of(spec.resources.as_deref());
         let inherit =
             |own: Option<u64>, of_pod: Option<u64>| unless_zero(of_pod).filter(|_| unless_zero(own).is_none());
@@ -274,7 +274,7 @@ mod tests {
             (("memory", "0"), 200_000, 1 << 30),
         ] {
             let specified = requirements(&[], &[own]);
-            let resources = Resources::of(Some(&specified)).inheriting(&spec);
+            let resources = Resources::of(Some(&specified)).with_inherited_pod_limits(&spec);
             let limits = resources.limits();
             assert_eq!((limits.cpu_quota_us, limits.memory_limit_bytes), (Some(quota_us), Some(bytes)), "{own:?}");
             assert_eq!(resources.within(&specified), specified);

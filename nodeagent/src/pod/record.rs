@@ -168,7 +168,7 @@ impl Record {
         self.has_inherited_limits = true;
         let mut has_changed = false;
         for applied in self.containers.values_mut().filter_map(|container| container.applied.as_mut()) {
-            let completed = applied.inheriting(spec);
+            let completed = applied.with_inherited_pod_limits(spec);
             has_changed |= std::mem::replace(applied, completed) != completed;
         }
         has_changed

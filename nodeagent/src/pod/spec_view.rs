@@ -40,7 +40,9 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let containers = init.chain(spec.containers.iter().map(app_view)).chain(debug);
     PodSpecView {
         display_name: format!("{}/{}", pod.namespace(), pod.name()),
-        containers: containers.map(|it| ContainerSpecView { resources: it.resources.inheriting(spec), ..it }).collect(),
+        containers: containers
+            .map(|it| ContainerSpecView { resources: it.resources.with_inherited_pod_limits(spec), ..it })
+            .collect(),
         restart,
         grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
         deletion: None,

@@ -117,7 +117,7 @@ impl Stages {
     }
 
     /// Records the times that the supervisor has reported for its part of a step.
-    pub fn supervisor_worked(&mut self, step: &Step, spec: &PodSpecView, timing: Timing) {
+    pub fn record_supervisor_timing(&mut self, step: &Step, spec: &PodSpecView, timing: Timing) {
         if let Some(stage) = self.running(step, spec) {
             stage.supervisor_us = Some((timing.began_wall_us, timing.ended_wall_us));
         }
@@ -334,7 +334,11 @@ mod tests {
         pod.observed.in_flight.insert(step.clone());
         assert!(pod.update(false, 102_000).is_empty(), "the step still brings the supervisor's times");
 
-        pod.stages.supervisor_worked(&step, &pod.spec, Timing { began_wall_us: 100_500, ended_wall_us: 101_700 });
+        pod.stages.record_supervisor_timing(
+            &step,
+            &pod.spec,
+            Timing { began_wall_us: 100_500, ended_wall_us: 101_700 },
+        );
         pod.observed.in_flight.clear();
         assert_eq!(pod.update(false, 103_000), ["Started main 100000-101700"]);
         assert_eq!(pod.update(true, 500_000), ["Ready  101700-500000"]);

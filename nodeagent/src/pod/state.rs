@@ -142,7 +142,12 @@ impl PodStates {
     }
 
     /// Waits until this run of the container, or the whole pod, has terminated.
-    pub fn run_over(&self, uid: &Uid, container: &str, attempt: u32) -> impl Future<Output = ()> + Send + use<> {
+    pub fn wait_for_run_exit(
+        &self,
+        uid: &Uid,
+        container: &str,
+        attempt: u32,
+    ) -> impl Future<Output = ()> + Send + use<> {
         let state = lock(&self.states).get(uid).cloned();
         let container = container.to_owned();
         async move {

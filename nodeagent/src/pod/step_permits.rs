@@ -20,7 +20,7 @@ pub struct StepPermits {
     /// Like `all`, but only steps that create something take a permit. This shows whether such a step is running, in
     /// which case the agent holds off pre-starting a spare pod supervisor (shim).
     creating: Semaphore,
-    /// Whether a step has requested a permit since the last call of [`Self::take_has_worked`].
+    /// Whether a step has requested a permit since the last call of [`Self::take_activity_flag`].
     has_worked: AtomicBool,
 }
 
@@ -54,7 +54,7 @@ impl StepPermits {
     }
 
     /// Returns whether a step has requested a permit since the last call, and resets that flag.
-    pub fn take_has_worked(&self) -> bool {
+    pub fn take_activity_flag(&self) -> bool {
         self.has_worked.swap(false, Ordering::Relaxed)
     }
 

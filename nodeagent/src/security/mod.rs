@@ -2,8 +2,8 @@
 
 #[allow(unsafe_code, reason = "the one module that may: see there")]
 pub mod identity;
-pub mod nobody;
 pub mod sysctls;
+pub mod unprivileged;
 pub mod users;
 
 use std::collections::HashSet;

@@ -53,7 +53,7 @@ pub(super) async fn send(
 
     let options = options_of(request);
     let later = LogOptions { tail_lines: None, since: options.since.max(Some(SystemTime::now())), ..options.clone() };
-    forward(tunnel, read_log(path, options, pods.run_over(uid, &name, attempt))).await?;
+    forward(tunnel, read_log(path, options, pods.wait_for_run_exit(uid, &name, attempt))).await?;
     let follows_next_version = request.follow && !request.previous && request.limit_bytes.is_none();
     let Some(sidecar) = sidecar.filter(|_| follows_next_version) else { return Ok(()) };
     let ended = pod.runs.iter().filter(|(_, run)| !run.running);
@@ -68,7 +68,7 @@ pub(super) async fn send(
         let Some(next) = next else { return Ok(()) };
         (name, attempt) = next;
         let path = paths.log_file(&pod.pod, uid, &name, attempt);
-        forward(tunnel, read_log(path, later.clone(), pods.run_over(uid, &name, attempt))).await?;
+        forward(tunnel, read_log(path, later.clone(), pods.wait_for_run_exit(uid, &name, attempt))).await?;
     }
 }
 

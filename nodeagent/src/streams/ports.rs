@@ -17,7 +17,7 @@ use super::tunnel::{Tunnel, frame};
 use crate::net::Netns;
 use crate::pod::shim::{Shim, ShimError};
 use crate::pod::state::PodState;
-use crate::security::nobody;
+use crate::security::unprivileged;
 
 /// How long the server in the pod may take to accept a connection. The connection uses the loopback interface, so it is
 /// only slow if the server's listen backlog is full.
@@ -74,7 +74,7 @@ async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
 async fn connect(netns: Netns, pod_ip: Option<Ipv4Addr>, port: u16) -> io::Result<TcpStream> {
     let v4 = IpAddr::from(Ipv4Addr::LOCALHOST);
     let v6 = IpAddr::from(Ipv6Addr::LOCALHOST);
-    let sockets = tokio::task::spawn_blocking(move || netns.run(|| [v4, v6, v4].map(nobody::socket)));
+    let sockets = tokio::task::spawn_blocking(move || netns.run(|| [v4, v6, v4].map(unprivileged::socket)));
     let [first, second, third] = sockets.await??;
     let refusal = match connect_socket(first, SocketAddr::new(v4, port)).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => error,

@@ -51,7 +51,7 @@ impl Core {
         let mut all = Vec::with_capacity(explanation.nodes.len());
         let mut candidates = Vec::new();
         for (index, verdict) in explanation.nodes.iter().enumerate() {
-            let (remedy, candidate) = self.advise(pod, index, verdict);
+            let (remedy, candidate) = self.remedy_for_node(pod, index, verdict);
             all.push(remedy);
             candidates.extend(candidate);
         }
@@ -67,7 +67,12 @@ impl Core {
     }
 
     /// Returns a remedy for one node, and an eviction candidate if evicting pods there may help.
-    pub(super) fn advise(&self, pod: PodId, index: usize, verdict: &NodeReason) -> (Remedy, Option<EvictionCandidate>) {
+    pub(super) fn remedy_for_node(
+        &self,
+        pod: PodId,
+        index: usize,
+        verdict: &NodeReason,
+    ) -> (Remedy, Option<EvictionCandidate>) {
         let (Some(entry), Some(reason), Some(node)) = (self.entry(pod), &verdict.reason, self.node_id(&verdict.node))
         else {
             return (Remedy::default(), None);

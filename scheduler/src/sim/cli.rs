@@ -339,7 +339,7 @@ fn compare(prefix: &str, workload: &Workload, common: &Common) -> Result<Finding
 
 impl Rigid {
     fn run(&self) -> Result<Findings, String> {
-        let workload = lublin::rigid(self.nodes, self.jobs as usize, self.common.seed).at_load(self.load);
+        let workload = lublin::rigid(self.nodes, self.jobs as usize, self.common.seed).scaled_to_load(self.load);
         compare("rigid", &workload, &self.common)
     }
 }
@@ -351,7 +351,7 @@ impl Swf {
         log.records.truncate(self.first.unwrap_or(usize::MAX));
         let (mut workload, left_out) = log.workload(self.nodes);
         if let Some(load) = self.load {
-            workload = workload.at_load(load);
+            workload = workload.scaled_to_load(load);
         }
 
         workload.name =
@@ -402,7 +402,7 @@ impl Trace {
 
 impl Mix {
     fn run(&self) -> Result<Findings, String> {
-        let workload = mix(self.nodes, self.jobs as usize, self.common.seed).at_load(self.load);
+        let workload = mix(self.nodes, self.jobs as usize, self.common.seed).scaled_to_load(self.load);
         let about = format!("{}, offered load {:.2}", workload.name, self.load);
         let names = ["opt-fit-inc", "opt-fit-all", "opt-seq-inc", "opt-seq-all", "minipod"];
         let setup = self.common.setup(&names, Options::default().hoard_timeout_us)?;

@@ -26,7 +26,7 @@ impl Amounts {
     }
 
     /// How many times these amounts fit into `free`, at most `limit`.
-    pub fn how_often(&self, free: &Amounts, limit: usize) -> usize {
+    pub fn count_fitting_into(&self, free: &Amounts, limit: usize) -> usize {
         let each = self.0.iter().zip(&free.0).filter(|(want, _)| **want > 0).map(|(want, have)| have.max(&0) / want);
         each.min().map_or(limit, |count| usize::try_from(count).unwrap_or(usize::MAX).min(limit))
     }
@@ -134,7 +134,7 @@ impl Workload {
 
     /// Scales the arrival times so that the load of the main resource is `load`. The jobs stay the same otherwise.
     #[must_use]
-    pub fn at_load(mut self, load: f64) -> Workload {
+    pub fn scaled_to_load(mut self, load: f64) -> Workload {
         let now = self.load()[self.main_resource()];
         if now > 0.0 && load > 0.0 {
             let stretch = now / load;
@@ -146,13 +146,13 @@ impl Workload {
     }
 
     /// Removes the jobs that do not fit on the empty cluster, and returns their number.
-    pub fn drop_impossible(&mut self) -> usize {
+    pub fn drop_oversized_jobs(&mut self) -> usize {
         let before = self.jobs.len();
         self.jobs.retain(|job| {
             let unit = job.unit();
             let mut left = job.count as usize;
             self.nodes.iter().any(|node| {
-                left -= unit.how_often(node, left);
+                left -= unit.count_fitting_into(node, left);
                 left == 0
             })
         });

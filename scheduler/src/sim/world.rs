@@ -417,7 +417,7 @@ impl World {
     }
 
     /// Releases all resources of the job's units that have not started. Returns `false` if those units held nothing.
-    pub fn give_back(&mut self, job: JobId) -> bool {
+    pub fn release_unstarted_units(&mut self, job: JobId) -> bool {
         let mut any = false;
         for unit in 0..self.jobs[job as usize].count {
             let parts = &self.jobs[job as usize].parts;

@@ -60,7 +60,7 @@ impl Store {
 
     /// Whether [`Store::sweep`] has something to do.
     pub fn has_garbage(&self) -> bool {
-        self.replaced.has_dead(self.compacted) || self.short_lived.has_dead(self.compacted)
+        self.replaced.has_dead_version(self.compacted) || self.short_lived.has_dead_version(self.compacted)
     }
 
     /// Hashes everything that can be read up to `revision` (0 means the current revision). Returns the hash and the
@@ -91,7 +91,11 @@ impl Store {
         Ok(PendingHash {
             log: self.log.clone(),
             dead: queues.iter().flat_map(|queue| queue.uncompressed_dead(self.compacted)).collect(),
-            blocks_with_dead: queues.iter().flat_map(|queue| queue.blocks_with_dead(self.compacted)).cloned().collect(),
+            blocks_with_dead: queues
+                .iter()
+                .flat_map(|queue| queue.blocks_with_dead_versions(self.compacted))
+                .cloned()
+                .collect(),
             compacted: self.compacted,
             revision,
         })

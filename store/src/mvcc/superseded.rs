@@ -38,7 +38,7 @@ impl SupersededQueue {
     }
 
     /// Whether the next version is dead.
-    pub fn has_dead(&self, compacted: i64) -> bool {
+    pub fn has_dead_version(&self, compacted: i64) -> bool {
         let next = if self.blocks.is_empty() {
             self.uncompressed.front().map(|next| next.dead_from)
         } else {
@@ -49,7 +49,7 @@ impl SupersededQueue {
 
     /// Removes the next version if it is dead, and returns its position.
     pub fn pop_dead(&mut self, compacted: i64, blocks: &mut Decompressor) -> Option<Revision> {
-        if !self.has_dead(compacted) {
+        if !self.has_dead_version(compacted) {
             return None;
         }
 
@@ -81,7 +81,7 @@ impl SupersededQueue {
     }
 
     /// The blocks that have dead versions.
-    pub fn blocks_with_dead(&self, compacted: i64) -> impl Iterator<Item = &Arc<Block>> {
+    pub fn blocks_with_dead_versions(&self, compacted: i64) -> impl Iterator<Item = &Arc<Block>> {
         self.blocks.iter().take_while(move |block| block.first_dead_from <= compacted)
     }
 

@@ -74,7 +74,7 @@ impl Log {
     }
 
     /// Sets Raft's hard state: term, vote and commit index.
-    pub fn set_hard(&mut self, hard: &HardState) {
+    pub fn set_hard_state(&mut self, hard: &HardState) {
         self.hard.clone_from(hard);
     }
 

@@ -93,7 +93,7 @@ impl<M: Machine, W> Core<M, W> {
         if let Some(commit) = light.commit_index() {
             self.state.hard.commit = commit;
             let hard = self.state.hard.clone();
-            self.node.mut_store().set_hard(&hard);
+            self.node.mut_store().set_hard_state(&hard);
         }
 
         let committed_now = light.take_committed_entries();
@@ -159,7 +159,7 @@ impl<M: Machine, W> Core<M, W> {
         }
 
         log.append(entries);
-        log.set_hard(&hard);
+        log.set_hard_state(&hard);
         Ok(installed)
     }
 

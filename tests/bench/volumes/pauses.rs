@@ -16,7 +16,7 @@ pub async fn many_files(divisor: u64) -> Result<(), Failure> {
     let files = Files { count: 200 / divisor, file_bytes: 10 * MB };
     let site = VolumeCluster::with_claim(claims::CLASS).await?;
     files.create(&site.place().await.dir)?;
-    site.keep_changing(&["0", "1", "2", "3", "4"])?;
+    site.set_files_to_modify(&["0", "1", "2", "3", "4"])?;
     let mut pauses_ms = Vec::new();
     for _ in 0..MOVES {
         let place = site.place().await;
@@ -34,7 +34,7 @@ pub async fn large_file(divisor: u64) -> Result<(), Failure> {
         let files = Files { count: 1, file_bytes: size_mb * MB };
         let site = VolumeCluster::with_claim(claims::CLASS).await?;
         files.create(&site.place().await.dir)?;
-        site.keep_changing(&["0"])?;
+        site.set_files_to_modify(&["0"])?;
         print_measurement(&format!("move_pause_file_{size_mb}_mb_ms"), pause_ms(&site, files).await?);
         site.stop()?;
     }
@@ -67,7 +67,7 @@ async fn pause_ms(site: &VolumeCluster, files: Files) -> Result<f64, Failure> {
     let place = site.place().await;
     files.prepare(&place.dir)?;
     site.move_claim(&place)?;
-    site.until_beat_on(NODES[place.other]).await;
+    site.until_heartbeat_on(NODES[place.other]).await;
     let beats = site.beats();
     let last = beats.iter().rposition(|beat| beat.node == NODES[place.node]).ok_or("the pod has written no beat")?;
     Ok(beats[last + 1].uptime_ms - beats[last].uptime_ms)

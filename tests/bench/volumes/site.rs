@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minictl::local::Slot;
+use minictl::local::ClusterSlot;
 use minipod_proto::Resource;
 use minipod_proto::claims::{self, Directory};
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -70,7 +70,7 @@ impl VolumeCluster {
         let site = VolumeCluster::start().await;
         let outside = site.new_dir("outside")?;
         fs::write(outside.join("script"), SCRIPT)?;
-        site.keep_changing(&[])?;
+        site.set_files_to_modify(&[])?;
         let size = if class == claims::CLASS { "5Gi" } else { "256Mi" };
         let manifest = format!(
             "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {CLAIM}}}, spec: {{storageClassName: \
@@ -89,7 +89,7 @@ impl VolumeCluster {
         Ok(site)
     }
 
-    pub fn slot(&self) -> &Slot {
+    pub fn slot(&self) -> &ClusterSlot {
         self.cluster.local.names()
     }
 
@@ -100,7 +100,7 @@ impl VolumeCluster {
     }
 
     /// Sets which files in the volume the pod keeps modifying.
-    pub fn keep_changing(&self, files: &[&str]) -> io::Result<()> {
+    pub fn set_files_to_modify(&self, files: &[&str]) -> io::Result<()> {
         fs::write(self.slot().data().join("outside/changing"), files.join(" ") + "\n")
     }
 
@@ -113,7 +113,7 @@ impl VolumeCluster {
         record.split_inclusive('\n').filter_map(beat).collect()
     }
 
-    pub async fn until_beat_on(&self, node: &str) {
+    pub async fn until_heartbeat_on(&self, node: &str) {
         wait::until_true("a beat of the pod", || self.beats().last().is_some_and(|beat| beat.node == node)).await;
     }
 

@@ -119,7 +119,7 @@ pub async fn failover() -> Result<(), Failure> {
         tokio::time::sleep(HEARTBEAT * loss / LOSSES).await;
         let began = Instant::now();
         site.cluster.cut_link(NODES[place.node], true);
-        site.until_beat_on(NODES[place.other]).await;
+        site.until_heartbeat_on(NODES[place.other]).await;
         longest_ms = longest_ms.max(millis(began.elapsed()));
         site.cluster.cut_link(NODES[place.node], false);
         site.cluster.until_reachable(NODES[place.node]).await;

@@ -66,7 +66,7 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     let start = Instant::now();
     bind(&client, items).await?;
     let binds = pods / start.elapsed().as_secs_f64();
-    tracker.all_seen(PROGRESS_TIMEOUT).await?;
+    tracker.wait_for_all_pods(PROGRESS_TIMEOUT).await?;
     let shown = pods / start.elapsed().as_secs_f64();
     verify::check(&client, &[&tracker]).await?;
     let measurement = |key: &str, value| (format!("{NAME}_{key}"), value);

@@ -40,13 +40,13 @@ pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> R
     }
     load::create(plane.user(), &init, workload.init.0, SCHEDULER, workload.together).await?;
     if workload.init_fits() {
-        init.all_seen(PROGRESS_TIMEOUT).await?;
+        init.wait_for_all_pods(PROGRESS_TIMEOUT).await?;
     }
 
     let before = plane.cpu_seconds();
     let churn = workload.churn.then(|| tokio::spawn(load::churn(client.clone(), plane.admin().clone())));
     load::create(plane.user(), &measured, workload.measured.0, SCHEDULER, workload.together).await?;
-    measured.all_seen(PROGRESS_TIMEOUT).await?;
+    measured.wait_for_all_pods(PROGRESS_TIMEOUT).await?;
     let after = plane.cpu_seconds();
     if let Some(churn) = churn {
         if churn.is_finished() {

@@ -96,7 +96,7 @@ impl PodTracker {
     ///
     /// # Errors
     /// When no pod appears within `timeout`. The error says how many have appeared.
-    pub async fn all_seen(&self, timeout: Duration) -> Result<(), String> {
+    pub async fn wait_for_all_pods(&self, timeout: Duration) -> Result<(), String> {
         while self.count() < self.pods() {
             let before = self.count();
             let more = tokio::time::timeout(timeout, self.more.notified()).await;
@@ -170,12 +170,12 @@ mod tests {
         tracker.seen(&named("init-1"), 3);
         tracker.seen(&named("pod-2"), 3);
         assert_eq!((tracker.count(), tracker.moved(), tracker.node(0), tracker.node(1)), (1, 0, Some(3), None));
-        assert!(tracker.all_seen(Duration::from_millis(1)).await.is_err());
+        assert!(tracker.wait_for_all_pods(Duration::from_millis(1)).await.is_err());
 
         tracker.seen(&named("pod-0"), 4);
         tracker.seen(&named("pod-1"), 0);
         assert_eq!((tracker.count(), tracker.moved(), tracker.node(1)), (2, 1, Some(0)));
-        assert_eq!(tracker.all_seen(Duration::ZERO).await, Ok(()));
+        assert_eq!(tracker.wait_for_all_pods(Duration::ZERO).await, Ok(()));
         assert_eq!(tracker.latencies_ms().len(), 1, "of the second pod no create was told");
     }
 }

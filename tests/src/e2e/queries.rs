@@ -57,7 +57,7 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
         askers.spawn(ask(client.clone(), workload.nodes, Arc::clone(&done)));
     }
     load::create(plane.admin(), &tracker, workload.measured.0, SCHEDULER, workload.together).await?;
-    let seen = tracker.all_seen(PROGRESS_TIMEOUT).await;
+    let seen = tracker.wait_for_all_pods(PROGRESS_TIMEOUT).await;
     done.store(true, Ordering::Release);
     let mut explain_ms = Vec::new();
     while let Some(answers) = askers.join_next().await {

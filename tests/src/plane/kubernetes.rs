@@ -81,7 +81,7 @@ impl ControlPlane {
             .write(&file, "admin", MASTERS)?;
         let mut credentials = Kubeconfig::read(&file)?.login(None, &file)?;
         credentials.trust = Trust::Everybody;
-        fs::write(&file, Kubeconfig::of_login(&credentials).to_yaml())?;
+        fs::write(&file, Kubeconfig::from_credentials(&credentials).to_yaml())?;
         Ok(fs::write(self.dir.join("tokens"), format!("{},admin,1,{MASTERS}\n", ControlPlane::TOKEN))?)
     }
 

@@ -66,7 +66,7 @@ impl Client {
 
 /// Sends requests on new connections until a response begins with `start`, and returns it. A request lost to a dead
 /// machine delays the next one only briefly.
-pub fn until_answer(node: Ipv4Addr, host: &str, path: &str, start: &str) -> String {
+pub fn until_response(node: Ipv4Addr, host: &str, path: &str, start: &str) -> String {
     let client = || Client::new(node).with_timeout(Duration::from_secs(2));
     wait::blocking(&format!("{start:?} for {host}{path} at {node}"), || match client().get(host, path) {
         Ok(response) if response.starts_with(start) => Ok(response),

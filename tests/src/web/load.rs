@@ -56,7 +56,7 @@ impl Load {
     }
 
     /// Waits for a thousand more requests, and checks all responses so far.
-    pub fn goes_on(&self, after: &str) {
+    pub fn assert_continues(&self, after: &str) {
         let wanted = self.count() + 1_000;
         wait::blocking("more requests", || if self.count() >= wanted { Ok(()) } else { Err(after.to_owned()) });
         let outcomes = self.outcomes.lock().expect("no client panics").clone();

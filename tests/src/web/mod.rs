@@ -136,7 +136,7 @@ pub fn holders(cluster: &Cluster, address: Ipv4Addr) -> Vec<usize> {
 }
 
 /// Waits until exactly one node owns the virtual IP, and it is not one of `others`.
-pub fn until_holder(cluster: &Cluster, address: Ipv4Addr, others: &[usize]) -> usize {
+pub fn until_vip_owner(cluster: &Cluster, address: Ipv4Addr, others: &[usize]) -> usize {
     wait::blocking(&format!("one holder of {address}"), || match holders(cluster, address)[..] {
         [one] if !others.contains(&one) => Ok(one),
         ref all => Err(format!("{all:?}")),

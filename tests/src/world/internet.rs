@@ -6,7 +6,7 @@
 
 use std::net::Ipv4Addr;
 
-use minictl::local::Slot;
+use minictl::local::ClusterSlot;
 
 use crate::netns::Netns;
 
@@ -77,7 +77,7 @@ impl Site {
 
 /// The network of a cluster whose nodes are the sites.
 #[derive(Debug, Clone, Copy)]
-pub struct Internet<'a>(pub(super) &'a Slot);
+pub struct Internet<'a>(pub(super) &'a ClusterSlot);
 
 impl Internet<'_> {
     /// The router between all sites.
@@ -132,7 +132,7 @@ impl Internet<'_> {
             if let Some((inwards, outwards)) = site.translations() {
                 self.create_router(site, &inwards, outwards);
             }
-            self.plug_in(site);
+            self.connect_machine(site);
         }
     }
 
@@ -141,7 +141,7 @@ impl Internet<'_> {
         let made = std::process::Command::new("ip").args(["netns", "add", &name]).status();
         assert!(made.expect("ip starts").success(), "ip netns add {name}");
 
-        self.lay_line(site, &name);
+        self.create_uplink(site, &name);
         let machine = site.private_address();
         self.router(site).run(&format!(
             "echo 1 >/proc/sys/net/ipv4/ip_forward
@@ -160,7 +160,7 @@ impl Internet<'_> {
     }
 
     /// Connects the backbone to the link `wan` of the site's first namespace.
-    fn lay_line(self, site: Site, netns: &str) {
+    fn create_uplink(self, site: Site, netns: &str) {
         let number = site as u8;
         self.backbone().run(&format!(
             "ip link add line{number} type veth peer name wan netns {netns}
@@ -186,13 +186,13 @@ impl Internet<'_> {
     }
 
     /// Connects a machine that has just got a new namespace. Its link to the former switch stays, without an address.
-    pub(super) fn plug_in(self, site: Site) {
+    pub(super) fn connect_machine(self, site: Site) {
         let number = site as u8;
         let name = self.0.netns(site as usize);
         let machine = self.machine(site);
         machine.run("ip link set eth0 down; ip address flush dev eth0");
         if site.translations().is_none() {
-            return self.lay_line(site, &name);
+            return self.create_uplink(site, &name);
         }
 
         self.router(site).run(&format!(

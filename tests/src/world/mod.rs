@@ -195,7 +195,7 @@ impl WanCluster {
     pub fn reboot(&mut self, site: Site) {
         self.internet().machine(site).run("ip link delete wan");
         self.cluster.local.power_off(site.name()).expect("switched off");
-        self.internet().plug_in(site);
+        self.internet().connect_machine(site);
         self.restart(site.name());
     }
 

@@ -127,7 +127,7 @@ impl Run {
     }
 
     fn disturb_syncs(&mut self, name: &str, how: &str) {
-        let tracer = syncs::disturb(self.daemon(name).pid(), how, &self.syncs_log(name));
+        let tracer = syncs::inject_sync_fault(self.daemon(name).pid(), how, &self.syncs_log(name));
         self.damage.tracers.push(tracer);
     }
 
@@ -142,7 +142,7 @@ impl Run {
         self.journal.note("healing");
         drop(tracers);
         if drops_packets {
-            network::drop_nothing(self.slot());
+            network::stop_dropping_packets(self.slot());
         }
         slow_links.into_iter().for_each(|link| link.remove(self.slot()));
         stopped.iter().for_each(|name| self.daemon(name).pause(false));

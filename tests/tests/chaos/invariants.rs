@@ -168,7 +168,7 @@ async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     let uid_length = gone.first().map_or(1, String::len);
     let names_gone_pod =
         |text: &str| (0..text.len()).filter_map(|at| text.get(at..at + uid_length)).any(|part| gone.contains(part));
-    let leftovers = kernel::remains_of(&names_gone_pod, &[&run.slot().run(), &run.slot().data()]);
+    let leftovers = kernel::leftovers_of_pods(&names_gone_pod, &[&run.slot().run(), &run.slot().data()]);
     let mut broken: Vec<String> =
         leftovers.iter().map(|what| format!("O: a pod that is gone has left: {what}")).collect();
 
@@ -243,7 +243,7 @@ fn in_order(run: &Run, pods: &[Pod]) -> Vec<String> {
         !pods::is_in_order(&run.marks(pod)) || (must_start_once && init_marks(run, pod) != ONE_START)
     };
 
-    let running = pods.iter().filter(|pod| pod.condition_true("Ready") && pods::has_marks(pod));
+    let running = pods.iter().filter(|pod| pod.condition_true("Ready") && pods::is_built_from_template(pod));
     running
         .filter(is_wrong)
         .map(|pod| format!("I: the containers of {} ran as {:?}", pod.name(), run.marks(pod)))

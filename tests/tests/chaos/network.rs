@@ -3,7 +3,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use minictl::local::Slot;
+use minictl::local::ClusterSlot;
 use minipod_tests::cluster::text;
 use minipod_tests::wait;
 
@@ -47,12 +47,12 @@ fn inside(netns: &str, line: &str) -> Command {
     command
 }
 
-fn at_switch(slot: &Slot, line: &str) -> String {
+fn at_switch(slot: &ClusterSlot, line: &str) -> String {
     output(&mut inside(&slot.switch_netns(), line))
 }
 
 /// Drops a machine's packets that match `condition`, an nftables expression.
-pub fn drop_packets(slot: &Slot, machine: usize, direction: Direction, condition: &str) {
+pub fn drop_packets(slot: &ClusterSlot, machine: usize, direction: Direction, condition: &str) {
     let port = if direction == Direction::Sent { "iifname" } else { "oifname" };
     at_switch(
         slot,
@@ -65,13 +65,13 @@ pub fn drop_packets(slot: &Slot, machine: usize, direction: Direction, condition
 }
 
 /// Undoes all calls to [`drop_packets`].
-pub fn drop_nothing(slot: &Slot) {
+pub fn stop_dropping_packets(slot: &ClusterSlot) {
     at_switch(slot, "nft flush ruleset");
 }
 
 /// Drops all packets of a machine's existing TCP connections, like a router that has lost its state. New connections
 /// work.
-pub fn forget_connections(slot: &Slot, machine: usize) {
+pub fn forget_connections(slot: &ClusterSlot, machine: usize) {
     let table = output(&mut inside(&slot.netns(machine), "ss --no-header --numeric --tcp state established"));
     for line in table.lines() {
         // The columns are the two queues, the local address, and the peer's address.
@@ -85,7 +85,7 @@ pub fn forget_connections(slot: &Slot, machine: usize) {
 }
 
 /// The number of interfaces on a node's pod bridge.
-pub fn pod_links(slot: &Slot, node: usize) -> usize {
+pub fn pod_links(slot: &ClusterSlot, node: usize) -> usize {
     let links = output(&mut inside(&slot.netns(node), "ip -oneline link show type veth"));
     links.lines().filter(|line| line.contains(&format!("master {} ", slot.node_bridge(node)))).count()
 }
@@ -101,7 +101,7 @@ pub struct SlowLink {
 }
 
 impl SlowLink {
-    pub fn insert(slot: &Slot, machine: usize) -> SlowLink {
+    pub fn insert(slot: &ClusterSlot, machine: usize) -> SlowLink {
         let netns = slot.switch_netns();
         let socket = slot.data().join(format!("wire-{machine}"));
         at_switch(slot, &format!("ip link add slow{machine} up type bridge"));
@@ -125,7 +125,7 @@ impl SlowLink {
     }
 
     /// Connects the machine directly again. Packets in flight are lost.
-    pub fn remove(self, slot: &Slot) {
+    pub fn remove(self, slot: &ClusterSlot) {
         let SlowLink { machine, helpers } = self;
         at_switch(slot, &format!("ip link set {} master switch", slot.switch_port(machine)));
         drop(helpers);

@@ -66,7 +66,7 @@ fn detects_a_promotion_without_proof_that_the_old_pod_stopped() {
         letter: 'N',
         words: "still writes",
     };
-    finds(bug, claims::ONE_SERVER, promotions::without_proof);
+    finds(bug, claims::ONE_SERVER, promotions::promote_without_fencing);
 }
 
 #[test]

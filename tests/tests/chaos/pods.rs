@@ -146,7 +146,7 @@ pub fn waiting_in_init(name: &str) -> Template {
 }
 
 /// Whether the pod was built from a [`Template`]. Only the apps of other namespaces are not.
-pub fn has_marks(pod: &Pod) -> bool {
+pub fn is_built_from_template(pod: &Pod) -> bool {
     pod.meta().namespace == "default"
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fastrand::Rng;
-use minictl::local::{Daemon, LocalCluster, NodeOptions, Options, Slot};
+use minictl::local::{ClusterSlot, Daemon, LocalCluster, NodeOptions, Options};
 use minipod_client::{Client, DeleteOptions, Query};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, node_loss};
@@ -181,7 +181,7 @@ impl Run {
     async fn add_long_lived_pods(&mut self, pods: &[Pod]) -> bool {
         let mut missing = Vec::new();
         let (failover_pods, others): (Vec<&Pod>, Vec<&Pod>) =
-            pods.iter().filter(|pod| pods::has_marks(pod)).partition(|pod| node_loss::wish(pod).is_some());
+            pods.iter().filter(|pod| pods::is_built_from_template(pod)).partition(|pod| node_loss::wish(pod).is_some());
         let mut surplus: Vec<&Pod> = failover_pods.clone();
         for node in &self.nodes.clone() {
             let pinned_pod = others.iter().find(|pod| pod.name() == pods::pinned_pod_of(node));
@@ -214,7 +214,7 @@ impl Run {
         self.last_number
     }
 
-    pub fn slot(&self) -> &Slot {
+    pub fn slot(&self) -> &ClusterSlot {
         self.cluster.local.names()
     }
 

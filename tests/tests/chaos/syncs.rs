@@ -12,7 +12,7 @@ pub const SLOW: &str = "delay_enter=2s";
 pub const FAILING: &str = "error=EIO";
 
 /// Applies [`SLOW`] or [`FAILING`] to a process until the returned value is dropped. `log` gets a line for each sync.
-pub fn disturb(pid: u32, how: &str, log: &Path) -> ChildGuard {
+pub fn inject_sync_fault(pid: u32, how: &str, log: &Path) -> ChildGuard {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-e", "trace=fsync,fdatasync", "-e", &format!("inject=fsync,fdatasync:{how}")]);
     let strace = ChildGuard::start(strace.arg("-o").arg(log).args(["-p", &pid.to_string()]), "strace");

@@ -153,7 +153,7 @@ pub async fn until_standby_has(cluster: &Cluster, name: &str, time_ms: u64) {
 
         // An idle volume's replication state does not record when it was last checked.
         if copy.is_none() && data.standby_idle {
-            standby_disks::provoke_round(claim);
+            standby_disks::trigger_replication_round(claim);
         }
 
         copy

@@ -92,7 +92,7 @@ async fn a_standby_pvc_has_a_size_limit_and_reports_its_state() {
     until_standby_has(&cluster, "files", now_ms()).await;
 
     admin.ok("delete pod/files pvc/files");
-    cluster.leaves_nothing(&pod).await;
+    cluster.assert_no_pod_leftovers(&pod).await;
     let names = cluster.local.names();
     for index in 0..2 {
         let disks = names.node_data_dir(index).join("claims/.disks");
@@ -119,7 +119,7 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     let standby_dir = cluster.local.names().node_data_dir((lost == "node-a").into());
     until_standby_has(&cluster, "files", now_ms()).await;
     let stalled = StalledDisk::at(standby_dir.join("claims/.disks").join(claim(&cluster, "files").await.uid()));
-    standby_disks::provoke_round(&claim(&cluster, "files").await);
+    standby_disks::trigger_replication_round(&claim(&cluster, "files").await);
     admin.until_says("events --for pvc/files", &["StandbyOld", "much older"]).await;
     drop(stalled);
     until_standby_has(&cluster, "files", now_ms()).await;

@@ -14,7 +14,7 @@ use minipod_tests::sleeper::SleepingApp;
 use minipod_tests::world::internet::{NARROW_BYTES, Site};
 use minipod_tests::world::{DEVICE, WanCluster, pod_of, until};
 
-use super::markers::{self, SERVICES, Talkers, host, stay_hidden, until_all_arrive};
+use super::markers::{self, SERVICES, Talkers, assert_encrypted_during, host, until_all_arrive};
 use crate::claim_data::claims::VolumePod;
 use crate::claim_data::user::{User, assert_has};
 
@@ -43,13 +43,15 @@ fn machines_on_different_networks_form_one_encrypted_cluster() {
 
         world.part("the control of the capture", markers::the_capture_sees_plain_text);
         let mut talkers = None;
-        stay_hidden(world, "the start of the talkers", |world| talkers = Some(Talkers::start(world)));
-        stay_hidden(world, "a restart of all agents", restart_agents);
-        stay_hidden(world, "a boot", |world| world.reboot(Site::Home));
-        stay_hidden(world, "a join", join_the_cabin);
-        stay_hidden(world, "a node's removal", remove_the_cabin);
-        stay_hidden(world, "the loss of all packet rules", |world| on_all_machines(world, "nft flush ruleset"));
-        stay_hidden(world, "the loss of all devices", delete_devices);
+        assert_encrypted_during(world, "the start of the talkers", |world| talkers = Some(Talkers::start(world)));
+        assert_encrypted_during(world, "a restart of all agents", restart_agents);
+        assert_encrypted_during(world, "a boot", |world| world.reboot(Site::Home));
+        assert_encrypted_during(world, "a join", join_the_cabin);
+        assert_encrypted_during(world, "a node's removal", remove_the_cabin);
+        assert_encrypted_during(world, "the loss of all packet rules", |world| {
+            on_all_machines(world, "nft flush ruleset")
+        });
+        assert_encrypted_during(world, "the loss of all devices", delete_devices);
         world.part("the paths at the end", |world| world.until_paths_work());
     });
 }

@@ -118,7 +118,7 @@ pub fn until_all_arrive(world: &WanCluster) {
 }
 
 /// Runs `event` as a subtest. Afterwards all markers must arrive again, and the internet must have seen none.
-pub fn stay_hidden(world: &mut WanCluster, name: &str, event: impl FnOnce(&mut WanCluster)) {
+pub fn assert_encrypted_during(world: &mut WanCluster, name: &str, event: impl FnOnce(&mut WanCluster)) {
     let backbone = world.internet().backbone();
     world.part(&format!("no plain text during {name}"), |world| {
         let capture = Capture::during(&backbone, "", || {

@@ -53,7 +53,7 @@ async fn encryption_is_enabled_and_disabled_under_load() {
     admin.ok("network encrypt");
     assert_has(&admin.ok("network status"), &["encryption: On"]);
     assert_eq!(admin.ok("get nodes -o wide").matches(" encrypted").count(), 2);
-    load.goes_on();
+    load.assert_continues();
     listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster));
     open.extend(traffic_paths.iter().map(TrafficPath::open));
     open.iter_mut().for_each(|connection| connection.assert_alive("`network encrypt`"));
@@ -64,7 +64,7 @@ async fn encryption_is_enabled_and_disabled_under_load() {
     boundary::with_vpn_rules(&cluster, || listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster)));
 
     admin.ok("network decrypt");
-    load.goes_on();
+    load.assert_continues();
     assert!(listen(&cluster, &load).has(MARKER), "the network is plain again");
     open.iter_mut().for_each(|connection| connection.assert_alive("`network decrypt`"));
     load.stop();
@@ -121,7 +121,9 @@ fn serve_echoes(netns: &Netns) {
 /// always unencrypted.
 fn listen(cluster: &Cluster, load: &Load) -> Capture {
     let names = cluster.local.names();
-    Capture::during(&Netns::named(&names.switch_netns()), &format!("not host {}", names.gateway()), || load.goes_on())
+    Capture::during(&Netns::named(&names.switch_netns()), &format!("not host {}", names.gateway()), || {
+        load.assert_continues()
+    })
 }
 
 #[derive(Debug, Clone)]
@@ -188,7 +190,7 @@ impl Load {
     }
 
     /// Waits for some more requests on each path.
-    fn goes_on(&self) {
+    fn assert_continues(&self) {
         let wanted = self.rounds.load(Ordering::Relaxed) + 3;
         wait::blocking("more requests", || {
             assert!(!self.client.is_finished(), "a request has failed, see above");

@@ -9,7 +9,7 @@ use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::web::load::{HOST, Load};
 use minipod_tests::{kernel, wait, web};
 
-use super::client::until_answer;
+use super::client::until_response;
 use super::site::{gateway_pids, ingress, node_ip, start_web};
 use crate::manual::shell::Shell;
 
@@ -49,9 +49,9 @@ async fn none_of_100_000_requests_fails() {
     ));
     cluster.create_all(&ingress("web", HOST)).await;
     let node = node_ip(&cluster, 0);
-    until_answer(node, HOST, "/", "200 version 1");
+    until_response(node, HOST, "/", "200 version 1");
     let client = cluster.local.names().gateway();
-    assert_eq!(until_answer(of_gateway, HOST, "/", "200"), format!("200 version 1 for {client}"));
+    assert_eq!(until_response(of_gateway, HOST, "/", "200"), format!("200 version 1 for {client}"));
     // The gateway restarts when it gets the node's ports in addition to the Gateway's.
     let first = wait::blocking("one gateway", || match gateway_pids(&cluster, 0)[..] {
         [first] => Ok(first),
@@ -62,20 +62,20 @@ async fn none_of_100_000_requests_fails() {
     shell.output_of(
         "sed 's/value: \"1\"/value: \"2\"/' web.yaml | minictl apply -f - && minictl rollout status deploy/web",
     );
-    until_answer(node, HOST, "/", "200 version 2");
-    load.goes_on("a rolling update");
+    until_response(node, HOST, "/", "200 version 2");
+    load.assert_continues("a rolling update");
 
     // Each new host also gets a new certificate.
     for number in 0..ROUTE_CHANGES {
         cluster.create_all(&ingress(&format!("more-{number}"), &format!("more-{number}.localhost"))).await;
-        until_answer(node, &format!("more-{number}.localhost"), "/", "200");
+        until_response(node, &format!("more-{number}.localhost"), "/", "200");
     }
-    load.goes_on("changes of routes");
+    load.assert_continues("changes of routes");
 
     cluster.local.restart("node-a").expect("the agent starts");
     cluster.create_all(&ingress("restarted", "restarted.localhost")).await;
-    until_answer(node, "restarted.localhost", "/", "200");
-    load.goes_on("a restart of the agent");
+    until_response(node, "restarted.localhost", "/", "200");
+    load.assert_continues("a restart of the agent");
     assert_eq!(gateway_pids(&cluster, 0), [first]);
 
     let release = tempfile::tempdir().expect("a directory");
@@ -84,20 +84,20 @@ async fn none_of_100_000_requests_fails() {
         [second] if second != first => Ok(second),
         ref all => Err(format!("{all:?}")),
     });
-    load.goes_on("an upgrade");
+    load.assert_continues("an upgrade");
 
     cluster.local.daemon("apiserver").expect("the API server").kill();
-    load.goes_on("the end of the API server");
+    load.assert_continues("the end of the API server");
     cluster.local.restart("node-a").expect("the agent starts");
     while load.count() < MIN_REQUESTS {
-        load.goes_on("a restart of the agent without an API server");
+        load.assert_continues("a restart of the agent without an API server");
     }
-    load.goes_on("all changes");
+    load.assert_continues("all changes");
     load.stop();
 
     assert_eq!(gateway_pids(&cluster, 0), [second]);
     kernel::kill(second);
     wait::until_true("another gateway", || gateway_pids(&cluster, 0).iter().any(|pid| *pid != second)).await;
-    until_answer(node, "restarted.localhost", "/", "200 version 2");
+    until_response(node, "restarted.localhost", "/", "200 version 2");
     cluster.local.stop().expect("taken down");
 }

@@ -5,9 +5,9 @@ use std::net::TcpStream;
 
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
-use minipod_tests::web::{free_address, until_holder};
+use minipod_tests::web::{free_address, until_vip_owner};
 
-use super::client::{Client, until_answer};
+use super::client::{Client, until_response};
 use super::site::{ingress, listen_on_node, node_ip, start_web, until_gateway};
 use crate::manual::shell::Shell;
 
@@ -51,11 +51,11 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
     }
 
     cluster.until_output_has(&["get", "ingress", "admin"], &internal.to_string()).await;
-    until_answer(internal, INTERNAL, "/", "200");
-    until_answer(internal, PUBLIC, "/", "200");
+    until_response(internal, INTERNAL, "/", "200");
+    until_response(internal, PUBLIC, "/", "200");
     for address in [public, node_ip(&cluster, 0), node_ip(&cluster, 1)] {
-        until_answer(address, PUBLIC, "/", "200");
-        assert!(until_answer(address, INTERNAL, "/", "").starts_with("404"), "{address}");
+        until_response(address, PUBLIC, "/", "200");
+        assert!(until_response(address, INTERNAL, "/", "").starts_with("404"), "{address}");
     }
     let by_service = |host: &str| {
         shell.run(&format!(
@@ -74,10 +74,10 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
 
     // An excluded node hands over its virtual IPs, but never the gateway's to a node on which the gateway lacks a port.
     shell.output_of(&format!("minictl label node node-1 {EXCLUDED}="));
-    until_holder(&cluster, of_pool, &[1]);
+    until_vip_owner(&cluster, of_pool, &[1]);
     shell.output_of(&format!("minictl label node node-1 {EXCLUDED}- && minictl cordon node-0"));
-    until_holder(&cluster, of_pool, &[0]);
-    assert_eq!(until_holder(&cluster, public, &[]), 0);
+    until_vip_owner(&cluster, of_pool, &[0]);
+    assert_eq!(until_vip_owner(&cluster, public, &[]), 0);
     shell.output_of("minictl uncordon node-0");
 
     // A later pod waits for the gateway's port, even if it bypasses the scheduler.
@@ -86,7 +86,7 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
     cluster.until_output_has(&["why", "pod/scheduled"], "the gateway has host port 80").await;
     cluster.create_all(&with_host_port("placed", "nodeName: node-0")).await;
     cluster.until_output_has(&["describe", "pod", "placed"], "hostPort 80: the gateway has this port").await;
-    assert!(until_answer(public, PUBLIC, "/", "").starts_with("200"));
+    assert!(until_response(public, PUBLIC, "/", "").starts_with("200"));
 
     // Without its IngressClass, an internal path does not fall back to its host's public rule.
     let path = "{path: /index.html, pathType: Exact, backend: {service: {name: web, port: {number: 80}}}}";
@@ -94,11 +94,11 @@ async fn each_address_routes_only_to_its_own_hosts_and_services() {
     let page = format!("{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: page}}, spec: {spec}}}");
     cluster.create_all(&page).await;
     shell.output_of("minictl delete ingressclass lan");
-    until_answer(public, PUBLIC, "/index.html", "404");
-    until_answer(internal, INTERNAL, "/", "404");
-    assert!(until_answer(internal, PUBLIC, "/index.html", "").starts_with("404"));
+    until_response(public, PUBLIC, "/index.html", "404");
+    until_response(internal, INTERNAL, "/", "404");
+    assert!(until_response(internal, PUBLIC, "/index.html", "").starts_with("404"));
     shell.output_of("minictl delete ingress page");
-    until_answer(public, PUBLIC, "/index.html", "200");
+    until_response(public, PUBLIC, "/index.html", "200");
 
     shell.output_of("minictl delete ingress web admin");
     shell.output_of("minictl wait --for=condition=Ready pod/scheduled pod/placed --timeout=120s");

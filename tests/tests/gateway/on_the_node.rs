@@ -8,7 +8,7 @@ use minipod_proto::v1::NodeGateway;
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 
-use super::client::{Client, until_answer};
+use super::client::{Client, until_response};
 use super::commands::until_printed;
 use super::site::{gateway_pids, ingress, listen_on_node, node_ip, start_web, until_gateway};
 use crate::manual::shell::Shell;
@@ -50,12 +50,12 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
 
     let _program = listen_on_node(&cluster, 1, 443);
     cluster.create_all(&ingress("web", HOST)).await;
-    assert_eq!(until_answer(node, HOST, "/", "200"), format!("200 version 1 for {}", names.gateway()));
+    assert_eq!(until_response(node, HOST, "/", "200"), format!("200 version 1 for {}", names.gateway()));
     let gateway = until_gateway(&cluster, "node-a", has_ports(&[80, 443])).await;
-    assert_eq!(until_answer(node, HOST, "/peer", "200"), format!("200 {}", gateway.address));
+    assert_eq!(until_response(node, HOST, "/peer", "200"), format!("200 {}", gateway.address));
     let beside_program = until_gateway(&cluster, "node-b", has_ports(&[80])).await;
     assert_eq!(beside_program.problem, "port 443: another program of the node listens there");
-    until_answer(node_ip(&cluster, 1), HOST, "/", "200");
+    until_response(node_ip(&cluster, 1), HOST, "/", "200");
     cluster.until_output_has(&["get", "ingress", "web"], &node.to_string()).await;
 
     let [pid] = gateway_pids(&cluster, 0)[..] else { panic!("one gateway runs") };
@@ -84,7 +84,7 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
     until_gateway(&cluster, "node-a", |gateway| gateway.is_none()).await;
     wait::until_true("the gateway to leave nothing", is_absent).await;
     cluster.create_all(&ingress("web", HOST)).await;
-    until_answer(node, HOST, "/", "200");
+    until_response(node, HOST, "/", "200");
     cluster.local.stop().expect("taken down");
 }
 
@@ -113,7 +113,7 @@ async fn policies_see_the_gateway_as_a_pod_on_each_node() {
 
     cluster.create_all(FROM_GATEWAY).await;
     for node in nodes {
-        until_answer(node, HOST, "/", "200");
+        until_response(node, HOST, "/", "200");
     }
     assert!(neighbour_is_kept_out());
 
@@ -121,6 +121,6 @@ async fn policies_see_the_gateway_as_a_pod_on_each_node() {
     cluster.local.power_off("node-b").expect("switched off");
     assert!(Client::new(nodes[0]).get(HOST, "/").is_ok_and(|answer| answer.starts_with("200")));
     cluster.local.restart("node-b").expect("switched on");
-    until_answer(nodes[1], HOST, "/", "200");
+    until_response(nodes[1], HOST, "/", "200");
     cluster.local.stop().expect("taken down");
 }

@@ -5,10 +5,10 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Weak};
 
 use minipod_tests::cluster::Cluster;
-use minipod_tests::web::{free_address, holders, until_holder};
+use minipod_tests::web::{free_address, holders, until_vip_owner};
 use minipod_tests::{kernel, wait};
 
-use super::client::until_answer;
+use super::client::until_response;
 use super::site::{gateway_pids, ingress, listen_on_node, node_ip, start_web};
 use crate::manual::shell::Shell;
 
@@ -54,22 +54,22 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     // All three use port 80. Only the gateway passes the client's address to the pod.
     let client = cluster.local.names().gateway();
     let all_answer = || {
-        assert_eq!(until_answer(first, "any", "/", "200"), "200 version 1 for");
-        assert_eq!(until_answer(local, "any", "/peer", "200"), format!("200 {client}"));
-        assert_eq!(until_answer(of_gateway, "web.localhost", "/", "200"), format!("200 version 1 for {client}"));
+        assert_eq!(until_response(first, "any", "/", "200"), "200 version 1 for");
+        assert_eq!(until_response(local, "any", "/peer", "200"), format!("200 {client}"));
+        assert_eq!(until_response(of_gateway, "web.localhost", "/", "200"), format!("200 version 1 for {client}"));
     };
     all_answer();
-    assert_eq!(until_holder(&cluster, local, &[]), 0);
+    assert_eq!(until_vip_owner(&cluster, local, &[]), 0);
     cluster.until_output_has(&["address", "list"], "service default/local   node-0").await;
 
     // A partitioned node keeps an address while another node also claims it. Once they reconnect, one yields.
-    let cut = until_holder(&cluster, of_gateway, &[]);
+    let cut = until_vip_owner(&cluster, of_gateway, &[]);
     cluster.cut_link(NODES[cut].0, true);
     wait::until_true("a second holder", || holders(&cluster, of_gateway).iter().any(|holder| *holder != cut)).await;
-    until_answer(of_gateway, "unknown.localhost", "/", "404");
+    until_response(of_gateway, "unknown.localhost", "/", "404");
     cluster.cut_link(NODES[cut].0, false);
     for address in [first, local, of_gateway] {
-        until_holder(&cluster, address, &[]);
+        until_vip_owner(&cluster, address, &[]);
     }
     all_answer();
 
@@ -78,15 +78,15 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
         cluster.local.daemon(name).expect("the agent").kill();
     }
     cluster.local.daemon("apiserver").expect("the API server").kill();
-    let without_gateway = until_holder(&cluster, of_gateway, &[]);
+    let without_gateway = until_vip_owner(&cluster, of_gateway, &[]);
     gateway_pids(&cluster, without_gateway).into_iter().for_each(kernel::kill);
-    until_holder(&cluster, of_gateway, &[without_gateway]);
+    until_vip_owner(&cluster, of_gateway, &[without_gateway]);
     all_answer();
     // The kernel removes an address that nobody renews.
-    let silent = until_holder(&cluster, first, &[]);
+    let silent = until_vip_owner(&cluster, first, &[]);
     voters(&cluster, silent).iter().for_each(|voter| kernel::kill(voter.pid));
-    until_holder(&cluster, first, &[silent]);
-    until_answer(first, "any", "/", "200");
+    until_vip_owner(&cluster, first, &[silent]);
+    until_response(first, "any", "/", "200");
 
     for daemon in ["apiserver", "node-0", "node-1", "node-2"] {
         cluster.local.restart(daemon).expect("it starts again");
@@ -134,7 +134,7 @@ async fn the_api_virtual_ip_moves_to_a_ready_server() {
     cluster.until_output_has(&["address", "list"], "no ready node of that network has a ready API server").await;
 
     let on_first = relay_api(&cluster, 0, server.trim(), port);
-    assert_eq!(until_holder(&cluster, address, &[]), 0);
+    assert_eq!(until_vip_owner(&cluster, address, &[]), 0);
     let kubeconfig = shell.output_of("minictl --kubeconfig admin.conf create kubeconfig default | tee new.conf");
     assert_eq!(
         kubeconfig.split("https://").nth(1).and_then(|rest| rest.split(':').next()),
@@ -145,7 +145,7 @@ async fn the_api_virtual_ip_moves_to_a_ready_server() {
 
     let _on_second = relay_api(&cluster, 1, server.trim(), port);
     drop(on_first);
-    assert_eq!(until_holder(&cluster, address, &[0]), 1);
+    assert_eq!(until_vip_owner(&cluster, address, &[0]), 1);
     wait::blocking("the API", || shell.run(&ask));
     cluster.local.stop().expect("taken down");
 }

@@ -4,7 +4,7 @@ use crate::machine::{Machine, Network};
 use crate::page::Page;
 
 /// Installs from the Debian package, with its images, manual pages and completion.
-pub fn with_the_package(page: &Page, network: &Network) {
+pub fn install_debian_package(page: &Page, network: &Network) {
     let machine = Machine::new(network, "alone", 3);
     assert!(page.run(&machine, "sh release/install.sh").contains("next: `minictl up`"));
     machine.run("test -s /usr/share/doc/minipod/docs/guides/store.md");

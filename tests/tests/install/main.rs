@@ -39,7 +39,7 @@ fn the_commands_of_the_installation_work() {
 
     let network = Network::new(downloads.path());
     std::thread::scope(|scope| {
-        for scenario in [cluster::run, servers::run, alone::with_the_package] {
+        for scenario in [cluster::run, servers::run, alone::install_debian_package] {
             let page = &page;
             let network = &network;
             scope.spawn(move || scenario(page, network));

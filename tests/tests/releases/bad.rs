@@ -87,7 +87,7 @@ impl BadRollout {
     }
 
     /// Checks that the rollout failed with the expected cause, and that the original pods served throughout.
-    pub async fn assert_goes_back(self, cluster: &Cluster) -> App {
+    pub async fn assert_rolls_back(self, cluster: &Cluster) -> App {
         let BadRollout { app, cause, first_pods, visitor } = self;
         let status = cluster.minictl(&["rollout", "status", &app.argument(), "--timeout=170s"]);
         let said = text(&status.stderr);

@@ -21,7 +21,7 @@ async fn ten_kinds_of_bad_rollout_are_rolled_back() {
         release.begin().await;
     }
     for release in releases {
-        release.assert_goes_back(&cluster).await;
+        release.assert_rolls_back(&cluster).await;
     }
     cluster.local.stop().expect("taken down");
 }
@@ -34,7 +34,7 @@ async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step(
     for release in BadRollout::prepare(&cluster, &KINDS).await {
         release.begin().await;
         kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == ReleasePhase::RolledBack).await;
-        release.assert_goes_back(&cluster).await;
+        release.assert_rolls_back(&cluster).await;
     }
 
     let first = good.until_phase(ReleasePhase::Released).await.set;

@@ -47,7 +47,7 @@ async fn bad_rollouts_roll_back_and_old_pods_keep_their_configuration() {
         release.begin().await;
     }
     for release in releases {
-        apps.push(release.assert_goes_back(&cluster).await);
+        apps.push(release.assert_rolls_back(&cluster).await);
     }
     tokio::join!(old_pods_keep_the_old_content(&cluster, &apps[0]), old_pods_keep_the_old_image(&cluster, &loaded));
 

@@ -17,7 +17,7 @@ pub async fn visitor(cluster: &Cluster) -> TestNamespace {
     team
 }
 
-async fn until_answer(visitor: &TestNamespace, request: &str, wanted: &str) {
+async fn until_response(visitor: &TestNamespace, request: &str, wanted: &str) {
     visitor.until_ready().await;
     wait::until(request, async || {
         let answer = visitor.exec("client", "app", &format!("timeout 3 {request}")).await;
@@ -37,7 +37,7 @@ pub async fn a_named_port_gets_another_number_and_no_request_fails(cluster: &Clu
     team.add(Kind::Service, "web", SERVICE).await;
     team.add(Kind::NetworkPolicy, "web", "spec: {podSelector: {}, ingress: [{ports: [{port: proxy}]}]}").await;
     team.add_deployment(1, "", &script(SERVER)).await;
-    until_answer(visitor, REQUEST, "8000").await;
+    until_response(visitor, REQUEST, "8000").await;
 
     let requests = format!("while a=$(timeout 30 {REQUEST}); [ \"$a\" = 8000 ]; do sleep 0.02; done; echo $a");
     let next = version(8001, "sleep 1;");

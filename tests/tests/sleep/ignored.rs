@@ -8,7 +8,7 @@ use minipod_proto::sleep::{Depth, State};
 use minipod_tests::cluster::Cluster;
 use minipod_tests::sleeper::{SleepingApp, ask, get};
 use minipod_tests::wait;
-use minipod_tests::web::client::{Client, until_answer};
+use minipod_tests::web::client::{Client, until_response};
 use minipod_tests::web::{ingress, node_ip};
 use tokio::net::TcpStream;
 
@@ -38,7 +38,7 @@ async fn watched(cluster: &Cluster, shell: &Shell, app: SleepingApp) {
     cluster.create_all(&app.manifest()).await;
     cluster.create_all(&ingress(name, &host).replace("name: web", &format!("name: {name}"))).await;
     annotate("minipod.dev/sleep-ignore-paths=/healthz minipod.dev/sleep-ignore-clients=default/name=stranger");
-    until_answer(gateway, &host, "/healthz", &from_app);
+    until_response(gateway, &host, "/healthz", &from_app);
     wait::until("an answer for the scrape", async || scrape()).await;
     wait::until("`why` to name a client", async || {
         shell.output_of(&format!("minictl exec friend -- wget -qO- {name}"));
@@ -56,7 +56,7 @@ async fn watched(cluster: &Cluster, shell: &Shell, app: SleepingApp) {
         app.is(cluster, asleep).await
     })
     .await;
-    until_answer(gateway, &host, "/healthz", "200 200 OK: the workload sleeps");
+    until_response(gateway, &host, "/healthz", "200 200 OK: the workload sleeps");
     let refusal = scrape().expect_err("the app sleeps");
     assert!(refusal.contains("refused"), "{refusal}");
     app.is(cluster, asleep).await.expect("they wake nothing");
@@ -69,6 +69,6 @@ async fn watched(cluster: &Cluster, shell: &Shell, app: SleepingApp) {
     app.until_asleep(cluster).await;
     assert_ne!(ask(kept).await.expect_err("the app sleeps").kind(), ErrorKind::TimedOut);
     assert_eq!(get(node_port).await.expect_err("the app sleeps").kind(), ErrorKind::ConnectionRefused);
-    until_answer(gateway, &host, "/", "200 200 OK: the workload sleeps");
+    until_response(gateway, &host, "/", "200 200 OK: the workload sleeps");
     shell.output_of(&format!("minictl delete deployment {name}"));
 }

@@ -139,7 +139,7 @@ async fn a_failing_hung_or_misbehaving_driver_blocks_only_its_pod() {
     driver.clear("after-stage", "hangs");
     cluster.until_output_has(&["why", "hangs"], "is still a mount point").await;
     std::fs::remove_file(driver.path("lie-hangs")).expect("removed");
-    cluster.leaves_nothing(&pod).await;
+    cluster.assert_no_pod_leftovers(&pod).await;
     driver.until_all_free(&cluster).await;
 
     // The agent refuses a driver whose topology contradicts the node's labels, and gives it the reason.

@@ -78,7 +78,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     }
     if jobs.iter().any(|job| job.step == Step::Long && job.work == jobs::Work::Command) {
         // Within the queue, this build would take all cores from the other jobs.
-        upgrade::earlier_programs()?;
+        upgrade::earlier_release_binaries()?;
     }
 
     run::print(&turn);

@@ -91,7 +91,7 @@ impl World {
     fn receive(&mut self, validity: Validity) {
         self.order();
         let params = leaf::params(PUBLIC, validity.start + DAY, validity.lifetime()).expect("a name");
-        self.store(self.situation().end(self.record.clone(), Ok(leaf::sign_itself(&params).expect("signed"))));
+        self.store(self.situation().end(self.record.clone(), Ok(leaf::issue_self_signed(&params).expect("signed"))));
     }
 
     /// A cluster that has just obtained a certificate with this lifetime.

@@ -14,11 +14,11 @@ use minipod_proto::{
 
 use super::run::BackupRun;
 use crate::{
-    cluster::{at_step, backup_lock_names},
+    cluster::{backup_lock_names, pause_at_failpoint},
     decide::{plan, retention::copies_of},
     error::{JobError, JobResult},
     node_task::{NodeTask, unexpected_response},
-    protect::ClaimsJob,
+    protect::SaveClaimsRequest,
 };
 
 /// Time budget for measuring a PVC's size, which is only needed for progress reporting.
@@ -30,24 +30,24 @@ const STALLED: Duration = Duration::from_secs(6 * 3_600);
 /// How often to check the progress and the plan.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCopy>> {
+pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
-    let namespace = job.claims.first().map_or("", Resource::namespace);
+    let namespace = request.claims.first().map_or("", Resource::namespace);
     let _step = run.destination.step(namespace, "a move, a restore or another backup uses a claim");
-    let _guard = cluster.locks.take(backup_lock_names(job.claims)).await;
+    let _guard = cluster.locks.take(backup_lock_names(request.claims)).await;
     let _step = run.destination.step(namespace, "a node reads claims");
 
     // The PVCs may have moved while earlier groups were saved. If one was deleted, the next attempt skips it.
-    let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));
+    let present = request.claims.iter().map(|cached_claim| cluster.claim(namespace, cached_claim.name()));
     let claims =
-        present.collect::<JobResult<Vec<Claim>>>().map_err(|gone| JobError::Retry(gone.message().to_owned()))?;
+        present.collect::<JobResult<Vec<Claim>>>().map_err(|error| JobError::Retry(error.message().to_owned()))?;
     let node = claims.first().and_then(Claim::node).unwrap_or_default();
     let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
-    let sources: Vec<BackupSource> = copies.iter().map(|claim| source(run, &job, claim, node)).collect();
+    let sources: Vec<BackupSource> = copies.iter().map(|claim| source(run, &request, claim, node)).collect();
     let work = Work::Backup {
         claims: sources.clone(),
-        backup: job.backup.to_owned(),
-        password: job.into.password.clone(),
+        backup: request.backup.to_owned(),
+        password: request.into.password.clone(),
         max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
     };
 
@@ -62,16 +62,17 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
         }
         let mut agent = NodeTask::start(&cluster.tunnels, node, &work).await.map_err(JobError::into_retryable)?;
         run.count(Arc::clone(&agent.progress), found.claims.iter().map(|claim| claim.bytes).sum());
-        agent.serve(Arc::clone(&job.into.files));
-        at_step("saving", &run.plan.metadata.name).await;
+        agent.serve(Arc::clone(&request.into.files));
+        pause_at_failpoint("saving", &run.plan.metadata.name).await;
         until_report(run, &mut agent).await
     });
     let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(unexpected_response(node)) };
 
     // If the PVC has moved, the directory that was read lacks the writes made on the new node.
     cluster.registry().catch_up().await?;
-    let has_stayed =
-        |seen: &Claim| cluster.claim(namespace, seen.name()).is_ok_and(|now| now.copy_id() == seen.copy_id());
+    let has_stayed = |cached_claim: &Claim| {
+        cluster.claim(namespace, cached_claim.name()).is_ok_and(|now| now.copy_id() == cached_claim.copy_id())
+    };
     if snapshots.len() != copies.len() || !claims.iter().all(has_stayed) {
         return Err(JobError::Wait("it has moved during its backup".to_owned()));
     }
@@ -92,8 +93,8 @@ pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCop
     Ok(saved.collect())
 }
 
-fn source(run: &BackupRun, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) -> BackupSource {
-    let mut earlier = copies_of(job.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
+fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, claim: &CopyName, node: &str) -> BackupSource {
+    let mut earlier = copies_of(request.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
     let parent = earlier.find(|copy| copy.uid == claim.uid && copy.node == node);
     BackupSource {
         claim: claim.clone(),

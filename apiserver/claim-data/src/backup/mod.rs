@@ -25,7 +25,7 @@ pub use self::objects::SavedObject;
 use self::run::BackupRun;
 use crate::{
     Cluster,
-    cluster::at_step,
+    cluster::pause_at_failpoint,
     decide::plan::{next_time, scheduled},
     destination::DestinationClient,
     error::JobResult,
@@ -105,7 +105,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
         return Ok(());
     };
 
-    at_step("finished", &meta.name).await;
+    pause_at_failpoint("finished", &meta.name).await;
     for (reason, sentence) in outcome.warnings {
         cluster.warn(kind, meta, reason, sentence);
     }

@@ -9,7 +9,7 @@ use minipod_proto::{Kind, data_kinds::OBJECTS_FILE};
 use serde::{Deserialize, Serialize};
 
 use super::run::BackupRun;
-use crate::{cluster::at_step, error::JobResult, protect::LockedRepository};
+use crate::{cluster::pause_at_failpoint, error::JobResult, protect::LockedRepository};
 
 /// One line of a backup's objects file. The group and resource determine which permission a reader needs.
 #[derive(Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub fn read_permission(group: &str, resource: &str, namespace: &str) -> Permissi
 }
 
 pub async fn save(run: &BackupRun, into: &LockedRepository, mut manifest: Manifest) -> JobResult<Manifest> {
-    at_step("saved", &run.plan.metadata.name).await;
+    pause_at_failpoint("saved", &run.plan.metadata.name).await;
     let lines = Cursor::new(objects(run, &run.author()?, &mut manifest));
     into.call(move |repository| repository.finish(&manifest, vec![(OBJECTS_FILE.to_owned(), Box::new(lines))])).await
 }

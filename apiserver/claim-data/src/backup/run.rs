@@ -29,7 +29,7 @@ use crate::{
     decide::location,
     destination::DestinationClient,
     error::{JobError, JobResult},
-    protect::{BackupEnvironment, ClaimsJob, Destination, LockedRepository, WakeOutcome},
+    protect::{BackupEnvironment, Destination, LockedRepository, SaveClaimsRequest, WakeOutcome},
 };
 
 /// Timeout for asking a node whether it has a PVC's directory.
@@ -162,8 +162,8 @@ impl BackupEnvironment for BackupRun {
         })
     }
 
-    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
-        Box::pin(claims::save(self, job))
+    fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
+        Box::pin(claims::save(self, request))
     }
 
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream {

@@ -46,7 +46,7 @@ use self::{
 };
 use crate::{
     Cluster,
-    cluster::{POLL, at_step, change_lock_names, request_lock_name, uids},
+    cluster::{POLL, change_lock_names, pause_at_failpoint, request_lock_name, uids},
     decide::group::ClaimGroup,
     error::{JobError, JobResult},
     housekeeping, maintenance,
@@ -77,11 +77,11 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     // The status writer never completes on its own.
     let outcome = tokio::select! {
         outcome = Box::pin(attempts(cluster, &request, &status)) => outcome,
-        () = status.keep_written(cluster, stored) => return Ok(()),
+        () = status.write_on_change(cluster, stored) => return Ok(()),
     };
 
     if let (ChangeRequest::Restore(spec), Some(parts)) = (&request, status.suspect_parts.get()) {
-        maintenance::after_damage(cluster, spec, &status.meta.namespace, parts.clone());
+        maintenance::verify_corrupt_parts(cluster, spec, &status.meta.namespace, parts.clone());
     }
 
     match outcome {
@@ -183,8 +183,8 @@ async fn attempt(
         }
 
         stopped = Some(switched?);
-        at_step("committed", request.first_claim()).await;
-        housekeeping::remove_pushed_out(cluster, &group.claims).await;
+        pause_at_failpoint("committed", request.first_claim()).await;
+        housekeeping::remove_surplus_replaced_copies(cluster, &group.claims).await;
     }
 
     *first_in_line = None;

@@ -60,8 +60,8 @@ impl ChangePlanner<'_> {
         // The node of an earlier attempt may only be rebooting.
         let is_unreachable = cluster.node_state(&status.get().to_node).node.is_some_and(|node| !node.is_ready());
         match ranking.nodes.is_empty() {
-            true if is_unreachable => Err(JobError::Wait(ranking.why_none())),
-            true => Err(JobError::Fail(ranking.why_none())),
+            true if is_unreachable => Err(JobError::Wait(ranking.no_fit_message())),
+            true => Err(JobError::Fail(ranking.no_fit_message())),
             false => Ok(ranking),
         }
     }

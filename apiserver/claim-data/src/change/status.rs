@@ -95,7 +95,7 @@ impl ChangeStatus {
     }
 
     /// Writes the status whenever it changes. `written` is the status currently in the datastore.
-    pub async fn keep_written(&self, cluster: &Cluster, mut written: Progress) {
+    pub async fn write_on_change(&self, cluster: &Cluster, mut written: Progress) {
         loop {
             if written.phase != Phase::Copying && self.get() == written {
                 self.changed.notified().await;

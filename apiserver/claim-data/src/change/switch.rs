@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     Cluster,
-    cluster::{POLL, at_step, backup_lock_names, uids},
+    cluster::{POLL, backup_lock_names, pause_at_failpoint, uids},
     decide::{
         agenda::is_drained,
         group::{ClaimGroup, has_standby},
@@ -98,14 +98,14 @@ impl Switch<'_> {
         let subject = self.change.subject.clone();
         self.status.count(self.change.source.counters());
         if !matches!(self.change.source, Source::Standby(_)) {
-            at_step("copying", &subject).await;
+            pause_at_failpoint("copying", &subject).await;
         }
 
         let (_guard, reading) = self.copy_until_pods_may_stop().await?.unzip();
-        at_step("copied", &subject).await;
+        pause_at_failpoint("copied", &subject).await;
         let since = Instant::now();
         let hold = self.hold().await?;
-        at_step("held", &subject).await;
+        pause_at_failpoint("held", &subject).await;
 
         let pods = self.stop_pods().await?;
         let _reading = self.wait_for_stopped_pods(reading).await?;
@@ -113,10 +113,10 @@ impl Switch<'_> {
             self.delete_old_copies().await?;
         }
 
-        at_step("stopped", &subject).await;
+        pause_at_failpoint("stopped", &subject).await;
         let Change { group, target, source, .. } = &mut *self.change;
         let paths = source.complete(cluster, group, target, hold.epoch).await?;
-        at_step("sealed", &subject).await;
+        pause_at_failpoint("sealed", &subject).await;
         self.commit(&hold, &paths).await?;
 
         let Change { event: (_, done), missing_images, .. } = &*self.change;
@@ -278,7 +278,7 @@ impl Switch<'_> {
                 return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             }
             claim.change_data(|data| match change.source {
-                Source::Replaced => record::hold_for_undo(data, &hold),
+                Source::Replaced => record::lock_for_undo(data, &hold),
                 _ => record::hold(data, &hold, now),
             });
             Ok(())

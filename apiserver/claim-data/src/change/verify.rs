@@ -65,7 +65,7 @@ impl Verification<'_> {
         }
 
         let _guard = self.acquire_lock().await;
-        standby::round_with(self.cluster, self.group, self.target, RoundScope::AllData, &AtomicU64::default()).await
+        standby::replicate_to(self.cluster, self.group, self.target, RoundScope::AllData, &AtomicU64::default()).await
     }
 
     async fn find_damaged(&self) -> JobResult<Vec<Claim>> {

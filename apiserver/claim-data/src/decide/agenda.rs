@@ -26,7 +26,7 @@ use super::{
     idle::may_be_idle,
     location::is_used,
     plan,
-    record::{may_be_last, needs_retiring, next_step_ms},
+    record::{may_be_only_remaining_copy, needs_retiring, next_step_ms},
 };
 
 /// How long a failed drain or failover move is kept. The next one has the same name, so this is also the retry delay.
@@ -251,5 +251,5 @@ pub fn cleanup_at_ms(view: &dyn ClusterView, spare: &Spare, has_live_directory: 
         return Some(0);
     }
     let can_remove = is_node_reachable || view.get(Kind::Node, &spare.node).is_none();
-    next_step_ms(spare, timers).filter(|_| can_remove && (has_live_directory || !may_be_last(spare)))
+    next_step_ms(spare, timers).filter(|_| can_remove && (has_live_directory || !may_be_only_remaining_copy(spare)))
 }

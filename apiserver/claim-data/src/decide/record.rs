@@ -54,7 +54,7 @@ pub fn hold(data: &mut DataRecord, hold: &Hold, now: Time) {
 /// As [`hold`], for undoing a restore. An undo renames the only copy of the replaced data, so a failure must not mark
 /// it [`Role::Unused`]. The record gets entries for both the old and the new directory name. If the undo fails, the API
 /// server asks the node to retire both, and the node reports which one exists.
-pub fn hold_for_undo(data: &mut DataRecord, hold: &Hold) {
+pub fn lock_for_undo(data: &mut DataRecord, hold: &Hold) {
     let entries = data.spares.extract_if(.., |spare| is_for_undo(&data.undo_epochs, spare));
     let mut entries: Vec<Spare> = entries.map(|spare| Spare { path: String::new(), ..spare }).collect();
     entries.extend(entries.last().map(|last| Spare { epoch: hold.epoch, ..last.clone() }));
@@ -92,7 +92,7 @@ pub fn surplus(data: &DataRecord, target: Option<&str>, has_live_directory: bool
         Role::Unused => true,
         Role::SetAside => false,
     });
-    all.filter(|spare| has_live_directory || !may_be_last(spare)).cloned().collect()
+    all.filter(|spare| has_live_directory || !may_be_only_remaining_copy(spare)).cloned().collect()
 }
 
 /// The replaced copies beyond the limit. The copy for an undo has the highest priority for retention. Next is the
@@ -204,6 +204,6 @@ pub fn needs_retiring(spare: &Spare) -> bool {
 }
 
 /// Whether a spare copy may be all that is left of the data, if the PVC's own directory is gone.
-pub fn may_be_last(spare: &Spare) -> bool {
+pub fn may_be_only_remaining_copy(spare: &Spare) -> bool {
     spare.role != Role::Partial
 }

@@ -65,7 +65,7 @@ impl NodeRanking {
     }
 
     /// The error message for when no node fits.
-    pub fn why_none(&self) -> String {
+    pub fn no_fit_message(&self) -> String {
         match &self.refusals[..] {
             [] => "no node fits: the cluster has no other node".to_owned(),
             all if all.len() <= NAMED_NODES => format!("no node fits: {}", all.join("; ")),

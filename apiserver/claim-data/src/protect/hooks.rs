@@ -56,7 +56,7 @@ impl Hooks {
         (self.pending, self.settled, self.is_armed) = (pending, settled, true);
     }
 
-    pub fn has_before(&self) -> bool {
+    pub fn has_pre_backup_hooks(&self) -> bool {
         self.attempt.plan.spec.hooks.iter().any(|hook| self.is_here(hook))
     }
 

@@ -96,7 +96,7 @@ pub trait BackupEnvironment: Send + Sync {
     /// Runs a hook in a pod.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
     /// Backs up PVCs of one node at a single point in time.
-    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
+    fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
     /// Reads a cluster image blob from a node that has a replica.
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream;
     /// Saves the namespace's objects or the cluster's datastore, and the manifest. Returns the manifest as written.
@@ -113,7 +113,7 @@ pub struct WakeOutcome {
 }
 
 /// The arguments of [`BackupEnvironment::save_claims`].
-pub struct ClaimsJob<'a> {
+pub struct SaveClaimsRequest<'a> {
     /// The repository.
     pub into: &'a LockedRepository,
     /// The backup's name.

@@ -10,7 +10,7 @@ use std::{
 use minipod_backup::{ClaimCopy, Manifest, Repository};
 use minipod_proto::{Kind, Resource, claim_work::PAUSE_EXCEEDED, v1::PersistentVolumeClaim as Claim};
 
-use super::{ClaimsJob, JobError, JobResult, LockedRepository, attempt::BackupAttempt, hooks::Hooks, report};
+use super::{JobError, JobResult, LockedRepository, SaveClaimsRequest, attempt::BackupAttempt, hooks::Hooks, report};
 use crate::{
     decide::{content::BackupContent, group::ClaimGroup, plan::AttemptOutcome, retention::is_damaged},
     error::mebibytes,
@@ -67,7 +67,7 @@ impl NamespaceBackup<'_> {
         if earlier.is_none() || !content.groups.is_empty() {
             check_limit(&locked).await.inspect_err(|error| self.is_over_limit = matches!(error, JobError::Fail(_)))?;
             hooks.arm(content.groups.iter().flat_map(ClaimGroup::names).collect(), settled);
-            if hooks.has_before() {
+            if hooks.has_pre_backup_hooks() {
                 // A hook may be slow, and must not block other backup plans.
                 drop(locked);
                 let failed = hooks.before().await?;
@@ -106,8 +106,8 @@ impl NamespaceBackup<'_> {
 
     async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
         let attempt = self.attempt;
-        let job = ClaimsJob { into, backup: attempt.name(), claims: &group.claims, earlier };
-        match attempt.environment.save_claims(job).await {
+        let request = SaveClaimsRequest { into, backup: attempt.name(), claims: &group.claims, earlier };
+        match attempt.environment.save_claims(request).await {
             Ok(saved) => {
                 let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);
                 self.copies.extend(saved.into_iter().map(|copy| ClaimCopy { group: number, ..copy }));

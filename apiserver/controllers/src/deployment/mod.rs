@@ -103,7 +103,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         NewSet::Missing(_) => None,
     };
     let begins_rollout = new.is_none_or(|new| sets[new].name() != newest_first[0].name());
-    if begins_rollout && sources.waits_for_quiet(deployment, sets.is_empty(), context, plan) {
+    if begins_rollout && sources.waits_for_debounce(deployment, sets.is_empty(), context, plan) {
         return;
     }
     let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
@@ -166,7 +166,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
             hash,
             same_template_set,
             next_revision,
-            scaling::allowed_growth(&sizes, 0, limits),
+            scaling::allowed_scale_up(&sizes, 0, limits),
             plan,
         );
     }

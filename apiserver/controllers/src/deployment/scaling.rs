@@ -63,7 +63,7 @@ fn total(sizes: &[Size]) -> i64 {
 }
 
 /// The number of pods by which the new ReplicaSet, which has `present` replicas, may grow.
-pub(super) fn allowed_growth(sizes: &[Size], present: i64, limits: &Limits) -> i64 {
+pub(super) fn allowed_scale_up(sizes: &[Size], present: i64, limits: &Limits) -> i64 {
     (limits.max() - total(sizes)).min(limits.replicas - present).max(0)
 }
 
@@ -71,7 +71,7 @@ pub(super) fn allowed_growth(sizes: &[Size], present: i64, limits: &Limits) -> i
 /// they may. `new` is the index of the new ReplicaSet.
 pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
     let present = sizes[new].replicas;
-    sizes[new].replicas = present.min(limits.replicas) + allowed_growth(sizes, present, limits);
+    sizes[new].replicas = present.min(limits.replicas) + allowed_scale_up(sizes, present, limits);
 
     // Unavailable pods of the new ReplicaSet may never become available, so they do not allow the deletion of old pods.
     let mut spare = total(sizes) - limits.min_available() - (present - sizes[new].available);
@@ -94,7 +94,7 @@ pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
 /// cannot spare yet. Unlike [`roll`], this does not wait for pods of `stable` that are unhealthy.
 pub(super) fn roll_back(sizes: &mut [Size], stable: usize, limits: &Limits) {
     let present = sizes[stable].replicas;
-    sizes[stable].replicas = present.min(limits.replicas) + allowed_growth(sizes, present, limits);
+    sizes[stable].replicas = present.min(limits.replicas) + allowed_scale_up(sizes, present, limits);
     let mut needed = (limits.min_available() - sizes[stable].available).max(0);
     for (_, size) in sizes.iter_mut().enumerate().filter(|(index, _)| *index != stable) {
         size.replicas = size.available.min(needed);

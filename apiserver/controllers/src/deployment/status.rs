@@ -176,7 +176,7 @@ fn note_progress(
 
     // The stored time is rounded down to whole seconds, so add one second.
     let due = conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1);
-    if !is_evaluating && context.has_come(due, plan) {
+    if !is_evaluating && context.is_due_or_requeue(due, plan) {
         conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn decide(
     let failed = tally.failed.total();
     let succeeded = tally.successes();
     let deadline = running.zip(spec.active_deadline_seconds).map(|(start, seconds)| start.plus_seconds(seconds));
-    let is_overdue = deadline.is_some_and(|due| context.has_come(due, plan));
+    let is_overdue = deadline.is_some_and(|due| context.is_due_or_requeue(due, plan));
     let completions = spec.completions;
     let failed_indexes = count(&tally.failed_indexes);
     let fails = |reason, message| Some((FAILURE.interim, reason, message));

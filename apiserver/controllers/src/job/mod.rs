@@ -100,7 +100,7 @@ fn clean_up(job: &StoredJob, ended: Time, context: &PlanContext, plan: &mut Cont
     }
     let end_of = |seconds| Time::from_unix_ms(context.timers().end_ms(ended.unix_ms(), seconds));
     let due = job.spec().ttl_seconds_after_finished.map(end_of);
-    if due.is_some_and(|due| context.has_come(due, plan)) && !job.is_terminating() {
+    if due.is_some_and(|due| context.is_due_or_requeue(due, plan)) && !job.is_terminating() {
         plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
     }
 }

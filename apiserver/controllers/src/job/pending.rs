@@ -143,7 +143,7 @@ fn is_backing_off(failures: Option<(i64, Time)>, context: &PlanContext, plan: &m
     let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
     let due =
         failures.map(|(count, last)| last.plus_seconds((INITIAL_BACKOFF_S << (count - 1).min(10)).min(MAX_BACKOFF_S)));
-    due.is_some_and(|due| !context.has_come(due, plan))
+    due.is_some_and(|due| !context.is_due_or_requeue(due, plan))
 }
 
 fn named(model: &Pod, name: String) -> Pod {

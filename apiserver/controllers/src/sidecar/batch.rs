@@ -192,7 +192,7 @@ impl BatchChooser<'_> {
         let is_recent = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
         let is_open = || matches!(member.finding(self.sidecar, now), Some(PodFinding::Pending(_)));
         if member.serving_workload().is_some_and(|workload| self.busy.contains(workload))
-            || (is_rollout && member.is_trying() && is_failing(member) && is_open())
+            || (is_rollout && member.is_verifying_revision() && is_failing(member) && is_open())
         {
             UpdateSlot::Blocking
         } else if (member.is_reachable && is_on_trial(pod)) || (is_recent && !pod.condition_true("Ready")) {

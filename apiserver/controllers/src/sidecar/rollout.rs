@@ -159,7 +159,7 @@ impl<'a> RolloutPlanner<'a> {
     }
 
     fn trying(&self) -> impl Iterator<Item = &'a SelectedPod<'a>> + use<'a> {
-        self.members.iter().filter(|member| member.is_trying())
+        self.members.iter().filter(|member| member.is_verifying_revision())
     }
 
     fn has_success(&self) -> bool {
@@ -197,7 +197,7 @@ impl<'a> RolloutPlanner<'a> {
 
         let of_job = (is_newest && self.has_success()).then_some(self.now);
         let earliest = self.members.iter().filter_map(proved_at).chain(of_job).min_by_key(Time::unix_ms);
-        if earliest.is_some_and(|time| self.chooser.context.has_come(time, &mut self.plan)) {
+        if earliest.is_some_and(|time| self.chooser.context.is_due_or_requeue(time, &mut self.plan)) {
             self.edit_revision(first.number, |revision| revision.released = true);
         }
     }
@@ -293,7 +293,10 @@ impl<'a> RolloutPlanner<'a> {
 
         // A revision must not advance just because the nodes of its pods are unreachable.
         if lacks_verification
-            && self.members.iter().any(|it| it.could_try() && !(it.is_trying() && it.report().is_some()))
+            && self
+                .members
+                .iter()
+                .any(|it| it.may_verify_revision() && !(it.is_verifying_revision() && it.report().is_some()))
         {
             self.plan.wake_at(self.now.plus_seconds(RECHECK_S));
             return Phase::Progressing;
@@ -340,7 +343,7 @@ impl<'a> RolloutPlanner<'a> {
         self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
         let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
         let end = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(self.rules.observation_s());
-        let is_over = self.chooser.context.has_come(end, &mut self.plan);
+        let is_over = self.chooser.context.is_due_or_requeue(end, &mut self.plan);
         if !is_over {
             // JSON timestamps have a resolution of one second.
             self.status.watch_until = Some(Time::from_unix(end.seconds, 0));
@@ -352,7 +355,8 @@ impl<'a> RolloutPlanner<'a> {
     /// Updates all unready pods, and up to `count` others. Pods that are not running yet wait for the last step.
     fn choose_pods(&mut self, count: usize, is_changing: bool) {
         let wanted = history::wanted(self.sidecar);
-        let awaits_proof = !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.could_try());
+        let awaits_proof =
+            !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.may_verify_revision());
 
         // One pod is updated first, and resolves the image for all others.
         let needs_image = wanted.is_some_and(|it| it.image.is_none())

@@ -159,7 +159,7 @@ impl<'a> SelectedPod<'a> {
     }
 
     /// Whether the pod has the desired revision, and its node can show whether that works.
-    pub fn is_trying(&self) -> bool {
+    pub fn is_verifying_revision(&self) -> bool {
         matches!(self.state, UpdateState::Updated)
             && self.is_reachable
             && self.pod.node_name().is_some()
@@ -167,7 +167,7 @@ impl<'a> SelectedPod<'a> {
     }
 
     /// Whether the pod may still show whether the revision works.
-    pub fn could_try(&self) -> bool {
+    pub fn may_verify_revision(&self) -> bool {
         let is_in_line = match &self.state {
             UpdateState::Updated | UpdateState::Outdated => true,
             UpdateState::UpdateFailed(_) | UpdateState::Blocked(_) => {
@@ -175,7 +175,7 @@ impl<'a> SelectedPod<'a> {
             }
             UpdateState::LeftOut => false,
         };
-        self.is_trying() || (is_in_line && (self.is_running() || self.is_unready()))
+        self.is_verifying_revision() || (is_in_line && (self.is_running() || self.is_unready()))
     }
 
     /// Whether the rollout cannot complete until this pod is updated.

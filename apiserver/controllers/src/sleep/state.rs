@@ -48,7 +48,7 @@ pub(crate) fn next_status(
         Sleeping::of(workload.status_json()).map(|old| Sleeping { since: context.corrected(old.since), ..old });
     let was_down = stored.as_ref().is_some_and(|stored| stored.state.is_down());
     let hold = Hold::of(workload.status_json()).map(|old| Hold { since: context.corrected(old.since), ..old });
-    let hold = hold.filter(|hold| was_down || !context.has_come(hold.until(), plan));
+    let hold = hold.filter(|hold| was_down || !context.is_due_or_requeue(hold.until(), plan));
     let cannot_wake = CannotWake::of(workload.status_json()).filter(|_| settings.depth == Depth::Stop);
     let facts = SleepInputs { workload, settings, rollout, pods, stored: stored.as_ref(), hold, cannot_wake, context };
     let (state, message) = facts.next(plan);
@@ -82,7 +82,7 @@ pub(crate) fn is_waking(
 ) -> bool {
     let Some(settings) = settings_of(workload.meta()).filter(|it| it.depth == Depth::Stop) else { return false };
     let end = sleeping.since.plus_seconds(settings.wake_timeout_s.into());
-    sleeping.state == State::Waking || (sleeping.state == State::Woken && !context.has_come(end, plan))
+    sleeping.state == State::Waking || (sleeping.state == State::Woken && !context.is_due_or_requeue(end, plan))
 }
 
 struct SleepInputs<'a> {
@@ -109,8 +109,8 @@ impl SleepInputs<'_> {
         if let Some(reason) = refusal(self.workload, self.settings.depth, present, self.context.view) {
             plan.wake_at(self.context.now.plus_seconds(REFUSED_REQUEUE_S));
             let created = self.workload.meta().creation_timestamp.unwrap_or_default();
-            let is_final =
-                self.context.is_ahead(created) || self.context.has_come(created.plus_seconds(CREATION_GRACE_S), plan);
+            let is_final = self.context.is_ahead(created)
+                || self.context.is_due_or_requeue(created.plus_seconds(CREATION_GRACE_S), plan);
             return if is_final { (State::Refused, reason) } else { (State::RollingOut, ROLLING_OUT.to_owned()) };
         }
 
@@ -131,7 +131,7 @@ impl SleepInputs<'_> {
 
     fn next_with_stop(&self, stored: &Sleeping, plan: &mut ControllerPlan) -> (State, String) {
         let kept = || (stored.state, stored.message.clone());
-        let mut has_lasted = |seconds: i64| self.context.has_come(stored.since.plus_seconds(seconds), plan);
+        let mut has_lasted = |seconds: i64| self.context.is_due_or_requeue(stored.since.plus_seconds(seconds), plan);
         let timeout_s = self.settings.wake_timeout_s;
         let has_ready_pod = self.pods.iter().any(|pod| pods::is_ready(pod));
         match stored.state {

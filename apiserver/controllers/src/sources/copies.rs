@@ -68,7 +68,7 @@ impl<'a> CopiesOfSet<'a> {
     }
 
     /// Whether new pods must wait for a copy.
-    pub fn lacks_one(&self) -> bool {
+    pub fn has_pending_copy(&self) -> bool {
         self.is_guarded && self.copies.iter().any(|(.., state)| matches!(state, CopyState::Due(_)))
     }
 
@@ -124,7 +124,7 @@ impl<'a> CopiesOfSet<'a> {
 
     /// Deletes unready pods that predate guarded rollouts and are affected by a changed source. Their replacements get
     /// the copies.
-    pub fn replace_harmed(&self, owned: &[SharedObject], view: &dyn ClusterView, plan: &mut ControllerPlan) {
+    pub fn replace_affected_pods(&self, owned: &[SharedObject], view: &dyn ClusterView, plan: &mut ControllerPlan) {
         let mut harmed = BTreeMap::new();
         for (source, name, state) in self.copies.iter().filter(|_| self.is_guarded) {
             let CopyState::Stored(copy) = state else { continue };

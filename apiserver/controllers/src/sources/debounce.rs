@@ -21,7 +21,7 @@ const LONGEST_WAIT_S: i64 = 10;
 impl WantedSources {
     /// Whether a rollout that is about to begin must wait. Then the plan writes only conditions, so the rest of the
     /// status still describes the earlier generation. `is_first` says that the Deployment has no ReplicaSet.
-    pub fn waits_for_quiet(
+    pub fn waits_for_debounce(
         &self,
         deployment: &StoredDocument,
         is_first: bool,
@@ -54,7 +54,7 @@ impl WantedSources {
         let debounce_ms =
             if has_new_generation && !self.lacks_needed_one { SHORT_DEBOUNCE_MS } else { LONG_DEBOUNCE_MS };
         let until_ms = stored_ms.unwrap_or(now_ms + debounce_ms);
-        if until_ms > now_ms + LONG_DEBOUNCE_MS || context.has_come(Time::from_unix_ms(until_ms), plan) {
+        if until_ms > now_ms + LONG_DEBOUNCE_MS || context.is_due_or_requeue(Time::from_unix_ms(until_ms), plan) {
             return false;
         }
 

@@ -22,7 +22,7 @@ pub(super) fn best_free(
 ) -> Option<Volume> {
     let mut free = index.free_volumes_for(claim).filter_map(|name| volume_by_name(view, name));
     // The view may be newer than the index, and show that another server has just reserved the volume for this claim.
-    free.find(|volume| volume.is_promised_to(claim) || (volume.is_offered_to(claim) && is_allowed(volume)))
+    free.find(|volume| volume.is_prebound_to(claim) || (volume.is_offered_to(claim) && is_allowed(volume)))
 }
 
 pub(super) fn next_step(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<BindingStep> {
@@ -32,7 +32,7 @@ pub(super) fn next_step(claim: &Claim, index: &StorageIndex, view: &dyn ClusterV
 fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<BindingStep> {
     let mut next = claim.clone();
     set_unbound(&mut next, claims::PENDING);
-    if let Some(volume) = reserved_volumes(claim, index, view).iter().find(|volume| volume.is_promised_to(claim)) {
+    if let Some(volume) = reserved_volumes(claim, index, view).iter().find(|volume| volume.is_prebound_to(claim)) {
         if !volume.is_bound_to(claim) {
             return Some(reserve(volume, claim));
         }

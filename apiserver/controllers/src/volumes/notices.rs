@@ -52,9 +52,9 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterVi
         return None;
     }
 
-    let inventory = deciding_storage(claim, index, view);
+    let inventory = relevant_inventory(claim, index, view);
     let warning = |reason, message| StorageNotice::warning(Kind::PersistentVolumeClaim, claim.meta(), reason, message);
-    match inventory.wait_of(claim) {
+    match inventory.volume_wait_reason(claim) {
         Some(VolumeWaitReason::Provisioner(why)) => Some(warning("ExternalProvisioning", why).normal()),
         Some(VolumeWaitReason::NoVolume(why)) => Some(warning("FailedBinding", why)),
         Some(VolumeWaitReason::Lost(why)) => Some(warning("ClaimLost", why)),
@@ -65,8 +65,8 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterVi
     }
 }
 
-/// The few objects that give [`Inventory::wait_of`] the same result as all objects would.
-pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Inventory {
+/// The few objects that give [`Inventory::volume_wait_reason`] the same result as all objects would.
+pub(super) fn relevant_inventory(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Inventory {
     let mut inventory = Inventory::default();
     if !claim.volume_name().is_empty() {
         inventory.set_volume(claim.volume_name(), get_stored_volume(view, claim.volume_name()));
@@ -80,7 +80,7 @@ pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn C
     }
 
     // The message names the first volume of the class that is not bound, and says why it does not fit.
-    if matches!(inventory.wait_of(claim), Some(VolumeWaitReason::NoVolume(_))) {
+    if matches!(inventory.volume_wait_reason(claim), Some(VolumeWaitReason::NoVolume(_))) {
         let unbound = index.keys(StorageQuery::UnboundVolumes, claim.class());
         let mut unbound = unbound.filter_map(|name| get_stored_volume(view, name));
         if let Some(volume) = unbound.find(|volume| volume.refusal(claim).is_some()) {

@@ -18,7 +18,7 @@ use crate::ClusterView;
 /// The image references that any object in the cluster uses. Old ReplicaSets count, because a rollback needs their
 /// images.
 #[must_use]
-pub fn named_among(view: &dyn ClusterView, references: Vec<String>) -> Vec<String> {
+pub fn references_in_use(view: &dyn ClusterView, references: Vec<String>) -> Vec<String> {
     let kinds = templates::KINDS.into_iter().chain(sidecars::KINDS).chain([Kind::Pod]);
     among(references, kinds.flat_map(|kind| view.list(kind, "")).flat_map(|object| images::keys_in(&object)))
 }

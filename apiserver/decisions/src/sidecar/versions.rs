@@ -93,7 +93,7 @@ impl SidecarChange {
     }
 
     /// Whether the pod's disruption budgets must allow the change.
-    pub fn begins_trial(&self) -> bool {
+    pub fn starts_observation(&self) -> bool {
         matches!(self, SidecarChange::RollBack { on_trial: true, .. })
             || matches!(self, SidecarChange::Install(version) if version.on_trial)
     }

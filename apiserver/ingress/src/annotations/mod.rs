@@ -158,7 +158,7 @@ impl Options {
     }
 
     /// Whether ingress-nginx reads this path as a regular expression, and with it all paths of its host.
-    pub(crate) fn makes_pattern(&self, path: &str) -> bool {
+    pub(crate) fn treats_path_as_regex(&self, path: &str) -> bool {
         self.uses_regex || self.rewrite_of(path).is_some()
     }
 

@@ -320,10 +320,12 @@ fn through_port(facts: &ExplanationInputs, port: &Port, url: &RequestUrl, shared
     let request = Request::get(&path);
     for (position, site) in sites_for(facts, listener, url).enumerate() {
         let matcher = Matcher::new(&site.routes);
-        let may_keep =
-            |index| position == 0 && matcher.as_ref().is_ok_and(|matcher| matcher.may_keep(index, &request, &url.path));
+        let may_forward_raw_path = |index| {
+            position == 0
+                && matcher.as_ref().is_ok_and(|matcher| matcher.may_forward_raw_path(index, &request, &url.path))
+        };
         match matcher.as_ref().map(|matcher| matcher.choose_for(&request)) {
-            Ok(RouteMatch::Route(index)) if path::has_dots(&path) && !may_keep(index) => {
+            Ok(RouteMatch::Route(index)) if path::has_dot_segments(&path) && !may_forward_raw_path(index) => {
                 return steps
                     .wrong("route", format!("the gateway answers 400: {}", path::PathError::HiddenDots.text()));
             }

@@ -128,7 +128,7 @@ fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site
     route::refused_routes(facts, &url.host, &mut steps);
     let Some(site) = site.as_ref().filter(|_| !sources.is_empty()) else {
         if !route::unserved_claims(facts, &url.host, &all_sources, StepResult::Fails, &mut steps) {
-            route::no_site(&url.host, site.as_ref(), &mut steps);
+            route::explain_unknown_host(&url.host, site.as_ref(), &mut steps);
         }
         return steps.list;
     };
@@ -190,7 +190,8 @@ fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
     let path = path::normalise_with_hidden_dots(&url.path).map_err(refusal)?;
     let matcher = Matcher::new(&site.routes).map_err(|_| "the gateway cannot read a pattern of this host")?;
     let choice = matcher.choose(&path);
-    if matches!(choice, RouteMatch::Route(index) if !matcher.may_keep(index, &Request::get(&path), &url.path)) {
+    if matches!(choice, RouteMatch::Route(index) if !matcher.may_forward_raw_path(index, &Request::get(&path), &url.path))
+    {
         path::normalise(&url.path).map_err(refusal)?;
     }
 

@@ -178,7 +178,7 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &
 }
 
 /// Adds the step for a host without a site, or with a site of which the caller may read nothing.
-pub(super) fn no_site(host: &str, site: Option<&Site>, steps: &mut Steps) {
+pub(super) fn explain_unknown_host(host: &str, site: Option<&Site>, steps: &mut Steps) {
     let advice = format!("minictl expose deployment/NAME --host {host}");
     // A site without routes only reserves an unused host, so that its requests do not reach another namespace.
     match site.filter(|site| !site.routes.is_empty()) {

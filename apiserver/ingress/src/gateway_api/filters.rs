@@ -58,7 +58,7 @@ impl Filters {
     }
 
     /// These filters, followed by a backend's.
-    pub fn with_those_of_backend(&self, additional: &[Filter]) -> Result<Filters, FilterError> {
+    pub fn with_backend_filters(&self, additional: &[Filter]) -> Result<Filters, FilterError> {
         let mut filters = self.clone();
         additional.iter().try_for_each(|filter| filters.add(filter))?;
         if filters.cors != self.cors {

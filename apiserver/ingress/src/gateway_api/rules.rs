@@ -140,7 +140,7 @@ impl Rules {
     ) -> Result<Action, FilterError> {
         let mut shares = Vec::new();
         for spec in &rule.backend_refs {
-            let own = filters.with_those_of_backend(&spec.filters)?;
+            let own = filters.with_backend_filters(&spec.filters)?;
             let action = match context.backend(source, spec) {
                 Ok((backend, stated)) => {
                     let protocol = match stated {

@@ -73,7 +73,7 @@ pub(super) fn resolve(
             })
             .ok()?;
 
-        let backend = auth_server::behind_name(context, backend);
+        let backend = auth_server::resolve_external_name(context, backend);
         if ingress.options.is_stored && backend.names()[0] != ingress.namespace {
             context.note(ingress, awaits_write("the auth-url of another namespace", true));
             return None;

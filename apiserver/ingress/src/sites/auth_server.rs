@@ -30,7 +30,7 @@ pub(super) fn how_to_grant(service: &str, namespace: &str) -> String {
 }
 
 /// Resolves an `ExternalName` Service to the auth server that it points to. Any other backend is returned unchanged.
-pub(super) fn behind_name<'a>(context: &mut SiteContext<'_>, backend: &'a BackendRef) -> Cow<'a, BackendRef> {
+pub(super) fn resolve_external_name<'a>(context: &mut SiteContext<'_>, backend: &'a BackendRef) -> Cow<'a, BackendRef> {
     let service = context.objects.service(&backend.service).filter(|service| service.is_external_name());
     let server = service.and_then(|service| {
         let mut port = backend.port.clone();
@@ -44,7 +44,7 @@ pub(super) fn behind_name<'a>(context: &mut SiteContext<'_>, backend: &'a Backen
 
 /// Whether an auth server's Ingress may serve its path, such as `/oauth2`, on another namespace's host. The host's
 /// owner consents by setting an `auth-url` under that path.
-pub(super) fn is_guest(
+pub(super) fn may_serve_on_shared_host(
     context: &mut SiteContext<'_>,
     guest: &Ingress,
     rules: &HostRules,
@@ -54,7 +54,7 @@ pub(super) fn is_guest(
     let options = &guest.options;
     if rule.path.start.len() < 2
         || text.contains(REGEX_METACHARACTERS)
-        || options.makes_pattern(text)
+        || options.treats_path_as_regex(text)
         || options.canary.is_some()
     {
         return false;

@@ -6,7 +6,7 @@ use crate::{
     ingress::Ingress,
     key_pair::KeyPair,
     note::{Note, Stage},
-    text::{is_broad, wildcard_of},
+    text::{is_wildcard_or_catch_all, wildcard_of},
 };
 
 /// The name of the site's certificate; `None`: the certificate for all other hosts.
@@ -49,7 +49,7 @@ pub(super) fn of_cluster(
 ) -> Option<String> {
     let owners: Vec<String> = owners.collect();
     for default in &context.inputs.settings.default_certificates {
-        if !is_broad(default) {
+        if !is_wildcard_or_catch_all(default) {
             if let Some(name) = of_default_secret(context, default, host, &owners) {
                 return Some(name);
             }
@@ -63,18 +63,18 @@ pub(super) fn of_cluster(
         }
     }
 
-    if is_broad(host) { None } else { managed_certificate_for(context, host, host, &owners) }
+    if is_wildcard_or_catch_all(host) { None } else { managed_certificate_for(context, host, host, &owners) }
 }
 
 /// The name of the certificate for all other hosts: the first default certificate, else a self-signed one.
 pub(super) fn default(context: &mut SiteContext<'_>) -> Option<String> {
     let defaults = &context.inputs.settings.default_certificates;
-    for wildcard in defaults.iter().filter(|default| is_broad(default)) {
+    for wildcard in defaults.iter().filter(|default| is_wildcard_or_catch_all(default)) {
         ask_for(context, wildcard, &[]);
     }
 
     defaults.iter().map(String::as_str).chain([""]).find_map(|default| {
-        if is_broad(default) {
+        if is_wildcard_or_catch_all(default) {
             context.objects.cluster_certificate(default)?.pair.as_ref().map(|pair| serve(context, "", pair))
         } else {
             Result::as_ref(&*context.objects.key_pair(default)?).ok().map(|pair| serve(context, "", pair))

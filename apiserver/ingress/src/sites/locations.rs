@@ -133,10 +133,12 @@ fn has_patterns(draft: &SiteDraft<'_>, oldest: &Ingress) -> bool {
     let mut seen = HashSet::new();
     let mut rules = draft.members.iter().flat_map(|(ingress, rules)| rules.rules.iter().map(move |it| (ingress, it)));
     let has_rule = rules.any(|(ingress, rule)| {
-        !rule.text.is_empty() && seen.insert((&*rule.text, rule.is_exact)) && ingress.options.makes_pattern(&rule.text)
+        !rule.text.is_empty()
+            && seen.insert((&*rule.text, rule.is_exact))
+            && ingress.options.treats_path_as_regex(&rule.text)
     });
     // A host without the path `/` gets one with the annotations of its oldest Ingress.
-    has_rule || (!seen.contains(&("/", false)) && oldest.options.makes_pattern("/"))
+    has_rule || (!seen.contains(&("/", false)) && oldest.options.treats_path_as_regex("/"))
 }
 
 fn locations<'a>(candidates: &[Candidate<'a>]) -> Vec<Location<'a>> {
@@ -152,7 +154,7 @@ fn locations<'a>(candidates: &[Candidate<'a>]) -> Vec<Location<'a>> {
         let is_repeated = !text.is_empty() && firsts.get(&key(candidate, *is_exact)) != Some(&index);
         let number =
             if is_repeated { REPEATED } else { competitor.is_some_and(|competitor| competitor < index).into() };
-        let gets_slash = !is_exact && !text.ends_with('/') && !candidate.ingress.options.makes_pattern(text);
+        let gets_slash = !is_exact && !text.ends_with('/') && !candidate.ingress.options.treats_path_as_regex(text);
         let exact_duplicate = competitor.filter(|_| gets_slash).map(|competitor| candidates[competitor].ingress);
         Location { candidate, position: (Reverse((text.len(), text.as_str())), number), exact_duplicate }
     };

@@ -288,8 +288,9 @@ fn rows_of<'a>(
 fn add_to_foreign_hosts<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: &mut SiteDrafts<'a>) {
     let records = context.inputs.records;
     for (host, rules) in ingress.hosts.iter().filter(|(host, _)| records.owner(host) != Some(&ingress.namespace)) {
-        if let Some(draft) =
-            drafts.get_mut(host.as_str()).filter(|draft| auth_server::is_guest(context, ingress, rules, draft))
+        if let Some(draft) = drafts
+            .get_mut(host.as_str())
+            .filter(|draft| auth_server::may_serve_on_shared_host(context, ingress, rules, draft))
             && let [rule] = &rules.rules[..]
             && let bytes = budget::route_bytes(ingress, rule) + access_rules::object_bytes(context, ingress)
             && context.budget.take(&ingress.namespace, &[(host, bytes)], 1).is_ok()

@@ -204,7 +204,7 @@ fn forward(context: &mut SiteContext<'_>, candidate: Candidate<'_>, backend: &Ba
     forward.rewrite = ingress.rewrite_of(rule).cloned();
     forward.host = forward.host.map(|host| text::with_names(&host, backend.names()));
 
-    let backend = auth_server::behind_name(context, backend);
+    let backend = auth_server::resolve_external_name(context, backend);
     forward.backend = context.use_backend(ingress, &backend);
     let protocol = options.protocol.or(options.passes_tls.then_some(Protocol::Https));
     forward.protocol = access_rules::protocol(context, protocol, &backend);

@@ -99,5 +99,5 @@ pub fn is_same_but_for_times(old: &Object, new: &Object) -> bool {
     *old == new
         && ManagedFields::parse(before)
             .zip(ManagedFields::parse(after))
-            .is_some_and(|(before, after)| before.is_like(&after))
+            .is_some_and(|(before, after)| before.equals_ignoring_timestamps(&after))
 }

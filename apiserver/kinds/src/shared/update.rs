@@ -47,7 +47,7 @@ pub fn prepare_update(
 
     let mut generation = old.meta().generation;
     if !subresource.writes_status() {
-        new.keep_spelling(old);
+        new.preserve_stored_representation(old);
         generation = next_generation(properties_of(kind).generation, old, new);
     }
 

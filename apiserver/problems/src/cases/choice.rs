@@ -125,7 +125,7 @@ pub(super) fn is_due(found: PodSymptom, has_begun: bool, evaluation: &mut Evalua
     match found.symptom {
         Symptom::Fails(streak) => {
             if let Some(end_ms) = streak.end_ms() {
-                evaluation.has_come_ms(end_ms);
+                evaluation.is_due_or_requeue_ms(end_ms);
             }
             let is_loop = streak.is_loop(found.earliest_ms, evaluation.time_scale);
             // Only failures extend a crash loop, so API server downtime cannot make it seem old.

@@ -142,7 +142,7 @@ fn top_of(owner: &ProblemObject, view: &dyn ClusterView) -> ProblemObject {
 fn refusals(suspects: &Suspects, evaluation: &mut Evaluation) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (uid, warning) in suspects.warnings.refusals() {
-        if !evaluation.has_come_ms(warning.end_ms())
+        if !evaluation.is_due_or_requeue_ms(warning.end_ms())
             && warning.object.get(evaluation.view).is_some_and(|stored| stored.meta().uid == uid && lacks_pods(&stored))
         {
             let since = Some(Time::from_unix_ms(warning.since_ms));
@@ -242,7 +242,7 @@ impl<'a> Case<'a> {
         let mut is_blocked = false;
         for found in self.symptoms.iter_mut().filter(|found| found.symptom.fits(ProblemKind::PodNotStarting)) {
             let Symptom::Waits(wait) = found.symptom else { continue };
-            if !evaluation.has_come_ms(wait.since_ms.saturating_add(evaluation.time_scale.ms(BLOCKED_S))) {
+            if !evaluation.is_due_or_requeue_ms(wait.since_ms.saturating_add(evaluation.time_scale.ms(BLOCKED_S))) {
                 continue;
             }
 
@@ -323,7 +323,7 @@ impl<'a> Case<'a> {
         // The pod replaces one on an unready node, and the other nodes have no capacity for it.
         let replaced =
             self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_out_of_service(node));
-        needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Blocker::Node)
+        needs_node.then(|| nodes.only_matching_node(pod).or(replaced.map(str::to_owned)))?.map(Blocker::Node)
     }
 }
 

@@ -55,11 +55,11 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
 
         // A node agent with a wrong clock misjudges the expiry of its client certificate. Agents report a 30-day
         // certificate when 7.5 days are left.
-        let is_part_of_other = warnings.clock.is_some() || is_lost(evaluation.view, node.name());
+        let is_symptom_of_other_problem = warnings.clock.is_some() || is_lost(evaluation.view, node.name());
         let since = end.plus_seconds(-15 * DAY_S / 2);
         report_unless(
             evaluation,
-            is_part_of_other,
+            is_symptom_of_other_problem,
             Some(since),
             Problem::new(ProblemKind::CertificateExpiring, object, &cause, command),
         );
@@ -78,18 +78,21 @@ fn evaluate(evaluation: &mut Evaluation, certificate: &CertificateFacts) -> Opti
     };
 
     let since = Time::from_unix(validity.end_s.saturating_sub(notice_s(certificate, validity)), 0);
-    if !evaluation.has_come(since) {
+    if !evaluation.is_due_or_requeue(since) {
         return None;
     }
 
     let end = Time::from_unix(validity.end_s, 0);
-    let (severity, verb) =
-        if evaluation.has_come(end) { (Severity::Critical, "has expired") } else { (Severity::Warning, "expires") };
+    let (severity, verb) = if evaluation.is_due_or_requeue(end) {
+        (Severity::Critical, "has expired")
+    } else {
+        (Severity::Warning, "expires")
+    };
     let advice = match (role, failure) {
         (_, Some(failure)) => format!(", and its renewal fails: {}", failure.reason),
         (CertificateRole::OfSite { .. }, None) => ", and the cluster has not renewed it".to_owned(),
         (CertificateRole::ClusterCa, None) => "; minipod cannot replace a CA, so move to a new cluster".to_owned(),
-        (CertificateRole::Member(_), None) => "; make new certificates for the members".to_owned(),
+        (CertificateRole::StorePeer(_), None) => "; make new certificates for the members".to_owned(),
         (CertificateRole::OfUser(_), None) => "; put a new one into that Secret".to_owned(),
     };
     let cause = format!("{subject} {verb} at {end}{advice}");
@@ -105,14 +108,14 @@ fn notice_s(certificate: &CertificateFacts, validity: CertificateValidity) -> i6
         // A CA may advise a renewal as late as a tenth of the lifetime before expiry.
         CertificateRole::OfSite { .. } => lifetime_s / 12,
         CertificateRole::ClusterCa => CA_NOTICE_S.min(lifetime_s / 4),
-        CertificateRole::Member(_) | CertificateRole::OfUser(_) => USERS_NOTICE_S.min(lifetime_s / 4),
+        CertificateRole::StorePeer(_) | CertificateRole::OfUser(_) => USERS_NOTICE_S.min(lifetime_s / 4),
     }
 }
 
 fn subject(role: &CertificateRole) -> String {
     match role {
         CertificateRole::ClusterCa => "the certificate of the cluster's CA".to_owned(),
-        CertificateRole::Member(file) => format!("the certificate for the store's members in {file}"),
+        CertificateRole::StorePeer(file) => format!("the certificate for the store's members in {file}"),
         CertificateRole::OfUser(secret) => format!("the gateway's certificate in the Secret {secret}"),
         CertificateRole::OfSite { host, .. } if host.is_empty() => "the gateway's default certificate".to_owned(),
         CertificateRole::OfSite { host, .. } => format!("the certificate for {host}"),
@@ -130,7 +133,7 @@ fn object_and_command(evaluation: &Evaluation, role: &CertificateRole) -> (Probl
         CertificateRole::ClusterCa => {
             return (ProblemObject::of_cluster("Cluster", ""), super::backup_command(&["create"], ""));
         }
-        CertificateRole::Member(_) => {
+        CertificateRole::StorePeer(_) => {
             let own = evaluation.facts.data.servers.first().map_or("", |server| &server.address);
             return (ProblemObject::of_cluster("APIServer", own), minictl(&["store", "member", "list"], ""));
         }

@@ -101,8 +101,8 @@ fn find_loss(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord, plan
     let automatic = data.standby.as_ref().filter(|_| data.fails_over() && data.no_failover.is_empty());
     let promoted_ms =
         automatic.map(|copy| evaluation.timers.end_ms(copy.time_ms(), evaluation.time_scale.ms(START_S) / 1_000));
-    let is_taken_care_of =
-        is_changing || promoted_ms.is_some_and(|time_ms| data.standby_idle || !evaluation.has_come_ms(time_ms));
+    let is_taken_care_of = is_changing
+        || promoted_ms.is_some_and(|time_ms| data.standby_idle || !evaluation.is_due_or_requeue_ms(time_ms));
     report_unless(evaluation, is_taken_care_of && !evaluation.has_begun(&problem.id), None, problem);
 }
 
@@ -119,7 +119,9 @@ fn find_missing_restore(
     problem.command = command.unwrap_or(problem.command);
     evaluation.report_early(&problem);
     let created = claim.meta().creation_timestamp.filter(|created| !evaluation.timers.is_ahead(created.unix_ms()));
-    if created.is_none_or(|created| evaluation.has_come_ms(created.unix_ms() + evaluation.time_scale.ms(START_S))) {
+    if created
+        .is_none_or(|created| evaluation.is_due_or_requeue_ms(created.unix_ms() + evaluation.time_scale.ms(START_S)))
+    {
         report_unless(
             evaluation,
             has_operation || plans.iter().any(|plan| plan.status.awaits_claims),
@@ -171,11 +173,11 @@ fn find_missing_backup(
 
     // A backup attempt writes the PVC's data record before the plan's status.
     let is_open = |plan: &&BackupPlan| plan.status.phase == Phase::Copying && !evaluation.has_begun(&problem.id);
-    let is_part_of_other = plans.iter().any(|plan| is_failing(plan) || is_open(plan))
+    let is_symptom_of_other_problem = plans.iter().any(|plan| is_failing(plan) || is_open(plan))
         || all.damaged.contains(claim.namespace())
         || claim.node().is_some_and(|node| is_lost(evaluation.view, node));
     let last = plans.iter().filter_map(|plan| plan.status.last_backup_at).max_by_key(|time| time.seconds);
-    report_unless(evaluation, is_part_of_other, last, problem);
+    report_unless(evaluation, is_symptom_of_other_problem, last, problem);
 }
 
 fn has_data(claim: &Claim) -> bool {
@@ -192,7 +194,7 @@ fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecor
             let old_ms = copy.time_ms().saturating_add(policy.old_after_ms());
             if evaluation.timers.is_ahead(copy.time_ms()) {
                 (format!("has the time {time}, in the future"), None)
-            } else if evaluation.has_come_ms(old_ms) {
+            } else if evaluation.is_due_or_requeue_ms(old_ms) {
                 (format!("is old, from {time}"), Some(Time::from_unix_ms(old_ms)))
             } else {
                 return;
@@ -207,7 +209,7 @@ fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecor
     let why =
         if data.standby_problem.is_empty() { "the next copy is slow, or has not begun" } else { &data.standby_problem };
     let nodes = claim.node().into_iter().chain(data.standby.as_ref().map(|copy| copy.node.as_str()));
-    let is_part_of_other = claim.is_lost()
+    let is_symptom_of_other_problem = claim.is_lost()
         || data.awaits_restore
         || change == Some(None)
         || nodes.into_iter().any(|node| is_lost(evaluation.view, node));
@@ -219,5 +221,5 @@ fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecor
         evaluation.report_early(&problem);
     }
 
-    report_quietly(evaluation, is_part_of_other, since, problem);
+    report_quietly(evaluation, is_symptom_of_other_problem, since, problem);
 }

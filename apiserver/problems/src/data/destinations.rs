@@ -43,7 +43,7 @@ pub(super) fn find(
             Problem::new(ProblemKind::BackupCareFailed, object, &cause, minictl(&["backup", "destinations"], ""))
         };
 
-        let is_part_of_other = failing.contains(name)
+        let is_symptom_of_other_problem = failing.contains(name)
             || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(evaluation.view, &directory.node));
 
         // A destination without backups gets no maintenance.
@@ -53,7 +53,7 @@ pub(super) fn find(
             _ if !maintenance.problem.is_empty() => {
                 report_unless(
                     evaluation,
-                    is_part_of_other,
+                    is_symptom_of_other_problem,
                     maintenance.cared_at,
                     problem(&format!("has failed: {}", maintenance.problem)),
                 );
@@ -61,14 +61,14 @@ pub(super) fn find(
             // A timestamp in the future makes maintenance due immediately, so it persists only if maintenance does not
             // run.
             Some(last) if evaluation.timers.is_ahead(last.unix_ms()) => {
-                let has_had_time = evaluation.has_come_ms(evaluation.timers.end_ms(last.unix_ms(), DAY_S));
+                let has_had_time = evaluation.is_due_or_requeue_ms(evaluation.timers.end_ms(last.unix_ms(), DAY_S));
                 let problem = problem(&format!("counts from {last}, in the future; compare the clocks"));
-                report_unless(evaluation, is_part_of_other || !has_had_time, None, problem);
+                report_unless(evaluation, is_symptom_of_other_problem || !has_had_time, None, problem);
             }
             Some(last) => {
                 report_overdue(
                     evaluation,
-                    is_part_of_other,
+                    is_symptom_of_other_problem,
                     last,
                     OVERDUE_S,
                     problem(&format!("has not run since {last}")),

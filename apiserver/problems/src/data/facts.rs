@@ -116,7 +116,7 @@ pub enum CertificateRole {
     /// The cluster's CA.
     ClusterCa,
     /// This server's peer certificate for a static list of datastore members, in this file.
-    Member(String),
+    StorePeer(String),
     /// The gateway serves it from the user's Secret with this `NAMESPACE/NAME`.
     OfUser(String),
     /// The cluster issues or orders it for a gateway host.

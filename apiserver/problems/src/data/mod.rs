@@ -76,24 +76,36 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
 }
 
 /// Reports a state, or hides it if it is only a part of another problem.
-fn report_unless(evaluation: &mut Evaluation, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
+fn report_unless(
+    evaluation: &mut Evaluation,
+    is_symptom_of_other_problem: bool,
+    since: Option<Time>,
+    problem: Problem,
+) {
     evaluation.report_early(&problem);
-    report_quietly(evaluation, is_part_of_other, since, problem);
+    report_quietly(evaluation, is_symptom_of_other_problem, since, problem);
 }
 
 /// Makes an early report of a state that healthy objects also pass through, unless the object is new.
 fn report_early_if_slow(evaluation: &mut Evaluation, meta: &ObjectMeta, problem: &Problem) {
     let slow_ms =
         meta.creation_timestamp.map(|created| created.unix_ms().saturating_add(evaluation.time_scale.ms(SLOW_S)));
-    if slow_ms.is_some_and(|slow_ms| evaluation.has_come_ms(slow_ms)) {
+    if slow_ms.is_some_and(|slow_ms| evaluation.is_due_or_requeue_ms(slow_ms)) {
         evaluation.report_early(problem);
     }
 }
 
 /// Like [`report_unless`], but without an early report before the state becomes a problem.
-fn report_quietly(evaluation: &mut Evaluation, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
+fn report_quietly(
+    evaluation: &mut Evaluation,
+    is_symptom_of_other_problem: bool,
+    since: Option<Time>,
+    problem: Problem,
+) {
     // While the datastore accepts no writes, all work stops and all statuses go stale.
-    if is_part_of_other || (store::stops_work(&evaluation.facts.data.store) && !evaluation.has_begun(&problem.id)) {
+    if is_symptom_of_other_problem
+        || (store::blocks_background_work(&evaluation.facts.data.store) && !evaluation.has_begun(&problem.id))
+    {
         evaluation.hide(problem.id);
     } else if problem.id.kind == ProblemKind::ClaimLost || !evaluation.may_recover(&problem.id) {
         // A standby sync, backup or move needs time to recover after its node or the datastore comes back. Lost data
@@ -109,12 +121,18 @@ fn report(evaluation: &mut Evaluation, since: Option<Time>, problem: Problem) {
 
 /// Reports work that should have finished `limit_s` after `start`. After the API server starts or its clock jumps, the
 /// work gets that time again.
-fn report_overdue(evaluation: &mut Evaluation, is_part_of_other: bool, start: Time, limit_s: i64, problem: Problem) {
-    if evaluation.has_come(start.plus_seconds(limit_s)) {
+fn report_overdue(
+    evaluation: &mut Evaluation,
+    is_symptom_of_other_problem: bool,
+    start: Time,
+    limit_s: i64,
+    problem: Problem,
+) {
+    if evaluation.is_due_or_requeue(start.plus_seconds(limit_s)) {
         let has_had_time = evaluation.has_begun(&problem.id)
-            || evaluation.has_come_ms(evaluation.timers.end_ms(start.unix_ms(), limit_s));
-        if has_had_time || is_part_of_other {
-            report_unless(evaluation, is_part_of_other, Some(start.plus_seconds(limit_s)), problem);
+            || evaluation.is_due_or_requeue_ms(evaluation.timers.end_ms(start.unix_ms(), limit_s));
+        if has_had_time || is_symptom_of_other_problem {
+            report_unless(evaluation, is_symptom_of_other_problem, Some(start.plus_seconds(limit_s)), problem);
         } else {
             evaluation.report_early(&problem);
             evaluation.postpone(problem.id);

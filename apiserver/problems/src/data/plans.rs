@@ -61,7 +61,7 @@ fn find_failure(evaluation: &mut Evaluation, plan: &BackupPlan) {
 
     let retried_ms = since.map_or(0, |since| since.unix_ms().saturating_add(evaluation.time_scale.ms(RETRY_S)));
     let due_ms = plan.overdue_at().map_or(retried_ms, |overdue| overdue.unix_ms().min(retried_ms));
-    if is_final || evaluation.has_begun(&problem.id) || evaluation.has_come_ms(due_ms) {
+    if is_final || evaluation.has_begun(&problem.id) || evaluation.is_due_or_requeue_ms(due_ms) {
         report(evaluation, since, problem);
     } else {
         evaluation.report_early(&problem);
@@ -93,7 +93,7 @@ fn find_suspension(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let last = plan.status.last_backup_at.or(plan.metadata.creation_timestamp);
     let known = last.filter(|last| !evaluation.timers.is_ahead(last.unix_ms()));
     let gap_ms = evaluation.time_scale.ms(longest_gap_days(&plan.spec.schedule) * DAY_S);
-    if known.is_none_or(|last| evaluation.has_come_ms(last.unix_ms().saturating_add(gap_ms))) {
+    if known.is_none_or(|last| evaluation.is_due_or_requeue_ms(last.unix_ms().saturating_add(gap_ms))) {
         let command = backup_command(&["resume", &plan.metadata.name], &plan.metadata.namespace);
         let problem = problem(ProblemKind::BackupSuspended, plan, "the plan is suspended, and makes no backups");
         report(evaluation, known, Problem { command, ..problem });

@@ -46,7 +46,7 @@ pub(super) fn find(evaluation: &mut Evaluation) {
 }
 
 /// Whether the datastore's state blocks the cluster's background work.
-pub(super) fn stops_work(store: &StoreFacts) -> bool {
+pub(super) fn blocks_background_work(store: &StoreFacts) -> bool {
     is_down(store) || store.refuses_objects
 }
 

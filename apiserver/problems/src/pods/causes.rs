@@ -12,7 +12,7 @@ use minipod_proto::{
     v1::{Container, ContainerStatus, Pod},
 };
 
-use super::{Symptom, Wait, all_containers, streak::has_ended_itself, wait::refusal_of_scheduler, waiting};
+use super::{Symptom, Wait, all_containers, streak::has_exited_by_itself, wait::refusal_of_scheduler, waiting};
 use crate::{ProblemKind, problem::counted};
 
 /// The cause, and the container whose log may show more. `warning` is the newest event that says why the node cannot
@@ -48,7 +48,7 @@ fn of_streak(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Option<St
 
 fn of_last_failure(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Option<String> {
     let (_, end) = crash(pod, spec, status)?;
-    if end.exit_code == 0 && has_ended_itself(spec, end) {
+    if end.exit_code == 0 && has_exited_by_itself(spec, end) {
         let advice = "but its pod wants it to keep running; a task that ends belongs in a Job";
         return Some(format!("{}, {advice}", describe_termination(spec, end)));
     }

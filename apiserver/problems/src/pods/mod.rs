@@ -88,7 +88,7 @@ impl SuspectPod {
     /// Replaces unusable timestamps, and drops the failure streaks that are over. Returns whether any symptoms remain.
     pub fn refresh(&mut self, timers: Timers, is_first_evaluation: bool) -> bool {
         if is_first_evaluation {
-            self.streaks.iter_mut().for_each(|streak| streak.guess_past(self.created_ms));
+            self.streaks.iter_mut().for_each(|streak| streak.estimate_earlier_failures(self.created_ms));
         }
         if let Some(wait) = &mut self.wait {
             wait.refresh(timers);

@@ -102,7 +102,7 @@ impl FailureStreak {
             period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, MAX_BACKOFF_MS)),
             may_be_older: earlier.is_some_and(|earlier| earlier.may_be_older),
             is_out_of_memory: end.reason == "OOMKilled",
-            has_ended_itself: has_ended_itself(spec, end),
+            has_ended_itself: has_exited_by_itself(spec, end),
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
             running_since_ms: (!is_down)
                 .then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
@@ -115,7 +115,7 @@ impl FailureStreak {
     /// Lengthens the streak by the failures that a new tracker has not seen. The restart count belongs to the streak if
     /// the failures are dense in the pod's whole lifetime, or if the node has reached its maximum back-off. This also
     /// finds slow loops, and those on a node with a short `--max-restart-backoff-ms`.
-    pub fn guess_past(&mut self, created_ms: i64) {
+    pub fn estimate_earlier_failures(&mut self, created_ms: i64) {
         if self.exits < MANY_FAILURES {
             return;
         }
@@ -157,7 +157,7 @@ impl FailureStreak {
 }
 
 /// A process may exit with code 0 on the SIGTERM that follows a failed probe.
-pub(super) fn has_ended_itself(spec: &Container, end: &ContainerStateTerminated) -> bool {
+pub(super) fn has_exited_by_itself(spec: &Container, end: &ContainerStateTerminated) -> bool {
     let may_kill = spec.liveness_probe.iter().chain(&spec.startup_probe).any(|it| it.failure_threshold < i32::MAX);
     match end.exit_code {
         0 => !may_kill,

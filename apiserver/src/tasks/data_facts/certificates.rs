@@ -22,7 +22,7 @@ pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<Ce
     let ca = pki.map(|pki| (CertificateRole::ClusterCa, parse_validity(pki.authority.certificate().as_bytes())));
     let member = member_file.map(|file| {
         (
-            CertificateRole::Member(file.display().to_string()),
+            CertificateRole::StorePeer(file.display().to_string()),
             std::fs::read(file).ok().and_then(|pem| parse_validity(&pem)),
         )
     });

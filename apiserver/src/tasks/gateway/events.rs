@@ -14,7 +14,7 @@ const MAX_EVENTS: usize = 10;
 const TRANSIENT_REASONS: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
 
 /// Records the new notes of an object.
-pub(super) fn of_notes(recorder: &Recorder, entry: &CachedObject, notes: &[Note]) {
+pub(super) fn record_new_notes(recorder: &Recorder, entry: &CachedObject, notes: &[Note]) {
     let lasting = notes.iter().filter(|note| !TRANSIENT_REASONS.contains(&note.reason));
     let events: BTreeSet<_> = lasting.map(|note| (!note.is_fatal, note.reason, &note.message)).collect();
     for (_, reason, message) in events.into_iter().take(MAX_EVENTS) {

@@ -266,7 +266,8 @@ impl GatewayState {
         }
 
         if std::mem::take(&mut self.stale.settings) {
-            let foreign_addresses = address_pool::closed_to_gateway(cache).into_iter().map(IpAddr::V4).collect();
+            let foreign_addresses =
+                address_pool::addresses_closed_to_gateway(cache).into_iter().map(IpAddr::V4).collect();
             let has_hsts_default = self.ingresses.has_hsts_default;
             self.builder.set_settings(Settings { foreign_addresses, has_hsts_default, ..self.settings.clone() });
             self.stale.hosts = true;
@@ -370,7 +371,7 @@ impl GatewayState {
             let source = Source::parse(&key);
             needs_api_writes |= source.is_some();
             if let Some(entry) = source.map_or_else(|| self.ingresses.entry(&key), |source| self.api.entry(&source)) {
-                events::of_notes(&chain.recorder, entry, &news);
+                events::record_new_notes(&chain.recorder, entry, &news);
             }
             self.ingresses.check_status(key);
         }

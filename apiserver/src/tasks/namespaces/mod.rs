@@ -225,7 +225,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
         } else if !is_in_use && object.meta().finalizers.is_empty() && !waits_for_finalizers(object) {
             UpdateDecision::Delete
         } else {
-            remaining.written_into(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
+            remaining.object_with_conditions(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
         })
     });
     ignore_not_found(written.await).and(deleted).map(|()| outcome)

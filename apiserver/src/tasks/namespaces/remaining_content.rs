@@ -47,7 +47,7 @@ impl RemainingContent {
     }
 
     /// The namespace or definition with the conditions. `None` if it has them already.
-    pub fn written_into(&self, old: &Object, now: Time) -> Option<Object> {
+    pub fn object_with_conditions(&self, old: &Object, now: Time) -> Option<Object> {
         let mut new = old.clone();
         match &mut new.kind {
             Some(object::Kind::Namespace(namespace)) => self.write_into_namespace(namespace, now),

@@ -36,7 +36,7 @@ impl WriteChain {
             } else if span.is_on() {
                 span.traceparent()
             } else {
-                trace::passed_on(request.traceparent)
+                trace::propagated_traceparent(request.traceparent)
             };
 
             let stored =

@@ -15,7 +15,7 @@ use crate::{
 impl WriteRequest<'_> {
     /// Whether a replacement or a server-side apply that has failed with `error` falls back to
     /// [`WriteChain::create_missing`].
-    pub fn creates_after(&self, error: &ApiError) -> bool {
+    pub fn falls_back_to_create(&self, error: &ApiError) -> bool {
         let kind = self.resource.kind();
         matches!(error, ApiError::NotFound { kind: missing, .. } if *missing == kind)
             && self.subresource == Subresource::None

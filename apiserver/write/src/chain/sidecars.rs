@@ -72,7 +72,7 @@ impl WriteChain {
             }
 
             let changed = |stored: &Object| self.apply_change(&change, target, pod, stored);
-            let written = if change.begins_trial() {
+            let written = if change.starts_observation() {
                 registry.disrupt(pod.namespace(), &target.key, changed).await
             } else {
                 let decide = |stored: &Object| Ok(changed(stored)?.map_or(UpdateDecision::Keep, UpdateDecision::put));

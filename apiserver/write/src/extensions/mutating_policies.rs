@@ -217,7 +217,8 @@ fn patched(
             merged.map_err(|why| format!("error applying patch: invalid ApplyConfiguration: {why}"))?
         }
         Patch::Operations(list) => {
-            let result = operations::parse(list).and_then(|list| operations::run_if_tests_hold(&list, shown.clone()));
+            let result =
+                operations::parse(list).and_then(|list| operations::run_unless_test_fails(&list, shown.clone()));
             let Some(json) = result.map_err(|why| format!("JSON Patch: {why}"))? else { return Ok(None) };
             json
         }

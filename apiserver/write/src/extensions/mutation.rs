@@ -56,7 +56,7 @@ impl Extensions {
         // must not start a rollout each time an autoscaler acts.
         let invocations = self.invocations(request, Payload::Object { old, new }).await?;
         let mut mutators: Vec<Mutator> = invocations.into_iter().map(Mutator::Policy).collect();
-        for request in request.as_reviewed() {
+        for request in request.requests_for_admission() {
             mutators.extend(self.webhooks_for(MUTATING, &request).into_iter().map(Mutator::Webhook));
             self.run_rounds(&mutators, &request, old, new).await?;
             mutators.clear();

@@ -149,7 +149,7 @@ impl Extensions {
         payload: Payload<'_>,
     ) -> Result<(), ApiError> {
         let mut budget = PolicyBudget::default();
-        for request in request.as_reviewed() {
+        for request in request.requests_for_admission() {
             self.run_policies(&request, payload, &mut budget).await?;
         }
         Ok(())

@@ -51,7 +51,7 @@ impl Extensions {
 
     /// Whether any webhook or policy has a rule for a request.
     pub fn has_rules_for(&self, request: &WriteRequest) -> bool {
-        request.as_reviewed().any(|request| {
+        request.requests_for_admission().any(|request| {
             [MUTATING, VALIDATING].into_iter().any(|kind| !self.webhooks_for(kind, &request).is_empty())
                 || !self.validating_policies.bound(&self.registry, &request, None).is_empty()
         }) || !self.mutating_policies_for(request, None).is_empty()

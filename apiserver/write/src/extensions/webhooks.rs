@@ -69,7 +69,7 @@ impl Extensions {
         request: &WriteRequest<'_>,
         payload: Payload<'_>,
     ) -> Result<(), ApiError> {
-        for request in request.as_reviewed() {
+        for request in request.requests_for_admission() {
             self.call_all(&self.webhooks_for(VALIDATING, &request), &request, payload).await?;
         }
         Ok(())

@@ -142,7 +142,9 @@ impl WriteBatcher {
         let result = match <[StoreTransaction; 1]>::try_from(parts) {
             Ok([part]) => self.storage.txn(part.guards, part.writes).await.map(|outcome| vec![outcome]),
             Err(parts) => match self.storage.txn_each(&parts).await {
-                Err(error) if error.may_be_of_one() => return self.send_individually(parts, replies).await,
+                Err(error) if error.may_be_caused_by_one_write() => {
+                    return self.send_individually(parts, replies).await;
+                }
                 result => result,
             },
         };

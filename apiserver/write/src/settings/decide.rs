@@ -109,7 +109,7 @@ fn services_beside(
     }
 
     let is_used = in_use.services.iter().any(|address| old.contains(*address));
-    (!is_old_named && !is_used).then(|| ServiceRange::default_beside(pods))
+    (!is_old_named && !is_used).then(|| ServiceRange::default_not_overlapping(pods))
 }
 
 /// The settings of a cluster that has stored none: the ranges of its nodes and Services, and otherwise the defaults.
@@ -119,7 +119,8 @@ fn inferred(in_use: &AddressesInUse) -> ConfiguredSettings {
         let base = address.to_bits().checked_sub(1)?;
         format!("{}/{}", Ipv4Addr::from_bits(base), aligned(base, USUAL_BITS)).parse::<ServiceRange>().ok()
     });
-    let services = services.filter(|range| !range.overlaps(pods)).unwrap_or(ServiceRange::default_beside(pods));
+    let services =
+        services.filter(|range| !range.overlaps(pods)).unwrap_or(ServiceRange::default_not_overlapping(pods));
     ConfiguredSettings { values: Settings { pods, services, ..Settings::default() }, ..ConfiguredSettings::default() }
 }
 

@@ -146,7 +146,7 @@ impl ServiceRange {
     /// The range of a cluster whose operator has specified none: 10.43.0.0/16, or 172.30.0.0/16 if `pods` overlaps
     /// that.
     #[must_use]
-    pub fn default_beside(pods: ClusterCidr) -> ServiceRange {
+    pub fn default_not_overlapping(pods: ClusterCidr) -> ServiceRange {
         let fallback = ServiceRange { base: Ipv4Addr::new(172, 30, 0, 0).to_bits(), bits: 16 };
         if ServiceRange::default().overlaps(pods) { fallback } else { ServiceRange::default() }
     }
@@ -233,7 +233,7 @@ mod tests {
     fn the_default_range_of_services_avoids_the_pods() {
         for (pods, api) in [("10.42.0.0/16", "10.43.0.1"), ("10.0.0.0/8", "172.30.0.1"), ("10.43.7.0/24", "172.30.0.1")]
         {
-            let range = ServiceRange::default_beside(pods.parse().expect("a range"));
+            let range = ServiceRange::default_not_overlapping(pods.parse().expect("a range"));
             assert_eq!(range.api_address().to_string(), api);
         }
 

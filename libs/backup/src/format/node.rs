@@ -145,7 +145,7 @@ impl Node {
                 let path = entry.path.escape_ascii();
                 let name = name.escape_ascii();
                 Error::new(format!("the extended attribute \"{name}\" of \"{path}\" needs a name in UTF-8"))
-                    .about_volume()
+                    .into_volume_error()
             })?;
             node.extended_attributes.push(ExtendedAttribute { name, value: Base64(value.clone()) });
         }

@@ -75,7 +75,8 @@ impl PreCopy {
     pub fn capture(self, deadline: std::time::Instant) -> Result<VolumeCapture, Error> {
         let operation = format!("capture the volume of claim {}", self.tree.claim);
         let captured = self.copy_differences(deadline).context(operation);
-        captured.map_err(|error| if spool::check_deadline(deadline).is_err() { error.about_volume() } else { error })
+        captured
+            .map_err(|error| if spool::check_deadline(deadline).is_err() { error.into_volume_error() } else { error })
     }
 
     fn copy_differences(mut self, deadline: std::time::Instant) -> Result<VolumeCapture, Error> {

@@ -36,7 +36,7 @@ impl VolumeTotals {
                  them out with spec.exclude",
                 node.name().escape_ascii()
             ))
-            .about_volume());
+            .into_volume_error());
         }
 
         Ok(())

@@ -54,7 +54,8 @@ impl TreeBuilder {
         let encoder = self.levels.last_mut().map_or(&mut self.top, |(_, encoder)| encoder);
         let pushed = encoder.push(node);
         pushed.map_err(|error| {
-            Error::new(format!("encode the directory of \"{}\": {error}", node.name().escape_ascii())).about_volume()
+            Error::new(format!("encode the directory of \"{}\": {error}", node.name().escape_ascii()))
+                .into_volume_error()
         })
     }
 }

@@ -66,7 +66,7 @@ impl Directory {
 
     fn write_once(&self, name: &str, content: &[Bytes], may_take_reserve: bool) -> io::Result<()> {
         if !may_take_reserve {
-            reserve::keep_reserve(&self.root, total_bytes(content))?;
+            reserve::ensure_reserved_space(&self.root, total_bytes(content))?;
         }
 
         let dir = self.create_parents(name)?;

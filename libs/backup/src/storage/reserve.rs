@@ -24,7 +24,7 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Ensures that a pack of this size leaves the reserve intact. NFS cannot preallocate, so free space counts too.
-pub(super) fn keep_reserve(root: &Path, pack_bytes: u64) -> io::Result<()> {
+pub(super) fn ensure_reserved_space(root: &Path, pack_bytes: u64) -> io::Result<()> {
     // Some network file systems do not report their size.
     let Some(disk) = rustix::fs::statvfs(root).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
     let reserve_bytes = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 32);

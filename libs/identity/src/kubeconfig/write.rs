@@ -45,7 +45,7 @@ impl Kubeconfig {
 
     /// A kubeconfig with only the server and credentials in `login`. Its entry names are unique to this file.
     #[must_use]
-    pub fn of_login(login: &Login) -> Kubeconfig {
+    pub fn from_credentials(login: &Login) -> Kubeconfig {
         let login = login.clone();
         Kubeconfig::of_context(&ResolvedContext { login, other_servers: Vec::new(), impersonation: None, proxy: None })
     }

@@ -121,7 +121,7 @@ impl ManagedFields {
 
     /// Whether both records have the same owners with the same fields, ignoring timestamps.
     #[must_use]
-    pub fn is_like(&self, other: &ManagedFields) -> bool {
+    pub fn equals_ignoring_timestamps(&self, other: &ManagedFields) -> bool {
         let has = |owner: &ManagedFieldsEntry| {
             other.0.iter().any(|one| one.is(&owner.writer, owner.has_applied) && one.fields == owner.fields)
         };

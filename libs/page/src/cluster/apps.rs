@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::FilteredCluster;
 use crate::AppRow;
-use crate::text::{counted, cut, natural_order};
+use crate::text::{counted, natural_order, truncate_message};
 use crate::widgets::{address, health_counts, part, section, state, state_of};
 
 const MAX_ROWS: usize = 50;
@@ -57,7 +57,7 @@ fn rows(filtered: &FilteredCluster) -> Markup {
                                 @if has_namespaces { td data-label="Namespace" { (app.name.namespace) } }
                                 td.lead { (state(app.health, &app.state)) }
                                 @if has_urls { td.wide { (first_address(app)) } }
-                                @if has_sleep { td data-label="Sleep" { (cut(&app.sleep)) } }
+                                @if has_sleep { td data-label="Sleep" { (truncate_message(&app.sleep)) } }
                                 @if has_backups { td data-label="Backup" { (state_of(&app.backup)) } }
                             }
                         }

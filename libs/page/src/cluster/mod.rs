@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 
-use crate::text::{self, counted, cut, word};
+use crate::text::{self, counted, shell_safe_name, truncate_message};
 use crate::widgets::{MAX_ITEMS, command, health_counts, more, part, section, state};
 use crate::{
     AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, ProblemReport, ProblemRow, ViewPart, frame,
@@ -57,7 +57,7 @@ impl<'a> FilteredCluster<'a> {
     /// The namespace flag for a command that lists these objects. A command accepts only one of the user's namespaces.
     fn namespace_flag(&self) -> String {
         let namespace = self.namespace.or(self.view.only_namespaces.first().map(String::as_str));
-        namespace.map_or_else(|| "-A".to_owned(), |namespace| format!("-n {}", word(namespace)))
+        namespace.map_or_else(|| "-A".to_owned(), |namespace| format!("-n {}", shell_safe_name(namespace)))
     }
 
     /// A cluster-scoped problem matches every filter, unless it belongs to another node.
@@ -105,7 +105,8 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
 
     let is_known = view.pods.shown().is_some() && view.apps.shown().is_some();
     let is_empty = is_known && filtered.node.is_none() && filtered.pods.is_empty() && filtered.apps.is_empty();
-    let problems_command = filtered.namespace.map(|namespace| format!(" -n {}", word(namespace))).unwrap_or_default();
+    let problems_command =
+        filtered.namespace.map(|namespace| format!(" -n {}", shell_safe_name(namespace))).unwrap_or_default();
     let problems = part(&view.problems, "the problems", |report| problem_summary(frame, &filtered, report));
     let content = html! {
         div.head id="head" {
@@ -136,7 +137,7 @@ fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &Probl
         true => ((report.rows.len() - rows.len()).saturating_add(report.left_out), 0),
         false => (0, report.left_out),
     };
-    let is_certain = frame.outage.is_none() && report.doubts.is_empty() && report.left_out == 0;
+    let is_certain = frame.outage.is_none() && report.caveats.is_empty() && report.left_out == 0;
     let is_whole = !filtered.is_filtered() && filtered.view.only_namespaces.is_empty();
     let delay = (report.left_out == 0 && filtered.has_unlisted_failure(&rows))
         .then_some("A fault of a pod or a node becomes a problem only when it lasts.");
@@ -154,8 +155,8 @@ fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &Probl
             // The CSS shows this sentence instead of the one above while minictl is unreachable.
             p.absent.if-stale[is_certain] { "It is not known whether there are problems now." }
         }
-        @for doubt in report.doubts.iter().take(MAX_ITEMS) {
-            p.note { (state(Health::Warning, &format!("The list may be incomplete: {}", cut(doubt)))) }
+        @for caveat in report.caveats.iter().take(MAX_ITEMS) {
+            p.note { (state(Health::Warning, &format!("The list may be incomplete: {}", truncate_message(caveat)))) }
         }
         @if elsewhere > 0 { p.note { a href="/" { "The cluster has " (counted(elsewhere, "other problem")) } } }
         @if report.lacks_alarm_target && is_whole {

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::FilteredCluster;
 use super::tiles::{self, TileLimits};
-use crate::text::{self, counted, natural_order, word};
+use crate::text::{self, counted, natural_order, shell_safe_name};
 use crate::widgets::{bar, command, health_counts, more, node_link, part, section, state, state_of};
 use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 
@@ -85,7 +85,7 @@ pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
         _ if filtered.namespace.is_some() || matches!(view.nodes, ViewPart::NotAllowed) => {
             format!("minictl get pods -o wide {}", filtered.namespace_flag())
         }
-        Some(node) => format!("minictl describe node {}", word(node)),
+        Some(node) => format!("minictl describe node {}", shell_safe_name(node)),
         None if are_all_of_pods => "minictl top pods -A".to_owned(),
         None => "minictl top nodes".to_owned(),
     };
@@ -189,7 +189,7 @@ fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
                     li data-key=(node.name) {
                         a href=(PageRoute::Node(node.name.to_owned()).href()) title=(node.name) {
                             (state(node.health(), node.name))
-                            @if let Some(facts) = node.facts { span.unseen { ", " (text::cut(&facts.state.text)) } }
+                            @if let Some(facts) = node.facts { span.unseen { ", " (text::truncate_message(&facts.state.text)) } }
                             " "
                             small { (health_counts(unhealthy)) (counted(node.pods.len(), "pod")) }
                         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use crate::text::{self, counted, cut, natural_order};
+use crate::text::{self, counted, natural_order, truncate_message};
 use crate::{AppName, Health, PageRoute, PodTile};
 
 /// The memory thresholds for tile sizes, in MiB. There is a CSS class for each size.
@@ -62,7 +62,7 @@ fn size(pod: &PodTile) -> usize {
 
 fn description(pod: &PodTile) -> String {
     let memory = if pod.memory_bytes > 0 { format!(", {}", text::memory(pod.memory_bytes)) } else { String::new() };
-    format!("{} in {}: {}{memory}", pod.name, pod.namespace, cut(&pod.state.text))
+    format!("{} in {}: {}{memory}", pod.name, pod.namespace, truncate_message(&pod.state.text))
 }
 
 fn tile(pod: &PodTile, is_tab_stop: bool) -> Markup {
@@ -84,7 +84,7 @@ fn named_pod(pod: &PodTile) -> Markup {
             p {
                 a href=(href(pod)) title=(description(pod)) { (pod.name) } " "
                 span {
-                    strong { (cut(&pod.state.text)) }
+                    strong { (truncate_message(&pod.state.text)) }
                     @if pod.restarts > 0 { ", " (counted(pod.restarts as usize, "restart")) }
                 }
             }

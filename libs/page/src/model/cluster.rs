@@ -27,7 +27,7 @@ pub struct ProblemReport {
     /// The number of additional problems that the API server has not sent.
     pub left_out: usize,
     /// Reasons why the list may be incomplete. If there are any, the view does not claim that all is well.
-    pub doubts: Vec<String>,
+    pub caveats: Vec<String>,
     /// Whether the cluster has no alert receiver.
     pub lacks_alarm_target: bool,
 }

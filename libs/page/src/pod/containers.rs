@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::text::{self, counted, cut};
+use crate::text::{self, counted, truncate_message};
 use crate::widgets::{MAX_ITEMS, more, part, state_of};
 use crate::{ContainerCard, PodView};
 
@@ -35,7 +35,7 @@ fn card(container: &ContainerCard) -> Markup {
                 @if container.restarts > 0 { span.quiet { (counted(container.restarts as usize, "restart")) } }
                 (state_of(&container.state))
             }
-            p.image { (cut(&container.image)) }
+            p.image { (truncate_message(&container.image)) }
             @if !container.samples.is_empty() {
                 div.gauges {
                     (chart("CPU", &cpu, container.cpu_limit_millis, LOWEST_TOP_MILLIS, text::cpu))

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use maud::{Markup, html};
 
-use crate::text::{cut, without_colours, word};
+use crate::text::{shell_safe_name, truncate_message, without_colours};
 use crate::widgets::{MAX_ITEMS, part, section};
 use crate::{PageRoute, PodView};
 
@@ -15,8 +15,8 @@ const MAX_LINES: usize = 200;
 pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
     let log = &view.log;
     let mut same_command = format!("minictl logs {target}");
-    same_command.extend(view.deleted_uid.as_ref().map(|uid| format!(" --gone --uid {}", word(uid))));
-    same_command.extend((!log.container.is_empty()).then(|| format!(" -c {}", word(&log.container))));
+    same_command.extend(view.deleted_uid.as_ref().map(|uid| format!(" --gone --uid {}", shell_safe_name(uid))));
+    same_command.extend((!log.container.is_empty()).then(|| format!(" -c {}", shell_safe_name(&log.container))));
     same_command.extend(log.is_previous.then_some(" -p"));
     let body = html! { (choices(view)) (part(&log.text, "the log", |text| lines(text))) };
     section("log", "Log", &same_command, body)
@@ -58,7 +58,7 @@ fn lines(text: &str) -> Markup {
         } @else {
             pre.card.log id="log-lines" data-follow tabindex="0" role="group" aria-label="The end of the log" {
                 @for line in last {
-                    span data-key=(key(line, &mut repeats)) { (cut(&without_colours(line))) "\n" }
+                    span data-key=(key(line, &mut repeats)) { (truncate_message(&without_colours(line))) "\n" }
                 }
             }
         }

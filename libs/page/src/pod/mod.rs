@@ -6,7 +6,7 @@ mod waterfall;
 
 use maud::html;
 
-use crate::text::{cut, word};
+use crate::text::{shell_safe_name, truncate_message};
 use crate::widgets::{self, MAX_ITEMS, command, node_link, part, section, state_of};
 use crate::{PageFrame, PageRoute, PodView, frame, problems};
 
@@ -14,7 +14,7 @@ use crate::{PageFrame, PageRoute, PodView, frame, problems};
 pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
     let pod = &view.pod;
     let is_deleted = view.deleted_uid.is_some();
-    let target = format!("{} -n {}", word(&pod.name), word(&pod.namespace));
+    let target = format!("{} -n {}", shell_safe_name(&pod.name), shell_safe_name(&pod.namespace));
     let start = part(&view.start, "the stages of the start", waterfall::table);
     let top = format!("minictl top pods {target} --containers");
     let content = html! {
@@ -26,7 +26,7 @@ pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
                     @if !pod.node.is_empty() { span { span.quiet { "Node " } (node_link(&pod.node)) } " " }
                     @if !pod.age.is_empty() && !is_deleted { span { span.quiet { "Age " } (pod.age) } " " }
                     @for fact in view.facts.iter().take(MAX_ITEMS) {
-                        span { span.quiet { (cut(&fact.title)) " " } (state_of(&fact.value)) } " "
+                        span { span.quiet { (truncate_message(&fact.title)) " " } (state_of(&fact.value)) } " "
                     }
                 }
             }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::text::{cut, duration, percent};
+use crate::text::{duration, percent, truncate_message};
 use crate::widgets::more;
 use crate::{StageProgress, StartStage, StartTimeline};
 
@@ -25,7 +25,7 @@ pub(super) fn table(timeline: &StartTimeline) -> Markup {
             }
             (more(timeline.stages.len(), MAX_STAGES, "stage"))
         }
-        @if !timeline.note.is_empty() { p.note { (cut(&timeline.note)) } }
+        @if !timeline.note.is_empty() { p.note { (truncate_message(&timeline.note)) } }
     }
 }
 
@@ -62,7 +62,7 @@ fn row(stage: &StartStage, total_ms: f64) -> Markup {
                     p {
                         strong { (words) }
                         @if !words.is_empty() && !stage.detail.is_empty() { ": " }
-                        (cut(&stage.detail))
+                        (truncate_message(&stage.detail))
                     }
                 }
             }

@@ -174,7 +174,7 @@ fn the_views_of_an_app_and_a_pod_are_bounded() {
 #[test]
 fn the_dashboard_shows_healthy_only_when_that_is_known() {
     let with = |problems| overview(&ClusterView { problems, ..PLAIN.healthy() });
-    let doubted = ProblemReport { doubts: vec!["no majority".to_owned()], ..ProblemReport::default() };
+    let doubted = ProblemReport { caveats: vec!["no majority".to_owned()], ..ProblemReport::default() };
     let cut = ProblemReport { left_out: 1, ..ProblemReport::default() };
     let stale = PageFrame { outage: Some(DataOutage::default()), ..PLAIN.frame() };
     assert!(overview(&PLAIN.healthy()).contains("all-well"));

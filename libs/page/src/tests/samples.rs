@@ -306,9 +306,9 @@ impl Samples {
         team.only_namespaces = vec![self.text("shop")];
         let outage = DataOutage { age: self.text("3m"), reason: self.text("192.0.2.1:6443 refuses the connection.") };
         let stale = PageFrame { outage: Some(outage), ..self.frame() };
-        let doubts = vec![self.text("the store has no majority")];
+        let caveats = vec![self.text("the store has no majority")];
         let unsure = ClusterView {
-            problems: Shown(ProblemReport { doubts, ..ProblemReport::default() }),
+            problems: Shown(ProblemReport { caveats, ..ProblemReport::default() }),
             nodes: ViewPart::Failed(self.text("no answer within 10s")),
             apps: ViewPart::Loading,
             ..self.healthy()

@@ -24,8 +24,8 @@ fn only_a_simple_web_url_becomes_a_link() {
 
 #[test]
 fn only_a_valid_name_gets_into_a_command() {
-    assert_eq!(word("web-1.a_b"), "web-1.a_b");
-    assert_eq!(["", "--all", "a b", "a;b", "*", "~"].map(word), ["NAME"; 6]);
+    assert_eq!(shell_safe_name("web-1.a_b"), "web-1.a_b");
+    assert_eq!(["", "--all", "a b", "a;b", "*", "~"].map(shell_safe_name), ["NAME"; 6]);
 }
 
 #[test]

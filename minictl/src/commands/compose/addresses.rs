@@ -9,7 +9,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use tokio::time::sleep;
 
-use super::changes::{ServiceSelection, find_same};
+use super::changes::{ServiceSelection, find_by_kind_and_name};
 use super::stages::WatchedProject;
 use crate::connection::Connection;
 use crate::console::{print, print_warning};
@@ -40,7 +40,9 @@ pub fn checked_address(
 
 /// Whether the planned object adds a port to an existing LoadBalancer Service.
 pub fn gains_port(stored: &[Object], planned: &Object) -> bool {
-    let Some(old) = find_same(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else { return false };
+    let Some(old) = find_by_kind_and_name(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else {
+        return false;
+    };
     let old = Service::of(old);
     let new = Service::of(planned);
     !old.status.load_balancer.ingress.is_empty()

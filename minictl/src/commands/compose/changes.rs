@@ -125,9 +125,9 @@ impl<'a> ProjectChanges<'a> {
             scope.stored.iter().partition(|object| is_inactive(plan, object) || scope.is_kept_orphan(object));
 
         for object in managed {
-            if let Some(planned) = find_same(choice.objects(plan), object) {
+            if let Some(planned) = find_by_kind_and_name(choice.objects(plan), object) {
                 changes.update(object, planned, is_forced);
-            } else if find_same(plan.objects.iter().map(|planned| &planned.object), object).is_some() {
+            } else if find_by_kind_and_name(plan.objects.iter().map(|planned| &planned.object), object).is_some() {
                 // The object belongs to a service that the command line leaves out.
             } else if is_workload(object) && changes.groups.iter().any(|group| supersedes(group, object)) {
                 changes.conflicting.push(object);
@@ -224,7 +224,7 @@ pub fn is_workload(object: &Object) -> bool {
 }
 
 /// The object with the same kind and name.
-pub fn find_same<'a>(among: impl IntoIterator<Item = &'a Object>, object: &Object) -> Option<&'a Object> {
+pub fn find_by_kind_and_name<'a>(among: impl IntoIterator<Item = &'a Object>, object: &Object) -> Option<&'a Object> {
     among.into_iter().find(|other| other.meta().name == object.meta().name && other.kind_of() == object.kind_of())
 }
 

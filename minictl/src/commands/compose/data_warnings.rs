@@ -8,7 +8,7 @@ use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::{Object, VolumeMount};
 use minipod_proto::{Kind, templates};
 
-use super::changes::{ServiceSelection, find_same, is_workload};
+use super::changes::{ServiceSelection, find_by_kind_and_name, is_workload};
 use super::origin::ClaimContent;
 use super::scope::ProjectScope;
 
@@ -53,7 +53,7 @@ pub fn of_claims(
         let name = &claim.meta().name;
         let Some(declared) = scope.declared_content(name) else { continue };
 
-        if let Some(old) = find_same(scope.stored, claim) {
+        if let Some(old) = find_by_kind_and_name(scope.stored, claim) {
             if ClaimContent::stored_in(old).is_some_and(|content| content != declared) {
                 warnings.push(format!(
                     "the claim {name} was created for another volume or directory, and the services get that data. \

@@ -15,7 +15,7 @@ use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::changes::{ServiceGroup, find_same, needs_new_service};
+use super::changes::{ServiceGroup, find_by_kind_and_name, needs_new_service};
 use super::closing::PortClosing;
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
@@ -56,7 +56,7 @@ impl ProjectWriter<'_> {
 
     /// Applies an object, and prints a line if that has changed it.
     pub async fn apply(&self, object: &Object) -> Result<Applied, CliError> {
-        if let Some(old) = find_same(self.stored, object).filter(|old| needs_new_service(old, object)) {
+        if let Some(old) = find_by_kind_and_name(self.stored, object).filter(|old| needs_new_service(old, object)) {
             stored::remove(self.connection, &[old], self.timeout).await?;
         }
         let applied = apply::apply_built_in(self.connection, object, self.apply_options(object, false)).await?;
@@ -83,7 +83,7 @@ impl ProjectWriter<'_> {
     /// starts no rollout.
     fn has_new_content(&self, applied: &Applied) -> bool {
         let new = &applied.object;
-        applied.has_changed() && find_same(self.stored, new).is_none_or(|old| content(old) != content(new))
+        applied.has_changed() && find_by_kind_and_name(self.stored, new).is_none_or(|old| content(old) != content(new))
     }
 
     async fn apply_group(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Result<AppliedGroup, CliError> {
@@ -206,7 +206,7 @@ impl ProjectWriter<'_> {
             for (position, result) in due.iter().zip(results) {
                 match result {
                     Ok(group) => applied[*position] = Some((group, Instant::now())),
-                    Err(error) => stage_display.set(*position, GroupStage::Failed(error.sentence())),
+                    Err(error) => stage_display.set(*position, GroupStage::Failed(error.message_with_causes())),
                 }
             }
 
@@ -245,7 +245,11 @@ impl ProjectWriter<'_> {
     async fn upload(&self, position: usize, pod: String, upload: &PlannedUpload) -> (usize, Result<(), String>) {
         let PlannedUpload { directory, volume } = upload;
         let sent = cp::upload_to_volume(&self.connection.client, self.namespace, &pod, volume, directory).await;
-        (position, sent.map(drop).map_err(|error| format!("has not got {}: {}", directory.display(), error.sentence())))
+        (
+            position,
+            sent.map(drop)
+                .map_err(|error| format!("has not got {}: {}", directory.display(), error.message_with_causes())),
+        )
     }
 
     /// The last log lines of the container that caused a group to fail. Empty if there are none.

@@ -11,7 +11,7 @@ use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, templates};
 
-use super::changes::{ServiceSelection, claims_of, find_same, is_workload};
+use super::changes::{ServiceSelection, claims_of, find_by_kind_and_name, is_workload};
 use super::origin::{ClaimContent, ObjectOrigin};
 use super::stored::service_of;
 use crate::error::CliError;
@@ -154,7 +154,7 @@ impl<'a> ProjectScope<'a> {
         let orphans: Vec<&Object> = self.stored.iter().filter(|object| self.is_kept_orphan(object)).collect();
 
         for planned in choice.objects(plan) {
-            let old = find_same(self.stored, planned);
+            let old = find_by_kind_and_name(self.stored, planned);
 
             for orphan in &orphans {
                 let Some((harm, alternative)) = self.harm(planned, old, orphan) else { continue };
@@ -204,7 +204,7 @@ impl<'a> ProjectScope<'a> {
     }
 
     fn origin_for(&self, planned: &Object) -> Option<ObjectOrigin> {
-        let old = find_same(self.stored, planned);
+        let old = find_by_kind_and_name(self.stored, planned);
         let mut origin = self.origin.clone();
 
         match planned.kind_of()? {

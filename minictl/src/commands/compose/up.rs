@@ -13,7 +13,7 @@ use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
 use minipod_proto::v1::Object;
 
-use super::changes::{ProjectChanges, ServiceGroup, ServiceSelection, find_same, needs_new_service};
+use super::changes::{ProjectChanges, ServiceGroup, ServiceSelection, find_by_kind_and_name, needs_new_service};
 use super::closing::PortClosing;
 use super::follow::ProjectWriter;
 use super::images::{self, ImageArgs, PreparedImages};
@@ -192,7 +192,7 @@ async fn check_names(
     for object in choice.objects(plan).filter(namespaced) {
         let kind = object.kind_of().unwrap_or(Kind::Custom);
         let name = objects::name(object);
-        match find_same(stored, object) {
+        match find_by_kind_and_name(stored, object) {
             Some(own) if own.meta().deletion_timestamp.is_some() => {
                 let hint = format!("run `up` again when it is gone; see: minictl why {name} -n {namespace}");
                 return Err(CliError::failed(format!("{name} is being deleted"), hint));
@@ -254,7 +254,7 @@ async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Obje
 }
 
 async fn check_write(writer: &ProjectWriter<'_>, object: &Object) -> Result<(), CliError> {
-    let old = find_same(writer.stored, object);
+    let old = find_by_kind_and_name(writer.stored, object);
     if old.is_some_and(|old| object.kind_of() == Some(Kind::Job) || needs_new_service(old, object)) {
         // The stored object will be deleted first. Until then it occupies the name and part of the quota.
         return match writer.connection.client.create_object(object.clone(), true).await {

@@ -321,7 +321,7 @@ mod tests {
         let plain = tar_of("layer=content manifest.json=m");
         for (bytes, want) in [(&[][..], "it is empty"), (&plain[..515], "is cut off"), (&gzip(&plain)[..20], "read it")]
         {
-            let error = listed(bytes).err().expect("refused").sentence();
+            let error = listed(bytes).err().expect("refused").message_with_causes();
             assert!(error.contains(want), "{error}");
         }
     }

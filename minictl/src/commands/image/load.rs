@@ -66,8 +66,8 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     let results = if nodes.is_empty() {
         let start = ClusterImageLoadStart { name, entrypoint, ..Default::default() };
         let loaded = load_for_cluster(&connection.client, ArchiveSource::Path(file.clone()), start).await;
-        let loaded = loaded.map_err(|error| match advice(&error.sentence()) {
-            Some(hint) => CliError::failed(error.sentence(), hint),
+        let loaded = loaded.map_err(|error| match advice(&error.message_with_causes()) {
+            Some(hint) => CliError::failed(error.message_with_causes(), hint),
             None => error,
         })?;
         if !loaded.summary.images.is_empty() {

@@ -72,7 +72,7 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
     let may_be_gone = is_missing(&error)
         || (is_of_workload && matches!(error, CliError::Failed { .. }))
         // A finalizer can keep a Pod object around after its node has removed the pod.
-        || error.sentence().contains("the pod is not on its node");
+        || error.message_with_causes().contains("the pod is not on its node");
     if !may_be_gone {
         return error;
     }
@@ -82,7 +82,7 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
     let advice =
         format!("look for the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
     let hint = error.hint().map_or_else(|| advice.clone(), |hint| format!("{hint}; or {advice}"));
-    CliError::failed(error.sentence(), hint)
+    CliError::failed(error.message_with_causes(), hint)
 }
 
 /// Whether the error says that a pod or a workload is missing. Errors about individual logs do not start with a kind.

@@ -159,7 +159,7 @@ async fn name_stopped_workloads(connection: &Connection, selector: &str) {
         if let Some(lack) = sleep_workload.no_pods_error()
             && templates::pods_of(&sleep_workload.object).iter().any(|pod| selector.matches(&pod.meta().labels))
         {
-            print_note!("{}", lack.sentence());
+            print_note!("{}", lack.message_with_causes());
         }
     }
 }

@@ -108,7 +108,7 @@ pub async fn warn_if_unencrypted(client: &Client) {
 
 /// All nodes in the cluster, if the network findings for any of `nodes` depend on other nodes. Empty otherwise, or if
 /// the user may not list nodes.
-pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
+pub async fn list_nodes_for_findings(client: &Client, nodes: &[&Node]) -> Vec<Node> {
     if nodes.iter().all(|node| network::NetworkReports::default().findings_for(node).is_empty()) {
         return Vec::new();
     }

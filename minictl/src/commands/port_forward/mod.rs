@@ -151,7 +151,7 @@ async fn serve(
             None => first,
             Some(Ok(target)) => target,
             Some(Err(error)) => {
-                print_stderr!("error: {}", text::line(&error.sentence()));
+                print_stderr!("error: {}", text::line(&error.message_with_causes()));
                 waiting.clear();
                 continue;
             }

@@ -24,7 +24,7 @@ use crate::error::CliError;
 pub use keys::has_keys;
 use member::MemberCommand;
 use restore::RestoreArgs;
-pub use restore::restore_alone;
+pub use restore::restore_single_member;
 use snapshot::SnapshotArgs;
 use status::StatusArgs;
 use verify::VerifyArgs;

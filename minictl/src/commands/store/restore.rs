@@ -88,7 +88,7 @@ fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
 }
 
 /// Creates the data directory of a single-member datastore.
-pub fn restore_alone(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
+pub fn restore_single_member(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     restore(snapshot, data_dir, ONLY_MEMBER, &Cluster::SingleMember { peer_urls: Vec::new() }, BUMP)
 }
 

@@ -53,7 +53,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let absence = if options.keep_data && !options.leave { MemberDeparture::Stays } else { MemberDeparture::Removed };
     let member_removal = match MemberRemoval::plan(absence).await {
         Err(error) if options.force => {
-            print_warning!("{}", error.sentence());
+            print_warning!("{}", error.message_with_causes());
             MemberRemoval::Nothing
         }
         planned => planned?,
@@ -67,7 +67,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         ask(options, &member_removal)?;
     }
     match member_removal.perform().await {
-        Err(error) if options.force => print_warning!("{}", error.sentence()),
+        Err(error) if options.force => print_warning!("{}", error.message_with_causes()),
         performed => performed?,
     }
 

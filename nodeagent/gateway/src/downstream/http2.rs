@@ -23,7 +23,7 @@ use super::{Connection, monitored_socket::MonitoredSocket, stream};
 use crate::{
     client::{ConnectionStage, OpenRequest},
     limits::BUFFER_BYTES,
-    message::{local_reply::LocalReply, unreadable::MALFORMED},
+    message::{local_reply::LocalReply, malformed::MALFORMED},
 };
 
 /// The flow-control window for one request body, in bytes.

@@ -38,8 +38,8 @@ use crate::{
     message::{
         forwarded::is_in,
         local_reply::LocalReply,
+        malformed,
         proxy_protocol::{self, Header},
-        unreadable,
     },
     request,
     socket::{Socket, Tunnel},
@@ -195,17 +195,13 @@ impl Connection {
     /// Records a request that hyper has refused.
     fn record_unreadable(&self, head: &[u8], error: &hyper::Error) {
         let local_reply = if error.is_parse_too_large() {
-            LocalReply::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, unreadable::TOO_LARGE)
+            LocalReply::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, malformed::TOO_LARGE)
         } else if matches!(proxy_protocol::parse(head), Header::Complete(..)) {
             LocalReply::bad("the sender uses the PROXY protocol, but the setting proxy-protocol does not name it")
         } else {
-            LocalReply::bad(unreadable::MALFORMED)
+            LocalReply::bad(malformed::MALFORMED)
         };
-        self.worker.shared.record_early(
-            &self.client,
-            unreadable::outline(&String::from_utf8_lossy(head)),
-            &local_reply,
-        );
+        self.worker.shared.record_early(&self.client, malformed::outline(&String::from_utf8_lossy(head)), &local_reply);
     }
 
     async fn tunnel(&mut self, mut socket: MonitoredSocket, mut tunnel: Tunnel) {

@@ -16,7 +16,7 @@ use tokio::{
 use crate::{
     client::{Client, ConnectionStage},
     interim::InterimResponses,
-    message::unreadable::ResetScan,
+    message::malformed::RstStreamDetector,
     socket::Socket,
 };
 
@@ -35,7 +35,7 @@ pub enum ProtocolState {
         interim: InterimResponses,
     },
     /// HTTP/2.
-    Http2(ResetScan),
+    Http2(RstStreamDetector),
     /// The bytes are relayed without being parsed.
     Tunnel,
 }

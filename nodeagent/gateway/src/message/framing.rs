@@ -9,7 +9,7 @@ const ENCODING: &[u8] = b"transfer-encoding:";
 
 /// The state of the scan of one request head.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HeadScan {
+pub struct FramingHeaderScanner {
     /// The start of the current line.
     line: [u8; ENCODING.len()],
     line_bytes: usize,
@@ -19,9 +19,9 @@ pub struct HeadScan {
     has_encoding: bool,
 }
 
-impl HeadScan {
+impl FramingHeaderScanner {
     /// Scans more bytes. Bytes after the head are ignored.
-    pub fn after(mut self, mut bytes: &[u8]) -> HeadScan {
+    pub fn after(mut self, mut bytes: &[u8]) -> FramingHeaderScanner {
         while !self.has_ended {
             let end = bytes.iter().position(|byte| *byte == b'\n');
             // A complete line need not be copied if its first letter rules out both header names.
@@ -74,7 +74,10 @@ mod tests {
             ("POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nX-Content-Length: 4\r\n\r\n", false),
         ] {
             for _ in 0..200 {
-                let scan = head.as_bytes().chunks(random.usize(1..90)).fold(HeadScan::default(), HeadScan::after);
+                let scan = head
+                    .as_bytes()
+                    .chunks(random.usize(1..90))
+                    .fold(FramingHeaderScanner::default(), FramingHeaderScanner::after);
                 assert_eq!(scan.is_ambiguous(), want, "{head:?}");
             }
         }

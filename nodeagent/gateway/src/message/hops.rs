@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts};
 
-use super::{framing::HeadScan, local_reply::LocalReply};
+use super::{framing::FramingHeaderScanner, local_reply::LocalReply};
 
 /// The items of all comma-separated headers with this name.
 pub fn items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
@@ -39,7 +39,7 @@ fn is_only_chunked(headers: &HeaderMap) -> bool {
 
 /// Rejects a request with ambiguous framing, which would allow request smuggling. hyper has already rejected the other
 /// such cases.
-pub fn check_framing(head: &Parts, scan: HeadScan) -> Result<(), LocalReply> {
+pub fn check_framing(head: &Parts, scan: FramingHeaderScanner) -> Result<(), LocalReply> {
     if !head.headers.contains_key(header::TRANSFER_ENCODING) {
         Ok(())
     } else if scan.is_ambiguous() {

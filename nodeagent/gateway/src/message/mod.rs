@@ -9,7 +9,7 @@ pub mod framing;
 pub mod hashes;
 pub mod hops;
 pub mod local_reply;
+pub mod malformed;
 pub mod proxy_protocol;
 pub mod target;
-pub mod unreadable;
 pub mod variables;

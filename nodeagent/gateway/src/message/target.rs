@@ -5,7 +5,7 @@ use std::{borrow::Cow, net::Ipv6Addr};
 use http::{HeaderValue, Method, StatusCode, Version, header, request::Parts, uri::PathAndQuery};
 use minipod_routing::{
     matching::host_name,
-    path::{has_dots, normalise, normalise_with_hidden_dots},
+    path::{has_dot_segments, normalise, normalise_with_hidden_dots},
 };
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
@@ -44,7 +44,7 @@ impl Target {
         // Percent-encode raw non-ASCII characters as a browser would, so that both forms match the same route.
         let ascii = Cow::from(utf8_percent_encode(written, CONTROLS));
         let path = normalise_with_hidden_dots(&ascii).map_err(|bad| LocalReply::bad(bad.text()))?;
-        if path == written && (matches!(path, Cow::Borrowed(_)) || !has_dots(written)) {
+        if path == written && (matches!(path, Cow::Borrowed(_)) || !has_dot_segments(written)) {
             return Ok(Target { authority, path_and_query: sent, unusual: None });
         }
 

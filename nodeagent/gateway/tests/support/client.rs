@@ -191,7 +191,7 @@ pub fn der(certificate: &Certificate) -> CertificateDer<'static> {
 }
 
 /// Trusts only these certificates, and offers one protocol.
-pub fn trusting(certificates: &[&Certificate], protocol: &str) -> ClientConfig {
+pub fn tls_config_trusting(certificates: &[&Certificate], protocol: &str) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates.iter().map(|certificate| der(certificate)));
     let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();

@@ -128,8 +128,9 @@ impl ClusterImageStore {
             let planned = archive::plan_version(&files, &wanted.version, store.limits())?;
             let table = cluster.table();
             let current = table.find(&wanted.image, architecture()).map(|(_, version)| version);
-            name.takes_name |= current
-                .is_some_and(|current| current.id == wanted.version.id && store.yields_name(&wanted.image, current));
+            name.takes_name |= current.is_some_and(|current| {
+                current.id == wanted.version.id && store.prefers_cluster_version(&wanted.image, current)
+            });
             store.load_version(&mut layout, &files, planned, &name)
         };
         self.store.in_load_slot(unpack).await.map(Arc::new)

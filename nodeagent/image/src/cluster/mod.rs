@@ -121,7 +121,7 @@ impl ClusterImageStore {
     pub fn find(&self, reference: &str) -> Option<NamedVersion> {
         let table = self.table();
         let (row, version) = table.find(reference, architecture())?;
-        let counts = has_digest(reference) || self.store.yields_name(&row.image, version);
+        let counts = has_digest(reference) || self.store.prefers_cluster_version(&row.image, version);
         counts.then(|| NamedVersion { image: row.image.clone(), version: version.clone() })
     }
 

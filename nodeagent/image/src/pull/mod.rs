@@ -198,7 +198,8 @@ impl Puller {
                 all.push((None, None));
             }
 
-            let helper = keys.helper_of(&repository).or_else(|| node_keyring.helper_of(&repository));
+            let helper =
+                keys.credential_helper_for(&repository).or_else(|| node_keyring.credential_helper_for(&repository));
             let requested = RequestedImage { path, mirror_of: is_mirror.then_some(own) };
             for (credentials, pod_credentials) in all {
                 queue.push_back(PullAttempt {

@@ -123,9 +123,9 @@ mod tests {
             ("here.example/app", None),
             ("other.example/app", None),
         ] {
-            assert_eq!(keys.helper_of(repository), helper, "{repository}");
+            assert_eq!(keys.credential_helper_for(repository), helper, "{repository}");
         }
 
-        assert_eq!(read(br#"{"auths": {"a.example": {}}}"#).expect("fine").helper_of("a.example/x"), None);
+        assert_eq!(read(br#"{"auths": {"a.example": {}}}"#).expect("fine").credential_helper_for("a.example/x"), None);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct ClusterName {
 
 impl ImageStore {
     /// Whether `name` resolves to the cluster's current version, although an image of this node may have the name.
-    pub(crate) fn yields_name(&self, name: &str, current: &ImageVersion) -> bool {
+    pub(crate) fn prefers_cluster_version(&self, name: &str, current: &ImageVersion) -> bool {
         let overrides = NameOrigin::overriding(current);
         let is_overridden = self.find(name).is_some_and(|own| own.name_origins.get(name) == Some(&overrides));
         !is_overridden && self.check_platform_of(name, current).is_ok()
@@ -84,7 +84,7 @@ impl ImageStore {
             let (Some(record), Ok(reference)) = (self.find(&current.id), Reference::parse(&row.image)) else {
                 continue;
             };
-            if !record.names.contains(&row.image) && self.yields_name(&row.image, current) {
+            if !record.names.contains(&row.image) && self.prefers_cluster_version(&row.image, current) {
                 let manifests = current.manifests.iter().filter_map(|digest| Digest::parse(digest)).collect();
                 let name = ClusterName { reference, manifests, takes_name: true };
                 has_changed |= self.adopt(&record.id, &name)?.is_some();

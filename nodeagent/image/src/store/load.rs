@@ -94,7 +94,7 @@ impl ImageStore {
         self.layers.unpin(&pinned);
 
         // Removes the layers of an archive that was rejected, and of images that were removed during the load.
-        let removed = self.move_out(&pinned, &work_dir).map(drop);
+        let removed = self.move_unused_layers(&pinned, &work_dir).map(drop);
         if let Err(error) =
             removed.and_then(|()| minipod_fs::remove::tree(&work_dir).map_err(io_error("remove", &work_dir)))
         {
@@ -289,7 +289,7 @@ impl ImageStore {
 
         implied::write(&dir, &unpacked.implied)?;
         write_size(&dir, unpacked.bytes)?;
-        self.layers.move_in(&dir, &unpacked.diff)?;
+        self.layers.commit_layer(&dir, &unpacked.diff)?;
         if let Some(blobs) = &mut blobs {
             blobs.insert(unpacked.blob);
         }
@@ -329,7 +329,7 @@ impl ImageStore {
         self.pin(load, &diff);
         if self.layers.bytes(&diff).is_none() {
             write_size(&dir, 0)?;
-            self.layers.move_in(&dir, &diff)?;
+            self.layers.commit_layer(&dir, &diff)?;
         }
 
         Ok(Some(diff))
@@ -354,12 +354,12 @@ impl ImageStore {
                     }
                 }
 
-                record.access.add_older(&access);
+                record.access.merge_older(&access);
                 for (name, digest) in &other.pulled {
                     record.pulled.entry(name.clone()).or_insert_with(|| digest.clone());
                 }
                 for (repository, digests) in &other.digests {
-                    record.digests.entry(repository.clone()).or_default().add_older(digests);
+                    record.digests.entry(repository.clone()).or_default().merge_older(digests);
                 }
 
                 let origins = other.name_origins.iter().filter(|(name, _)| !record.names.contains(name));

@@ -471,14 +471,14 @@ impl ImageStore {
     }
 
     /// Moves each layer in `layers` that is no longer needed to the directory `to`.
-    pub(super) fn move_out(&self, layers: &[Digest], to: &Path) -> Result<RemovedLayers, ImageError> {
-        self.layers.move_out(layers, || self.layers_of_images(), to)
+    pub(super) fn move_unused_layers(&self, layers: &[Digest], to: &Path) -> Result<RemovedLayers, ImageError> {
+        self.layers.move_unused_layers(layers, || self.layers_of_images(), to)
     }
 
     /// Removes each layer in `layers` that is no longer needed.
     fn remove_layers(&self, layers: &[Digest]) -> Result<RemovedLayers, ImageError> {
         let work = self.layers.temporary_dir()?;
-        let moved = self.move_out(layers, &work);
+        let moved = self.move_unused_layers(layers, &work);
         minipod_fs::remove::tree(&work).map_err(io_error("remove", &work))?;
         moved
     }

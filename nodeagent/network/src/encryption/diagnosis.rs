@@ -27,7 +27,7 @@ impl From<PathReport> for NodePath {
 }
 
 /// The paths that are broken, undecided (still being probed), relayed or MTU-limited, in that order.
-pub(crate) fn notable(mut paths: Vec<NodePath>) -> Vec<NodePath> {
+pub(crate) fn degraded_paths(mut paths: Vec<NodePath>) -> Vec<NodePath> {
     let rank = |path: &NodePath| {
         let state = path.state();
         let is_relayed = !path.relay.is_empty();
@@ -143,7 +143,8 @@ mod tests {
             path(4, PathState::Undecided),
             path(5, PathState::Conflict),
         ];
-        let names: Vec<String> = notable(paths.map(NodePath::from).into()).into_iter().map(|path| path.node).collect();
+        let names: Vec<String> =
+            degraded_paths(paths.map(NodePath::from).into()).into_iter().map(|path| path.node).collect();
         assert_eq!(names, ["n5", "n4", "n3", "n2"]);
     }
 }

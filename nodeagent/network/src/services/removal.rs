@@ -21,7 +21,7 @@ const ANONYMOUS: &str = "__";
 ///
 /// # Errors
 /// An error from netlink.
-pub(super) fn all_but_sets(table: &str, is_kept: impl Fn(&str) -> bool) -> io::Result<String> {
+pub(super) fn clear_table_commands(table: &str, is_kept: impl Fn(&str) -> bool) -> io::Result<String> {
     let mut commands = format!("table ip {table}\nflush table ip {table}\n");
     // The maps come first, because their elements refer to chains.
     for set in names(table, NFT_MSG_GETSET, NFTA_SET_NAME)? {

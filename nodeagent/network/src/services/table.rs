@@ -255,7 +255,7 @@ impl Table {
         let name = self.layout.table();
         let mut failure = None;
         if !self.affinity.sets.is_empty() {
-            let removal = removal::all_but_sets(&name, |set| self.affinity.sets.contains_key(set));
+            let removal = removal::clear_table_commands(&name, |set| self.affinity.sets.contains_key(set));
             match removal.and_then(|removal| firewall::nft(&(removal + commands))) {
                 Ok(()) => return Ok(()),
                 Err(error) => failure = Some(error),

@@ -63,7 +63,7 @@ struct Held {
 #[derive(Debug, Default)]
 pub struct Links {
     links: Vec<Link>,
-    own: BTreeSet<Ipv4Addr>,
+    own_addresses: BTreeSet<Ipv4Addr>,
     held: BTreeMap<Ipv4Addr, Held>,
 }
 
@@ -82,7 +82,7 @@ impl Links {
             if let Some((address, seconds_left)) = links::virtual_ip_address(message) {
                 all.held.insert(address, Held { index, seconds_left });
             } else if let Some((address, subnet)) = links::own_address(&response) {
-                all.own.insert(address);
+                all.own_addresses.insert(address);
                 all.links.push(Link { index, subnet, broadcast: subnet.last(), preference: (false, false) });
             }
         }
@@ -98,7 +98,7 @@ impl Links {
             return link;
         }
 
-        let is_foreign = |address: &Ipv4Addr| !self.own.contains(address) && !self.held.contains_key(address);
+        let is_foreign = |address: &Ipv4Addr| !self.own_addresses.contains(address) && !self.held.contains_key(address);
         let neighbour = (link.subnet.base..link.broadcast).skip(1).find(is_foreign);
         let is_routed = match neighbour.map(|address| netlink.get(links::look_up_route(address))) {
             Some(Ok(RouteNetlinkMessage::NewRoute(route))) => {
@@ -133,7 +133,7 @@ impl Links {
             .iter()
             .filter(fits)
             .max_by_key(|link| (link.preference, link.subnet.prefix, Reverse(link.index)));
-        link.copied().filter(|_| !self.own.contains(&address))
+        link.copied().filter(|_| !self.own_addresses.contains(&address))
     }
 
     /// Gives the link the address, or renews it if that is due. As a /32 it is never the source of the node's packets.

@@ -173,7 +173,7 @@ pub fn pause(child: &PauseChild<'_>, common: &mut ChildContext) -> SetupResult<I
 
     match &child.shared_memory {
         SharedMemory::None => {}
-        SharedMemory::Unmounted(memory) => shared_memory::mount_alone(memory)?,
+        SharedMemory::Unmounted(memory) => shared_memory::make_only_mount(memory)?,
         SharedMemory::Namespace(memory) => {
             setns(memory, CloneFlags::CLONE_NEWNS).or_node_error("enter the mount namespace of", "shared memory")?;
         }

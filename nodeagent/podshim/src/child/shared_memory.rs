@@ -28,7 +28,7 @@ pub fn make(options: &str) -> SetupResult<Tree> {
 
 /// Makes the tmpfs the only mount in the infra container's mount namespace. So the infra container keeps none of the
 /// node's mounts in use.
-pub fn mount_alone(memory: &Tree) -> SetupResult<()> {
+pub fn make_only_mount(memory: &Tree) -> SetupResult<()> {
     rootfs::make_mounts_private()?;
     // Any existing directory would do, because the old root disappears in the next step.
     sys::attach(memory, rootfs::open_dir("/proc")?).or_node_error("mount", "shared memory")?;

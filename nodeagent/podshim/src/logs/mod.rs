@@ -129,7 +129,7 @@ impl LogTask {
     /// Makes the log thread copy all output, from the first byte on, to these pipes, for a client that attaches later.
     /// With `blocks_when_full`, the container blocks when a pipe is full.
     pub fn keep_for_first_client(&mut self, pipes: [Option<OwnedFd>; 2], blocks_when_full: bool) {
-        self.progress.first_client.start_keeping(blocks_when_full);
+        self.progress.first_client.start_buffering(blocks_when_full);
 
         for (stream, pipe) in self.streams.iter_mut().zip(pipes) {
             if let Some(entry) = stream.taps.first_mut() {

@@ -213,7 +213,7 @@ impl Container {
     /// buffered output if none of it was lost.
     pub fn take_early_output(&mut self) -> Option<[Option<OwnedFd>; 2]> {
         let output = self.early_output.take()?;
-        let is_complete = self.progress.as_ref().is_some_and(|progress| progress.first_client.stop_keeping());
+        let is_complete = self.progress.as_ref().is_some_and(|progress| progress.first_client.stop_buffering());
         is_complete.then_some(output.outputs)
     }
 

@@ -443,7 +443,7 @@ impl Pod {
     }
 
     /// Whether the supervisor burns CPU although it has nothing to do.
-    pub fn spins(&self) -> bool {
+    pub fn is_busy_looping(&self) -> bool {
         let ticks = || -> u64 {
             let stat = fs::read_to_string(format!("/proc/{}/stat", self.shim.id())).expect("stat");
             // utime and stime are fields 14 and 15 of 52.

@@ -96,7 +96,7 @@ impl<'a> Version<'a> {
 
     /// Whether the version is ready, and all others have exited.
     #[must_use]
-    pub fn serves_alone(self) -> bool {
+    pub fn is_only_serving_version(self) -> bool {
         self.is_ready() && self.siblings().filter(|version| version.is_live()).count() == 1
     }
 

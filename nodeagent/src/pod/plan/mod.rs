@@ -220,7 +220,7 @@ impl Planner<'_> {
             of_kind(Kind::Init).any(|init| ended(init).is_some_and(|run| run.exit_code != 0 && !init.restarts(run)));
 
         // A pod that was stopped by a node shutdown has not finished its work, whatever its exit codes are.
-        let is_cut_short = shutdown::has_cut_short(self.spec, self.observed);
+        let is_cut_short = shutdown::has_interrupted_container(self.spec, self.observed);
         let terminated = || self.terminal(false, shutdown::TERMINATED_REASON, shutdown::TERMINATED_MESSAGE);
         if failed_init {
             return Some(if is_cut_short { terminated() } else { self.terminal(false, "", "") });

@@ -20,7 +20,7 @@ pub fn restarts(container: &ContainerSpecView, is_movable: bool) -> bool {
 }
 
 /// Whether the shutdown stopped the latest instance of an init or app container.
-pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+pub(super) fn has_interrupted_container(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.containers
         .iter()
         .filter(|container| matches!(container.kind, Kind::Init | Kind::App))

@@ -203,7 +203,7 @@ fn sidecar_status(
             Image::Unknown => (CREATING, "the node prepares its image and its volumes"),
             Image::Ready if version.awaits_pod_resize() => (CREATING, "the pod's cgroup has not grown yet"),
             Image::Ready if version.awaits_sibling_exit() => (HANDING_OVER, "the old version has not ended yet"),
-            Image::Ready if awaits_turn && !apps_ran(spec, observed) => (POD_INITIALIZING, ""),
+            Image::Ready if awaits_turn && !has_app_container_run(spec, observed) => (POD_INITIALIZING, ""),
             Image::Ready => (CREATING, "the node starts it"),
         },
     };
@@ -308,7 +308,7 @@ fn state_before_first_run(
     state: &ObservedContainer,
     observed: &ObservedPod,
 ) -> StateView {
-    let joins = container.injected.is_some() && apps_ran(spec, observed);
+    let joins = container.injected.is_some() && has_app_container_run(spec, observed);
     if !joins && waits_for_init_list(spec, container, observed) {
         return waiting("PodInitializing", "");
     }
@@ -483,7 +483,7 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
 }
 
 /// Whether an app has run in the current sandbox. In a new sandbox the whole init list runs again before any app.
-pub(crate) fn apps_ran(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+pub(crate) fn has_app_container_run(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.containers.iter().filter(|container| container.kind == Kind::App).any(|container| {
         observed.container(&container.name).run.as_ref().is_some_and(|run| !is_of_earlier_sandbox(run, observed))
     })
@@ -506,7 +506,7 @@ fn conditions(
         && (spec.host_network || observed.network_attempt == observed.sandbox_attempt)
         && !observed.in_flight.contains(&Step::StopSandbox);
 
-    let apps_ran = apps_ran(spec, observed);
+    let apps_ran = has_app_container_run(spec, observed);
     let incomplete: Vec<&str> = spec
         .containers
         .iter()

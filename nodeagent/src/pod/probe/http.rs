@@ -17,7 +17,7 @@ use reqwest::{StatusCode, Url};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::security::nobody;
+use crate::security::unprivileged;
 
 /// How many redirects are followed, as in Kubernetes.
 const MAX_REDIRECTS: usize = 10;
@@ -75,7 +75,7 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     let mut request = http::Request::get(path).body(String::new()).map_err(|error| failed(&error))?;
     *request.headers_mut() = headers;
     let host = host.trim_matches(['[', ']']);
-    let stream = nobody::connect(host, port).await.map_err(|error| failed(&error))?;
+    let stream = unprivileged::connect(host, port).await.map_err(|error| failed(&error))?;
     let response = if url.scheme() == "http" {
         exchange(stream, url, request).await
     } else {

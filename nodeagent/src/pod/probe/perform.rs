@@ -16,7 +16,7 @@ use tonic_health::pb::health_client::HealthClient;
 use super::Outcome;
 use super::http::ProbeResponse;
 use crate::pod::shim::{ExecOutput, ExecStreams, Shim};
-use crate::security::nobody;
+use crate::security::unprivileged;
 
 /// Maximum number of bytes of a command's output that are kept for messages, as in Kubernetes.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
@@ -156,7 +156,7 @@ async fn tcp(target: &Target, action: &TcpSocketAction) -> Outcome {
         Err(why) => return Outcome::Failure(why),
     };
     let host = if action.host.is_empty() { &target.address } else { &action.host };
-    match nobody::connect(host, port).await {
+    match unprivileged::connect(host, port).await {
         Ok(_) => Outcome::Success(String::new()),
         Err(error) => Outcome::Failure(format!("connect to {host}:{port}: {error}")),
     }
@@ -172,7 +172,7 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
 
     let connector = tower::service_fn(|url: http::Uri| async move {
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        nobody::connect(host, url.port_u16().unwrap_or_default()).await.map(TokioIo::new)
+        unprivileged::connect(host, url.port_u16().unwrap_or_default()).await.map(TokioIo::new)
     });
     let channel = match endpoint.connect_with_connector(connector).await {
         Ok(channel) => channel,

@@ -21,7 +21,7 @@ pub fn sandbox_state(state: &protocol::State) -> SandboxState {
 /// Converts a container exit, with the reason that the pod's status shows. `by_deadline` means that the container was
 /// killed because the pod's lease, its time-limited permission to run, expired.
 #[must_use]
-pub fn ended_of(ended: &protocol::Ended) -> Ended {
+pub fn convert_exit(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {
         _ if ended.by_deadline => crate::pod::plan::LEASE_EXPIRED,
         0 => "Completed",
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn exit_reasons_match_other_runtimes() {
-        let reason = |exit_code, oom| ended_of(&protocol::Ended { exit_code, oom, ..Default::default() }).reason;
+        let reason = |exit_code, oom| convert_exit(&protocol::Ended { exit_code, oom, ..Default::default() }).reason;
         assert_eq!(reason(0, false), "Completed");
         assert_eq!(reason(0, true), "Completed", "only a child of it was killed");
         assert_eq!((reason(1, false), reason(137, false)), ("Error".to_owned(), "Error".to_owned()));

@@ -40,7 +40,7 @@ use crate::paths::PodPaths;
 
 pub use error::ShimError;
 pub use exec::{ExecOutput, ExecProcess, ExecStreams};
-pub use messages::{ended_of, sandbox_state};
+pub use messages::{convert_exit, sandbox_state};
 pub use minipod_podshim::protocol::Event as ShimEvent;
 pub use supervisors::Supervisors;
 

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, Run, Shim};
-use crate::pod::plan::view::apps_ran;
+use crate::pod::plan::view::has_app_container_run;
 use crate::pod::probe::{OBSERVED_PERIOD_MS, Probes};
 pub use subject::ProbeSample;
 use subject::{LONGEST_SERIES_MS, PriorFailures, Subject, recent_crash, start_allowance_ms};
@@ -134,7 +134,7 @@ impl Observations {
         }
 
         let mut observation = Observation::default();
-        let is_new = observed.shim != Shim::Up || !apps_ran(spec, observed);
+        let is_new = observed.shim != Shim::Up || !has_app_container_run(spec, observed);
         observation.report.was_new = is_new;
         for container in spec.containers.iter().filter(|container| is_meant_to_run(container, observed)) {
             let name = &container.name;
@@ -264,7 +264,7 @@ impl Observation {
         if self.stage == Stage::Before && version.has_begun() {
             self.stage = Stage::Changing;
         }
-        if self.stage == Stage::Changing && version.serves_alone() {
+        if self.stage == Stage::Changing && version.is_only_serving_version() {
             (self.stage, self.end_ms) = (Stage::Alone { since_ms: now_ms }, give_up_ms);
         }
         if !matches!(self.stage, Stage::Alone { .. }) {

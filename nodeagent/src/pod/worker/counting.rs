@@ -5,7 +5,7 @@ use crate::pod::plan::model::{Kind, Run, Step};
 
 impl Worker {
     /// Counts the container's latest exit.
-    pub(super) fn count_end(&self, name: &str) {
+    pub(super) fn count_container_exit(&self, name: &str) {
         let Some(ended) = self.observed.container(name).run.as_ref().and_then(Run::ended) else { return };
         let container_type = match self.spec.container(name).map(|container| container.kind) {
             Some(Kind::App) => "container",

@@ -255,7 +255,7 @@ impl Worker {
         }
 
         let backs_off = observed.backoff_ms > 0;
-        self.count_end(name);
+        self.count_container_exit(name);
         if is_expired {
             let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
             return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);

@@ -48,7 +48,7 @@ impl Worker {
         }
 
         // With cgroup v1, the process of an exec probe would not be frozen.
-        if self.host.freezer.has_disturbed(&self.uid.0) {
+        if self.host.freezer.may_cause_probe_failure(&self.uid.0) {
             return Some(boot_ms() + FROZEN_CHECK_MS);
         }
 
@@ -109,7 +109,7 @@ impl Worker {
             return;
         };
 
-        let is_inconclusive = || probes.is_extra(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        let is_inconclusive = || probes.is_extra(*kind) || self.host.freezer.may_cause_probe_failure(&self.uid.0);
         if !matches!(outcome, Outcome::Success(_)) && is_inconclusive() {
             return probes.skip(*kind);
         }
@@ -163,7 +163,7 @@ impl Worker {
             return;
         };
 
-        let is_inconclusive = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        let is_inconclusive = || probes.is_early(*kind) || self.host.freezer.may_cause_probe_failure(&self.uid.0);
         let failure = match outcome {
             Outcome::Success(_) => None,
             Outcome::Failure(why) if !is_inconclusive() => Some(quote(why)),

@@ -18,7 +18,7 @@ use crate::pod::plan::Plan;
 use crate::pod::plan::handover::Version;
 use crate::pod::probe::expedited_interval_ms;
 use crate::pod::sidecar_observation::deadline_ms;
-use crate::security::nobody;
+use crate::security::unprivileged;
 
 /// No client waits longer than this, so a pod that has not listened by then is ready like any other.
 const LONGEST_WAIT: Duration = Duration::from_secs(MAX_WAKE_TIMEOUT_S as u64);
@@ -38,7 +38,7 @@ struct State {
     /// Set while the node may put the pod to sleep.
     allowed: Option<(SleepConfig, watch::Receiver<IdleStatus>)>,
     /// The last idle status that the node published.
-    rest: IdleStatus,
+    idle_status: IdleStatus,
     /// Set from the pod's arrival until it is ready and listening, because a frozen app could not finish starting.
     start: Option<Start>,
     /// The versioned container names and roles of the injected sidecars (`helpers` in the API).
@@ -56,7 +56,7 @@ struct Start {
 
 impl SleepTracker {
     pub(super) fn is_frozen(&self) -> bool {
-        self.0.as_ref().is_some_and(|state| state.rest.state == IdleState::Idle(Depth::Freeze))
+        self.0.as_ref().is_some_and(|state| state.idle_status.state == IdleState::Idle(Depth::Freeze))
     }
 
     /// Whether clients may be waiting for the pod. In a rollout they have other pods, so the probes keep their regular
@@ -74,7 +74,7 @@ impl SleepTracker {
         let state = self.0.as_mut()?;
         match (&mut state.start, &mut state.allowed) {
             (Some(start), _) => start.is_listening = start.listening.join_next().await.map(|_| true)?,
-            (None, Some((_, rest))) => rest.changed().await.ok()?,
+            (None, Some((_, idle_status))) => idle_status.changed().await.ok()?,
             (None, None) => return None,
         }
 
@@ -83,7 +83,7 @@ impl SleepTracker {
 
     /// The pod's condition [`POD_CONDITION`].
     pub(super) fn condition(&self) -> Option<PodCondition> {
-        let IdleStatus { state, since_wall_ms } = &self.0.as_ref()?.rest;
+        let IdleStatus { state, since_wall_ms } = &self.0.as_ref()?.idle_status;
         let (status, reason, message) = match state {
             IdleState::Awake => return None,
             IdleState::Idle(depth) => ("True", depth.pod_reason(), "nobody uses the pod".to_owned()),
@@ -133,7 +133,7 @@ impl Worker {
             return;
         }
 
-        self.await_ports(plan);
+        self.gate_readiness_on_ports(plan);
         let is_ready = plan.view.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status);
         let awake_until_ms = self.awake_for_sidecars_until_ms(now_ms);
         plan.wake_at_ms = plan.wake_at_ms.into_iter().chain(awake_until_ms).min();
@@ -159,9 +159,10 @@ impl Worker {
             state.allowed = Some((config.clone(), self.host.sleep.allow(&self.uid.0, config)));
         }
 
-        let rest = state.allowed.as_mut().map(|(_, rest)| rest.borrow_and_update().clone()).unwrap_or_default();
-        if std::mem::replace(&mut state.rest, rest.clone()) != rest
-            && let IdleState::Failed(problem) = rest.state
+        let idle_status =
+            state.allowed.as_mut().map(|(_, idle_status)| idle_status.borrow_and_update().clone()).unwrap_or_default();
+        if std::mem::replace(&mut state.idle_status, idle_status.clone()) != idle_status
+            && let IdleState::Failed(problem) = idle_status.state
         {
             self.pod_event(Severity::Warning, FAILED, problem);
         }
@@ -187,10 +188,11 @@ impl Worker {
 
     /// Waits until a new pod listens. With the depth `Stop` it is unready until then: without a probe it would refuse
     /// the clients that wait for it.
-    fn await_ports(&mut self, plan: &mut Plan) {
+    fn gate_readiness_on_ports(&mut self, plan: &mut Plan) {
         let Some(State { settings, start: Some(start), .. }) = self.sleep.0.as_deref() else { return };
         let ready = plan.view.conditions.iter_mut().find(|condition| condition.kind == "Ready" && condition.status);
-        let apps = (ready.is_some() && start.listening.is_empty()).then(|| self.until_apps_listen(&settings.ports));
+        let proxied_containers = (ready.is_some() && start.listening.is_empty())
+            .then(|| self.until_proxied_containers_listen(&settings.ports));
 
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
         start.take_if(|start| ready.is_some() && (start.is_listening || settings.ports.is_empty()));
@@ -202,11 +204,11 @@ impl Worker {
             return;
         };
 
-        if let Some(apps) = apps {
+        if let Some(proxied_containers) = proxied_containers {
             let ports = until_listening(self.record.pod_ip.clone(), settings.ports.clone());
             start.listening.spawn(async {
                 ports.await;
-                apps.await;
+                proxied_containers.await;
             });
         }
 
@@ -227,7 +229,7 @@ async fn until_listening(address: String, mut ports: Vec<u16>) {
     let mut deadline = began + LONGEST_WAIT;
     while Instant::now() < deadline {
         for port in std::mem::take(&mut ports) {
-            match tokio::time::timeout(CONNECT_TIMEOUT, nobody::connect(&address, port)).await {
+            match tokio::time::timeout(CONNECT_TIMEOUT, unprivileged::connect(&address, port)).await {
                 Ok(Ok(_)) => deadline = deadline.min(Instant::now() + OTHER_PORTS_WAIT),
                 _ => ports.push(port),
             }

@@ -14,7 +14,7 @@ use crate::manifest::any_container;
 use crate::pod::container::memory::tiny_memory_limit_of;
 use crate::pod::plan::backoff::step_delay_ms;
 use crate::pod::plan::model::{Ended, SandboxState, Shim as ShimState, Step};
-use crate::pod::shim::{FoundShim, Shim, ShimEvent, ended_of, sandbox_state, unread_events};
+use crate::pod::shim::{FoundShim, Shim, ShimEvent, convert_exit, sandbox_state, unread_events};
 use crate::pod::termination;
 
 /// The connection to the pod's supervisor.
@@ -63,7 +63,7 @@ impl Worker {
     }
 
     fn record_reported_end(&mut self, run: &protocol::Ended) {
-        let mut ended = ended_of(run);
+        let mut ended = convert_exit(run);
         self.add_termination_message(&run.name, run.attempt, &mut ended);
         self.record_run_end(&run.name, (run.attempt, run.sandbox), ended);
     }

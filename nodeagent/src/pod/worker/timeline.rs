@@ -22,7 +22,7 @@ impl Worker {
         let spec = &self.spec;
         match outcome {
             Ok(StepOutput::Sandbox { timing: Some(timing), .. } | StepOutput::Started { timing: Some(timing), .. }) => {
-                stages.supervisor_worked(step, spec, *timing);
+                stages.record_supervisor_timing(step, spec, *timing);
             }
             Ok(StepOutput::Image(_, origin, _)) => {
                 let origin = match origin {

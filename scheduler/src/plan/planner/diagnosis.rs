@@ -97,7 +97,7 @@ impl Planner {
             }
             Stage::Remedies { why, mut remedies, mut candidates } => {
                 for (index, verdict) in why.nodes.iter().enumerate().skip(remedies.len()).take(SLICE_NODES) {
-                    let (remedy, candidate) = self.core.advise(pod, index, verdict);
+                    let (remedy, candidate) = self.core.remedy_for_node(pod, index, verdict);
                     remedies.push(remedy);
                     candidates.extend(candidate);
                 }

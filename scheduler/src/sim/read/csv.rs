@@ -187,7 +187,7 @@ impl Nodes {
     pub fn workload(self, jobs: Vec<Job>) -> (Workload, usize) {
         let name = format!("{} pods of a trace, {} nodes", jobs.len(), self.nodes.len());
         let mut workload = Workload { name, nodes: self.nodes, jobs };
-        let left_out = workload.drop_impossible();
+        let left_out = workload.drop_oversized_jobs();
         (workload, left_out)
     }
 }

@@ -126,7 +126,7 @@ impl Swf {
         let nodes = nodes.or(self.processors).unwrap_or(largest);
         let mut workload =
             Workload { name: format!("SWF, {nodes} nodes"), nodes: vec![PROCESSOR; nodes as usize], jobs };
-        workload.drop_impossible();
+        workload.drop_oversized_jobs();
         let left_out = self.records.len() - workload.jobs.len();
         (workload, left_out)
     }

@@ -100,7 +100,7 @@ impl Hoarding {
                 let Some(framework) = self.waiting.get_mut(&job).filter(is_current) else { return };
                 framework.failures += 1;
                 (framework.holds_resources, framework.is_backing_off) = (false, true);
-                world.give_back(job);
+                world.release_unstarted_units(job);
                 world.decisions.give_backs += 1;
                 let HoardingPolicy::Timeout(timeout_us) = self.policy else { return };
                 let back_off = (timeout_us << failures.min(6)) as f64 * world.rng.between(0.5, 1.5);

@@ -216,7 +216,7 @@ fn transact(proposal: &Proposal, world: &mut World) -> Vec<bool> {
 
     if proposal.together && claims.iter().any(Option::is_none) {
         for job in claims.iter().flatten() {
-            world.give_back(*job);
+            world.release_unstarted_units(*job);
         }
         return vec![false; claims.len()];
     }

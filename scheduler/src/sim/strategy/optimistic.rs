@@ -144,7 +144,7 @@ impl Optimistic {
 
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
             // The units held these resources for zero time, so nothing counts as wasted.
-            world.give_back(job);
+            world.release_unstarted_units(job);
             accepted = 0;
         }
 
@@ -178,7 +178,7 @@ fn place_somewhere(amounts: Amounts, units: &[u32], world: &mut World) -> Vec<(u
         if left.is_empty() {
             break;
         }
-        let times = amounts.how_often(&world.free()[node], left.len());
+        let times = amounts.count_fitting_into(&world.free()[node], left.len());
         let version = world.version(node as u32);
         proposals.extend(left[..times].iter().map(|unit| (*unit, node as u32, version)));
     }

@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn the_generated_load_matches_the_requested_load() {
-        let workload = rigid(128, 2_000, 9).at_load(0.8);
+        let workload = rigid(128, 2_000, 9).scaled_to_load(0.8);
         assert!((workload.load()[0] - 0.8).abs() < 1e-6, "{:?}", workload.load());
         assert_eq!(rigid(128, 200, 9), rigid(128, 200, 9));
         assert_ne!(rigid(128, 200, 9), rigid(128, 200, 10));

@@ -70,12 +70,12 @@ mod long {
 
     #[test]
     fn a_server_that_exits_raises_an_alert() {
-        passes("a_server_that_exits_raises_an_alert", &THREE_SERVERS, servers::end_servers);
+        passes("a_server_that_exits_raises_an_alert", &THREE_SERVERS, servers::fail_servers);
     }
 
     #[test]
     fn a_server_without_quorum_raises_an_alert() {
-        passes("a_server_without_quorum_raises_an_alert", &THREE_SERVERS, servers::lose_majority);
+        passes("a_server_without_quorum_raises_an_alert", &THREE_SERVERS, servers::lose_quorum);
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Round {
     }
 
     /// Checks that no notification has arrived yet, and that none arrives during `span`.
-    pub async fn stays_silent(&self, span: Duration) {
+    pub async fn assert_no_notifications(&self, span: Duration) {
         tokio::time::sleep(span).await;
         self.check_notifications(AlertState::Nothing);
     }

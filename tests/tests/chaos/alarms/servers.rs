@@ -27,7 +27,7 @@ pub async fn lose_sender(run: &mut Run) {
     play(run, round, &sender, &[Disruption::Stop(sender.clone())]).await;
 }
 
-pub async fn end_servers(run: &mut Run) {
+pub async fn fail_servers(run: &mut Run) {
     let round = Round::begin(run, "dead-leader").await;
     let leader = run.leader().await;
     play(run, round, &leader, &[Disruption::Kill(leader.clone())]).await;
@@ -38,7 +38,7 @@ pub async fn end_servers(run: &mut Run) {
 }
 
 /// The server that loses quorum is the sender in the first round, and a different server in the second.
-pub async fn lose_majority(run: &mut Run) {
+pub async fn lose_quorum(run: &mut Run) {
     let round = Round::begin(run, "minority").await;
     let sender = round.sender(run).await;
     play(run, round, &sender, &[Disruption::CutFromStore(sender.clone())]).await;

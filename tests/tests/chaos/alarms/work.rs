@@ -97,7 +97,7 @@ pub async fn break_protection(run: &mut Run) {
     std::fs::rename(&backups, &unmounted).expect("renamed");
     let standby = run.machine(&claim.data().standby.expect("a copy").node);
     let stalled = StalledDisk::at(run.slot().node_data_dir(standby).join("claims/.disks").join(claim.uid()));
-    standby_disks::provoke_round(&claim);
+    standby_disks::trigger_replication_round(&claim);
     run.inject(&Disruption::Stop(run.schedulers[0].clone()));
     run.create(&Template::new("waiting")).await;
     round.until_firing(run, Duration::ZERO).await;
@@ -127,13 +127,13 @@ pub async fn update_drain_and_sleep(run: &mut Run) {
         app.until_asleep(run).await;
     }
     update(run, &[web, GUARDED]).await;
-    round.stays_silent(Duration::from_secs(65)).await;
+    round.assert_no_notifications(Duration::from_secs(65)).await;
 
     run.heal();
     run.minictl(&["uncordon", &drained]).await;
     run.minictl(&["wake", &STOPPING.argument(), &freezing.argument()]).await;
     update(run, &rolling).await;
-    round.stays_silent(UNTIL_END).await;
+    round.assert_no_notifications(UNTIL_END).await;
 
     run.apply(&[FAILING_JOB.manifest()]).await;
     round.until_firing(run, Duration::ZERO).await;

@@ -150,7 +150,8 @@ fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, b
         assert!(done.status.success(), "{what} does not restore: {}", text(&done.stderr));
         let write = writers.history(claim, |history| history.last_write_before(saved.time_ms).cloned());
         let write = write.unwrap_or_else(|| panic!("{what} is from before the first write"));
-        let is_complete = writers.ballast().is_copy_with(&target.path().join("claims").join(&claim.name), &write);
+        let is_complete =
+            writers.ballast().is_complete_copy_up_to(&target.path().join("claims").join(&claim.name), &write);
         assert!(is_complete, "{what} is partial, or lacks {write:?}");
     }
 

@@ -32,7 +32,7 @@ impl Ballast {
     }
 
     /// Whether `dir` is a complete copy that has all lines up to `write`.
-    pub fn is_copy_with(&self, dir: &Path, write: &Write) -> bool {
+    pub fn is_complete_copy_up_to(&self, dir: &Path, write: &Write) -> bool {
         let log = fs::read_to_string(dir.join("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().take(write.number as usize).map(str::trim_end).collect();
         let is_numbered = lines.iter().zip(1..).all(|(line, number)| line.starts_with(&format!("{number} ")));
@@ -46,7 +46,7 @@ impl Ballast {
 
     /// Whether `path`, one of a PVC's [`places`], holds a complete copy that includes `write`. An unmounted standby
     /// disk cannot be inspected, so it counts as a copy.
-    pub fn is_kept_in(&self, path: &Path, write: &Write) -> bool {
+    pub fn has_complete_copy_at(&self, path: &Path, write: &Write) -> bool {
         if path.extension().is_some_and(|extension| extension == "img") {
             let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
             return device(&path.with_extension("")).is_none_or(|mounted| Some(mounted) == device(path));
@@ -55,7 +55,8 @@ impl Ballast {
     }
 
     fn is_below(&self, dir: &Path, write: &Write, depth: usize) -> bool {
-        self.is_copy_with(dir, write) || (depth > 0 && entries(dir).any(|sub| self.is_below(&sub, write, depth - 1)))
+        self.is_complete_copy_up_to(dir, write)
+            || (depth > 0 && entries(dir).any(|sub| self.is_below(&sub, write, depth - 1)))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use minipod_proto::data_kinds::{MoveSpec, Phase};
 
-use super::operations::{self, begin_move, end_of_move};
+use super::operations::{self, begin_move, wait_for_move};
 use super::steps::{self, Breakpoints};
 use super::victims::{self, Route, Victim};
 use super::writers::{Claim, Class, Writers, now_ms};
@@ -36,12 +36,12 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
             moves.push(begin_move(run, &move_to(claim, &route.receiver)).await);
         }
         stops.until_reached(run).await;
-        let first_fails = async |run: &Run| assert_eq!(end_of_move(run, &moves[0]).await.phase, Phase::Failed);
+        let first_fails = async |run: &Run| assert_eq!(wait_for_move(run, &moves[0]).await.phase, Phase::Failed);
         route.inject(run, victim, stops, first_fails).await;
 
         let mut failed = Vec::new();
         for (claim, name) in writers.claims.iter().zip(moves) {
-            let end = end_of_move(run, &name).await;
+            let end = wait_for_move(run, &name).await;
             if end.phase == Phase::Failed {
                 assert!(victim.is_disk(), "C: the move {name} has failed: {}", end.message);
                 run.journal.note(format_args!("the move {name} has failed: {}", end.message));
@@ -50,7 +50,7 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
                 failed.push(claim.clone());
             }
         }
-        bring(run, &failed, &route.receiver).await;
+        move_volumes_to(run, &failed, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
     }
 
@@ -58,13 +58,13 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
 }
 
 /// Moves volumes to a node. Each move must succeed.
-pub(super) async fn bring(run: &mut Run, claims: &[Claim], node: &str) {
+pub(super) async fn move_volumes_to(run: &mut Run, claims: &[Claim], node: &str) {
     let mut moves = Vec::new();
     for claim in claims {
         moves.push(begin_move(run, &move_to(claim, node)).await);
     }
     for name in moves {
-        let end = end_of_move(run, &name).await;
+        let end = wait_for_move(run, &name).await;
         assert_eq!(end.phase, Phase::Succeeded, "C: the move {name}: {}\n{}", end.message, operations::state(run));
     }
 }

@@ -35,7 +35,7 @@ pub async fn begin_move(run: &mut Run, spec: &MoveSpec) -> String {
 }
 
 /// Waits for a VolumeMove to finish, and returns its status.
-pub async fn end_of_move(run: &Run, name: &str) -> Progress {
+pub async fn wait_for_move(run: &Run, name: &str) -> Progress {
     let status = |object: &Object| VolumeMove::read(object).map(|it| (it.status.phase, it.status));
     end_of(run, Kind::VolumeMove, name, status).await
 }

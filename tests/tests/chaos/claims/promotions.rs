@@ -7,9 +7,9 @@ use minipod_proto::v1::{Event, Time};
 use minipod_tests::wait;
 
 use super::moves;
-use super::operations::{begin_move, end_of_move};
+use super::operations::{begin_move, wait_for_move};
 use super::steps::{self, Breakpoints};
-use super::victims::{self, Route, Victim, until_silent};
+use super::victims::{self, Route, Victim, until_node_unreachable};
 use super::write_history::Loss;
 use super::writers::{Claim, Class, Writers, now_ms};
 use crate::run::Run;
@@ -21,7 +21,7 @@ pub async fn disrupt_each_step(run: &mut Run) {
 }
 
 /// Runs only the case in which a user requests a promotion before the old pod is known to have stopped.
-pub async fn without_proof(run: &mut Run) {
+pub async fn promote_without_fencing(run: &mut Run) {
     let route = Route::from_node(run, 0);
     let writers = Writers::start(run, Claim::for_each(&["refused"], &[Class::Standby]), &route.sender).await;
     lose_sender(run, &writers, &route).await;
@@ -63,7 +63,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             assert!(failures.is_empty(), "C: the failover of {} has failed: {failures:?}", claim.name);
         }
 
-        moves::bring(run, &writers.claims, &route.receiver).await;
+        moves::move_volumes_to(run, &writers.claims, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
         for claim in &writers.claims {
             let has_lost = writers.history(claim, |history| history.announced_ms.take().is_none());
@@ -94,7 +94,7 @@ async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
 
     run.journal.note(format_args!("STRIKE {} is cut off", route.sender));
     run.cluster.cut_link(&route.sender, true);
-    until_silent(run, &route.sender).await;
+    until_node_unreachable(run, &route.sender).await;
     for claim in &writers.claims {
         let time_ms = time_of_copy(claim).await;
         writers.history(claim, |history| history.announced_ms = Some(time_ms));
@@ -111,7 +111,7 @@ async fn let_return(run: &Run, node: &str) {
 /// refuse the promotion.
 async fn refuse(run: &mut Run, writers: &Writers, claim: &Claim, route: &Route) {
     let name = begin_move(run, &MoveSpec { claim: claim.name.clone(), promote: true, ..MoveSpec::default() }).await;
-    let end = end_of_move(run, &name).await;
+    let end = wait_for_move(run, &name).await;
     // If the promotion went ahead, the pods' write log shows the damage, which is more informative than the phase.
     for _ in 0..3 {
         writers.until_writes(run, claim, &route.sender, now_ms()).await;

@@ -99,8 +99,8 @@ impl Route {
         let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Breakpoints::default() };
         stops.release(run);
         match victim {
-            Victim::SenderLink => until_silent(run, &self.sender).await,
-            Victim::ReceiverLink => until_silent(run, &self.receiver).await,
+            Victim::SenderLink => until_node_unreachable(run, &self.sender).await,
+            Victim::ReceiverLink => until_node_unreachable(run, &self.receiver).await,
             Victim::Leader | Victim::LeaderLink => tokio::time::sleep(TAKEOVER_TIME).await,
             Victim::ReceiverDisk => failure(run).await,
             _ => {}
@@ -129,7 +129,7 @@ impl Route {
     }
 }
 
-pub async fn until_silent(run: &Run, name: &str) {
+pub async fn until_node_unreachable(run: &Run, name: &str) {
     wait::until(&format!("{name} to be silent"), || async {
         let node = run.client().get::<Node>("", name).await.map_err(|error| error.to_string())?;
         if node.is_ready() { Err("it is ready".to_owned()) } else { Ok(()) }

@@ -139,7 +139,8 @@ impl Evidence {
     /// has lost.
     fn is_kept(&self, claim: &str, history: &WriteHistory) -> Result<(), String> {
         let places = || copies::places(&self.node_dirs, &self.uids[claim]);
-        let is_found = |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.is_kept_in(path, write)));
+        let is_found =
+            |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.has_complete_copy_at(path, write)));
         let mut wanted = history.losses.iter().map(|loss| &loss.last).chain(history.last_write());
         let Some(Write { number, run, .. }) = wanted.find(|write| !is_found(*write)) else { return Ok(()) };
         Err(format!("K: no complete copy with line {number} of {run} is left in {:?}", places()))

@@ -29,7 +29,7 @@ pub async fn jumps(run: &mut Run) {
     run.until_served(&node).await;
     move_clock(run, -2 * hour_s);
     run.minictl(&["get", "nodes"]).await;
-    super::network::endure(run, &node).await;
+    super::network::assert_survives_degraded_link(run, &node).await;
     run.settle().await;
 
     // The API server may close the agents' connections now, so the leases that keep failover-enabled pods running may

@@ -160,7 +160,7 @@ pub async fn slow_syncs(run: &mut Run) {
     let servers = if run.rng.bool() { vec![run.leader().await] } else { run.servers.clone() };
     servers.iter().for_each(|server| run.inject(&Disruption::SlowSyncs(server.clone())));
     let node = run.any_node();
-    super::network::endure(run, &node).await;
+    super::network::assert_survives_degraded_link(run, &node).await;
     let log = std::fs::read_to_string(run.syncs_log(&servers[0])).expect("strace's log");
     assert!(log.contains("DELAYED"), "no sync was slow: {log}");
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::v1::Node;
-use minipod_tests::web::client::until_answer;
+use minipod_tests::web::client::until_response;
 use minipod_tests::web::load::{HOST, Load};
 use minipod_tests::{cluster, wait, web};
 use tokio::task::block_in_place;
@@ -26,7 +26,8 @@ async fn apply(run: &Run, manifest: &str) {
 pub async fn disrupt_under_load(run: &mut Run) {
     let [of_ingress, of_gateway] = [210, 201].map(|last| web::free_address(&run.cluster, last));
     let addresses = [of_ingress, of_gateway];
-    let all_answer = |start: &str| block_in_place(|| addresses.map(|address| until_answer(address, HOST, "/", start)));
+    let all_answer =
+        |start: &str| block_in_place(|| addresses.map(|address| until_response(address, HOST, "/", start)));
     run.minictl(&["image", "load", &cluster::image("nginx").to_string_lossy()]).await;
     run.minictl(&["address", "set", "--pool", &of_gateway.to_string(), "--gateway", &of_ingress.to_string()]).await;
     apply(run, &[web::definitions(), web::WEB.to_owned(), web::ingress("web", HOST)].join("---\n")).await;
@@ -36,7 +37,7 @@ pub async fn disrupt_under_load(run: &mut Run) {
     // These clients use the nodes' own addresses, because each election for a virtual IP may close connections.
     let nodes: Vec<_> = (0..run.nodes.len()).map(|index| web::node_ip(&run.cluster, index)).collect();
     for node in &nodes {
-        block_in_place(|| until_answer(*node, HOST, "/", "200"));
+        block_in_place(|| until_response(*node, HOST, "/", "200"));
     }
     let load = Load::start(&nodes, REQUEST_INTERVAL);
 
@@ -44,25 +45,25 @@ pub async fn disrupt_under_load(run: &mut Run) {
     apply(run, &web::ingress("second", "second.localhost")).await;
     let leader = run.leader().await;
     run.inject(&Disruption::Kill(leader));
-    block_in_place(|| load.goes_on("the end of the leader during a rolling update"));
+    block_in_place(|| load.assert_continues("the end of the leader during a rolling update"));
     run.heal();
     run.until_writes().await;
     run.minictl(&["rollout", "status", "deployment/web"]).await;
-    block_in_place(|| until_answer(nodes[0], "second.localhost", "/", "200 version 2"));
-    block_in_place(|| load.goes_on("a rolling update, a new route and a new certificate"));
+    block_in_place(|| until_response(nodes[0], "second.localhost", "/", "200 version 2"));
+    block_in_place(|| load.assert_continues("a rolling update, a new route and a new certificate"));
 
     run.allow_lost_leases();
     for daemon in [run.servers.clone(), run.nodes.clone()].concat() {
         run.inject(&Disruption::Kill(daemon));
     }
-    block_in_place(|| load.goes_on("the end of all API servers and agents"));
+    block_in_place(|| load.assert_continues("the end of all API servers and agents"));
     all_answer("200 version 2");
     run.heal();
     run.until_writes().await;
-    block_in_place(|| load.goes_on("their return"));
+    block_in_place(|| load.assert_continues("their return"));
     block_in_place(|| load.stop());
 
-    let holder = block_in_place(|| web::until_holder(&run.cluster, of_gateway, &[]));
+    let holder = block_in_place(|| web::until_vip_owner(&run.cluster, of_gateway, &[]));
     let node = run.nodes[holder].clone();
     run.journal.note(format_args!("STRIKE {node}, which holds the Gateway's address, is cut off"));
     let cut = Instant::now();
@@ -71,7 +72,7 @@ pub async fn disrupt_under_load(run: &mut Run) {
     run.journal.note(format_args!("new connections work after {} ms", cut.elapsed().as_millis()));
     run.cluster.cut_link(&node, false);
     run.cluster.until_reachable(&node).await;
-    block_in_place(|| addresses.map(|address| web::until_holder(&run.cluster, address, &[])));
+    block_in_place(|| addresses.map(|address| web::until_vip_owner(&run.cluster, address, &[])));
     all_answer("200 version 2");
 
     run.minictl(&["delete", "ingress/web", "ingress/second", "deployment/web"]).await;

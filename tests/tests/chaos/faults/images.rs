@@ -13,7 +13,7 @@ async fn assert_no_image(run: &Run, repository: &str) {
 }
 
 /// A user deletes pods during a pull, during an init container, and a second time during a preStop hook.
-pub async fn delete_in_the_middle(run: &mut Run) {
+pub async fn delete_pods_mid_operation(run: &mut Run) {
     let registry = BadRegistry::start(run, &[HANGS]).await;
     let node = run.any_node();
     let grace_seconds = run.rng.bool().then_some(0);

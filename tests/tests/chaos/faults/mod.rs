@@ -50,7 +50,7 @@ faults! {
     f11_stop_scheduler: daemons::stop_scheduler, USUAL;
     f12_kill_leader: store::kill_leader, USUAL;
     f13_cut_minority: store::cut_minority, USUAL;
-    f14_lose_majority: store::lose_majority, USUAL;
+    f14_lose_majority: store::lose_quorum, USUAL;
     f15_cut_node: network::cut_node, USUAL;
     f16_cut_one_way: network::cut_one_way, USUAL;
     f17_lose_packets: network::lose_packets, USUAL;
@@ -71,7 +71,7 @@ faults! {
     f30_compaction: store::compaction, Setup { server_flags: &["--keep-history=1s"], ..USUAL };
     f31_bad_manifests: input::bad_manifests, USUAL;
     f32_many_connections: input::many_connections, USUAL;
-    f33_delete_in_the_middle: images::delete_in_the_middle, USUAL;
+    f33_delete_in_the_middle: images::delete_pods_mid_operation, USUAL;
     f34_bad_registry: images::bad_registry, USUAL;
     f35_expired_certificate: certificates::expired_certificate, USUAL;
     f36_old_supervisor: processes::old_supervisor, USUAL;
@@ -88,7 +88,7 @@ faults! {
 // These faults need machines behind NAT, so they use a cluster on a simulated WAN.
 #[test]
 fn f43_relay_ends() {
-    WanCluster::run(&[Site::Home, Site::Mobile, Site::Six], paths::end_each_relay);
+    WanCluster::run(&[Site::Home, Site::Mobile, Site::Six], paths::disconnect_each_relay);
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub async fn cut_one_way(run: &mut Run) {
 }
 
 /// Keeps the cluster working while `node` has a degraded link. No node may be marked unreachable.
-pub async fn endure(run: &mut Run, node: &str) {
+pub async fn assert_survives_degraded_link(run: &mut Run, node: &str) {
     let end = tokio::time::sleep(LONGER_THAN_TIMERS);
     run.until_served(node).await;
     end.await;
@@ -68,7 +68,7 @@ pub async fn lose_packets(run: &mut Run) {
     let node = run.any_node();
     let direction = any_direction(run);
     run.inject(&Disruption::Lose(node.clone(), direction));
-    endure(run, &node).await;
+    assert_survives_degraded_link(run, &node).await;
 }
 
 pub async fn delay_packets(run: &mut Run) {
@@ -77,12 +77,12 @@ pub async fn delay_packets(run: &mut Run) {
     run.inject(&Disruption::Delay(node.clone()));
     // A node's traffic to the slow server suffers both delays, but the node may still use that server.
     run.inject(&Disruption::Delay(server));
-    endure(run, &node).await;
+    assert_survives_degraded_link(run, &node).await;
 }
 
 /// HTTP/2 pings detect the dead connections, and new ones are opened before the node's grace period expires.
 pub async fn half_open_connections(run: &mut Run) {
     let node = run.any_node();
     run.inject(&Disruption::HalfOpen(node.clone()));
-    endure(run, &node).await;
+    assert_survives_degraded_link(run, &node).await;
 }

@@ -53,7 +53,7 @@ fn members_except(world: &WanCluster, site: Site) -> Vec<Site> {
 
 /// Cuts off the relay between the two machines behind NAT, and then the relay that has replaced it. One of these relays
 /// also runs the API server.
-pub fn end_each_relay(world: &mut WanCluster) {
+pub fn disconnect_each_relay(world: &mut WanCluster) {
     let pods = Pods::of(world);
     let home = world.node(Site::Home).expect("the node");
     let paths = &home.network().expect("its network").paths;

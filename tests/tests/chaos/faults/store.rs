@@ -55,7 +55,7 @@ pub async fn cut_minority(run: &mut Run) {
 }
 
 /// Two of three servers are gone. Pods with failover enabled are terminated, and all other pods keep running.
-pub async fn lose_majority(run: &mut Run) {
+pub async fn lose_quorum(run: &mut Run) {
     let survivor = run.any_server();
     run.allow_lost_leases();
     for server in run.servers.clone().into_iter().filter(|server| *server != survivor) {

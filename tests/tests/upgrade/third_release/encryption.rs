@@ -11,7 +11,7 @@ pub fn assert_refused(user: &OldUser, node: &str) {
     assert!(refusal.contains(&format!("the agent of node {node} is too old to encrypt")), "{refusal}");
 }
 
-pub fn assert_plain(user: &OldUser, daemons: &Daemons) {
+pub fn assert_unencrypted(user: &OldUser, daemons: &Daemons) {
     let status = user.current("network status");
     assert!(status.starts_with("encryption: Off"), "{status}");
     for index in 0..NODES.len() {

@@ -45,7 +45,7 @@ fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
         assert_same(&before, &state(), name);
     }
     user.current("check");
-    encryption::assert_plain(&user, &daemons);
+    encryption::assert_unencrypted(&user, &daemons);
     certificates::assert_expired_one_is_renewed(&daemons.data());
     ingresses::write_again(&user);
     apps.wake_and_release();

@@ -70,7 +70,7 @@ pub fn unfinished(expectations: &Expectations, listed: &BTreeMap<String, Listed>
 pub fn restarted(fault: &Fault, expectations: &Expectations, before: &[App], after: &[App]) -> Vec<String> {
     let must_stay = |app: &&App| {
         expectations.get(&format!("pod/{}", app.pod)) == Some(&Expectation::Exists)
-            && !fault.may_end(&app.node, app.pod.starts_with(MOVABLE))
+            && !fault.may_terminate_container(&app.node, app.pod.starts_with(MOVABLE))
     };
     let ended = before.iter().filter(must_stay).filter(|app| !after.contains(app));
     ended.map(|app| format!("A: process {} of pod {} on {} has ended", app.pid, app.pod, app.node)).collect()

@@ -80,7 +80,7 @@ pub fn faults(seed: u64) -> impl Iterator<Item = Fault> {
 impl Fault {
     /// Whether the fault may terminate a container on this node. `is_movable` says whether the container's pod moves
     /// when its node is lost.
-    pub fn may_end(&self, node: &str, is_movable: bool) -> bool {
+    pub fn may_terminate_container(&self, node: &str, is_movable: bool) -> bool {
         let is_hit = self.victims.contains(&node);
         let stops_the_store = self.victims.iter().filter(|victim| SERVERS.contains(victim)).count() * 2 > SERVERS.len();
         let ends_leases = stops_the_store || is_hit && self.length.as_secs() > SHORT;
@@ -120,7 +120,11 @@ mod tests {
             (Action::Kill, vec!["api-1", "api-3"], LONG, (false, true)),
         ] {
             let fault = Fault { action, victims, length: Duration::from_secs(seconds) };
-            assert_eq!((fault.may_end("node-1", false), fault.may_end("node-1", true)), ends, "{fault}");
+            assert_eq!(
+                (fault.may_terminate_container("node-1", false), fault.may_terminate_container("node-1", true)),
+                ends,
+                "{fault}"
+            );
         }
     }
 }

@@ -103,7 +103,7 @@ impl ReplicaSetEvaluation<'_> {
         // The evaluator does not time long observation periods; its caller must.
         let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.observation_s())).max();
         let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
-        if wait.is_some() || end.is_some_and(|end| !self.context.has_come(end, plan)) {
+        if wait.is_some() || end.is_some_and(|end| !self.context.is_due_or_requeue(end, plan)) {
             // Observing verified pods again after an API server restart is not progress.
             if wait.is_some_and(|wait| wait.is_changing) || count(self.ready()) > progress.proved {
                 progress.blocked_since_ms = None;
@@ -138,7 +138,7 @@ impl ReplicaSetEvaluation<'_> {
         let context = self.context;
         let why = seen.why.clone();
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
-        let mut has_lasted = |seconds: i64| context.has_come(since.plus_seconds(seconds), plan);
+        let mut has_lasted = |seconds: i64| context.is_due_or_requeue(since.plus_seconds(seconds), plan);
 
         // The first rollout has no pods to protect, so it does not wait for a readiness probe that has just passed.
         let (before, probes) = if self.rules.has_predecessor {
@@ -193,7 +193,7 @@ impl ReplicaSetEvaluation<'_> {
 
         let since_ms = *progress.blocked_since_ms.get_or_insert(self.context.now.unix_ms());
         let limit_s = if is_final { BLOCKED_TIMEOUT_S.min(self.rules.deadline_s) } else { self.rules.deadline_s };
-        let is_over = self.context.has_come(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);
+        let is_over = self.context.is_due_or_requeue(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);
         is_over.then(|| RolloutFailure::new(&cause, None))
     }
 

@@ -162,7 +162,7 @@ impl<'a> PhaseInputs<'a> {
             refusal,
             lacks_pods: self.find(name).is_none_or(|(set, _)| set.status().replicas < set.spec().replicas),
             lacks_copy: refusal.is_some()
-                && self.find(name).is_some_and(|(set, _)| CopiesOfSet::of(set, context.view).lacks_one()),
+                && self.find(name).is_some_and(|(set, _)| CopiesOfSet::of(set, context.view).has_pending_copy()),
             rules,
             is_stable_down: stable.is_some_and(|(set, counts)| set.spec().replicas > 0 && counts.ready == 0),
             frees_capacity: self.sets.iter().any(|set| set.status().terminating_replicas() > 0),
@@ -280,7 +280,7 @@ impl<'a> PhaseInputs<'a> {
             EvaluationResult::Open | EvaluationResult::Passed => {
                 let end = timer_start(record.progress.since_ms, self.context).plus_seconds(deadline_s + 1);
                 let cause = format!("its pods are not back after {deadline_s} s");
-                self.context.has_come(end, plan).then(|| RolloutFailure::new(&cause, None))
+                self.context.is_due_or_requeue(end, plan).then(|| RolloutFailure::new(&cause, None))
             }
         }
     }

@@ -197,8 +197,8 @@ impl Cluster {
 
             if let Some(claim) = object.as_claim().filter(|claim| !claim.is_directory()) {
                 let of_batch = inventory_for([claim].into_iter(), &self.index, self);
-                for part in [of_batch, notices::deciding_storage(claim, &self.index, self)] {
-                    assert_eq!(part.wait_of(claim), all.wait_of(claim), "{key}");
+                for part in [of_batch, notices::relevant_inventory(claim, &self.index, self)] {
+                    assert_eq!(part.volume_wait_reason(claim), all.volume_wait_reason(claim), "{key}");
                 }
             }
         }

@@ -152,7 +152,7 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
         (site("bank/web shop/web"), None, false, failure(900), "CertificateNotIssued/Secret/kube-system/tls"),
         (CertificateRole::ClusterCa, Some((3_650, 91)), true, None, ""),
         (CertificateRole::ClusterCa, Some((3_650, 89)), true, None, "the cluster's CA expires"),
-        (CertificateRole::Member("/peer.crt".into()), Some((365, 13)), false, None, "in /peer.crt expires"),
+        (CertificateRole::StorePeer("/peer.crt".into()), Some((365, 13)), false, None, "in /peer.crt expires"),
     ] {
         let validity = validity.map(|(validity, rest)| CertificateValidity {
             start_s: NOW_S + (rest - validity) * DAY_S,

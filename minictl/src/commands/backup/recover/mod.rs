@@ -64,7 +64,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     join::node_name(&options.machine)?;
     let password = location::read_password(&options.source.password_file)?;
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
-    address::open_ipv6_if_new(&mut server_options);
+    address::listen_on_ipv6_if_new(&mut server_options);
     let store = StoreDir::of(&server_options);
     let mut journal = RecoveryJournal::read(&store)?;
     if journal.stage < RecoveryStage::StoreRestored {

@@ -146,7 +146,7 @@ impl<'a> NamespaceClaims<'a> {
             // The other copy may be months old.
             let message = format!("claim {} keeps its data: {expected} has no good copy", self.key(wanted.name));
             let backup = self.all.iter().find(|backup| backup.name == expected);
-            if backup.is_none_or(|backup| sources::was_meant_to_have(backup, wanted.name)) {
+            if backup.is_none_or(|backup| sources::plan_included_claim(backup, wanted.name)) {
                 return Err(CliError::failed(message, "name it with --claim to take the copy of another backup"));
             }
             print_warning!("{message}");
@@ -154,7 +154,7 @@ impl<'a> NamespaceClaims<'a> {
         }
 
         let saved = if existing.is_none() { self.saved(wanted).await } else { None };
-        let has_failed = self.base.is_some_and(|(backup, _)| sources::was_meant_to_have(backup, wanted.name));
+        let has_failed = self.base.is_some_and(|(backup, _)| sources::plan_included_claim(backup, wanted.name));
         let has_copy = self.all.iter().flat_map(|backup| &backup.claims).any(|copy| copy.name == wanted.name);
         let step = choice::claim_step(ClaimRestoreInputs {
             saved: saved.as_ref(),

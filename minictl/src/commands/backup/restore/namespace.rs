@@ -38,7 +38,7 @@ impl RestoreRun<'_> {
         };
         let base = &recent[0];
         self.announce(base);
-        if let Some(fuller) = sources::fuller(&all, base) {
+        if let Some(fuller) = sources::newest_with_all_kinds(&all, base) {
             print_note!("backup {} has these kinds; restore it afterwards to add them", fuller.name);
         }
         let saved = objects::read(connection, &self.backup_name(from, &base.name), failures).await?;

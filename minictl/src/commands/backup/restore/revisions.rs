@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 use crate::console::{print_note, print_warning};
 use crate::objects;
 use crate::view::guarded_rollout;
-use crate::view::images::{is_kept, short_digest};
+use crate::view::images::{resolves_to_replica, short_digest};
 
 /// The label that the controller adds to a ReplicaSet's pod template.
 const HASH: &str = "pod-template-hash";
@@ -104,7 +104,7 @@ pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[C
 
             let pinned = format!("{image}@{id}");
             let short = short_digest(id);
-            if is_kept(loaded, &pinned) {
+            if resolves_to_replica(loaded, &pinned) {
                 let mut deployment = Deployment::of(object);
                 replace_image(&mut deployment.spec.template, image, &pinned);
                 *object = deployment.to_document(object.meta().clone()).into();

@@ -49,13 +49,13 @@ pub fn since_last_full(all: &[BackupSummary]) -> &[BackupSummary] {
 
 /// The newest backup with all kinds of objects, if the user who created the backup `taken` lacked permission for some
 /// kinds.
-pub fn fuller<'a>(all: &'a [BackupSummary], taken: &BackupSummary) -> Option<&'a BackupSummary> {
+pub fn newest_with_all_kinds<'a>(all: &'a [BackupSummary], taken: &BackupSummary) -> Option<&'a BackupSummary> {
     let found = all.iter().rfind(|backup| !backup.is_partial && backup.damage.is_empty() && !backup.lacks_kinds);
     found.filter(|_| taken.lacks_kinds)
 }
 
 /// Whether the backup's plan included the PVC's data.
-pub fn was_meant_to_have(backup: &BackupSummary, claim: &str) -> bool {
+pub fn plan_included_claim(backup: &BackupSummary, claim: &str) -> bool {
     backup.claims.iter().map(|copy| &copy.name).chain(&backup.missing).any(|name| name == claim)
 }
 
@@ -144,7 +144,7 @@ mod tests {
         all[2].damage = "a pack is missing".into();
         all[3].is_partial = true;
         all[1].lacks_kinds = true;
-        assert_eq!([fuller(&all, &all[1]), fuller(&all, &all[0])], [Some(&all[0]), None]);
+        assert_eq!([newest_with_all_kinds(&all, &all[1]), newest_with_all_kinds(&all, &all[0])], [Some(&all[0]), None]);
         assert_eq!(
             [since_last_full(&all), since_last_full(&all[2..]), since_last_full(&[])],
             [&all[1..], &all[3..], &[]]

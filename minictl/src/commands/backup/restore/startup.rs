@@ -135,7 +135,7 @@ pub async fn check(
     let apps = watched.applications(run.connection).await?;
     // A node that failed to get an image before it was restored retries after a back-off.
     let kept = loaded_images::visible(&run.connection.client).await;
-    let is_lasting = |blocker: &StartupBlocker| matches!(blocker, StartupBlocker::NoImage { image, .. } if !images::is_kept(&kept, image));
+    let is_lasting = |blocker: &StartupBlocker| matches!(blocker, StartupBlocker::NoImage { image, .. } if !images::resolves_to_replica(&kept, image));
     let begun = Instant::now();
     let deadline = run.limit.deadline_or(START_TIMEOUT);
 

@@ -12,7 +12,7 @@ use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
 use crate::loaded_images;
-use crate::view::images::is_kept;
+use crate::view::images::resolves_to_replica;
 
 /// The kinds that contain a pod spec, each with the JSON pointer to it.
 pub const POD_SPECS: [(Kind, &str); 8] = [
@@ -93,7 +93,7 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     let present: BTreeSet<String> = present.map(|name| images::key(name)).collect();
     let needed: BTreeSet<&str> = applications.iter().flat_map(|app| &app.images).map(String::as_str).collect();
     let kept = loaded_images::visible(&connection.client).await;
-    let is_absent = |name: &&str| !present.contains(&images::key(name)) && !is_kept(&kept, name);
+    let is_absent = |name: &&str| !present.contains(&images::key(name)) && !resolves_to_replica(&kept, name);
     let absent = Vec::from_iter(needed.into_iter().filter(is_absent));
 
     if !absent.is_empty() {

@@ -122,7 +122,7 @@ fn a_build_follows_the_builds_of_its_contexts() {
         let wanted = Vec::from_iter(all.iter().filter(|service| wanted.contains(&service.name)));
         let found = match build_order::of(&wanted, &all, &|service: &PlannedService| missing.contains(&service.name)) {
             Ok(order) => Vec::from_iter(order.iter().map(|service| service.name.as_str())).join(" "),
-            Err(error) => error.sentence(),
+            Err(error) => error.message_with_causes(),
         };
         assert_eq!(found, expected);
     }

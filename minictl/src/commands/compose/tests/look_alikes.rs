@@ -16,7 +16,7 @@ use minipod_volume_binding::anchor::HostPathAnchor;
 use serde_json::json;
 
 use super::{NoFiles, named, names, patched, pod};
-use crate::commands::compose::changes::{ProjectChanges, ServiceSelection, find_same};
+use crate::commands::compose::changes::{ProjectChanges, ServiceSelection, find_by_kind_and_name};
 use crate::commands::compose::closing::{PortClosing, accepts_external_traffic};
 use crate::commands::compose::data_warnings;
 use crate::commands::compose::origin::ORIGIN_ANNOTATION;
@@ -90,7 +90,13 @@ impl Namespace {
     }
 
     fn without(&self, gone: &[&Object]) -> Namespace {
-        Namespace(self.0.iter().filter(|object| find_same(gone.iter().copied(), object).is_none()).cloned().collect())
+        Namespace(
+            self.0
+                .iter()
+                .filter(|object| find_by_kind_and_name(gone.iter().copied(), object).is_none())
+                .cloned()
+                .collect(),
+        )
     }
 
     fn up(&self, project: &ComposeProject) -> Namespace {

@@ -101,7 +101,7 @@ impl EndpointSearch {
     }
 
     /// When to try the next candidate, if a search is in progress.
-    pub(super) fn next_turn(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn next_candidate_time(&self, now: Duration) -> Option<Duration> {
         (self.valid_until.max(now) < self.searched_until).then_some(self.valid_until)
     }
 
@@ -150,8 +150,8 @@ mod tests {
     fn a_responsive_endpoint_is_kept_until_a_keepalive_is_missed() {
         let mut endpoints = EndpointSearch::default();
         endpoints.record_received(Duration::ZERO, &Peer { is_behind_nat: true, ..peer(2) });
-        assert_eq!(endpoints.next_turn(Duration::from_secs(100)), None, "an idle peer");
+        assert_eq!(endpoints.next_candidate_time(Duration::from_secs(100)), None, "an idle peer");
         endpoints.search(Duration::from_secs(1));
-        assert_eq!(endpoints.next_turn(Duration::from_secs(1)), Some(ENDPOINT_TTL_BEHIND_NAT));
+        assert_eq!(endpoints.next_candidate_time(Duration::from_secs(1)), Some(ENDPOINT_TTL_BEHIND_NAT));
     }
 }

@@ -225,7 +225,7 @@ impl Paths {
         read_peers: impl FnOnce() -> Option<Vec<PeerState>>,
     ) {
         let has_moved = link_packets != self.link_packets;
-        let is_turn = |pair: &Pair| pair.endpoints.next_turn(now).is_some_and(|turn| now >= turn);
+        let is_turn = |pair: &Pair| pair.endpoints.next_candidate_time(now).is_some_and(|turn| now >= turn);
         let wants_poll = now >= self.last_poll + BUSY_POLL_INTERVAL && (has_moved || self.pairs.values().any(is_turn));
         let states = if wants_poll { read_peers() } else { None };
         if states.is_some() {

@@ -193,7 +193,8 @@ impl Pair {
     /// The time at which [`Pair::tick`] has work.
     pub(super) fn next_work(&self, now: Duration) -> Duration {
         let change = (self.negotiation != Negotiation::Settled || self.trial_echoes > 0).then_some(now);
-        let others = [change, self.next_upgrade(), self.mtu_prober.round_end(), self.endpoints.next_turn(now)];
+        let others =
+            [change, self.next_upgrade(), self.mtu_prober.round_end(), self.endpoints.next_candidate_time(now)];
         others.into_iter().flatten().fold(self.health.next_echo(), Duration::min)
     }
 

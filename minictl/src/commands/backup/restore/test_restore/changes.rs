@@ -62,7 +62,7 @@ impl TestRestore<'_> {
         let kind = saved.kind_of().ok_or(SkipReason::UnknownEffect)?;
         let mut json = objects::json(&super::super::sanitize::object(&saved));
         let mut changes = Vec::new();
-        let pod_spec = POD_SPECS.iter().find(|(known, _)| *known == kind);
+        let pod_spec = POD_SPECS.iter().find(|(workload_kind, _)| *workload_kind == kind);
         if let Some((_, pointer)) = pod_spec {
             edit(&mut json, pointer, |spec| change_pod(spec, &mut changes))?;
         }
@@ -158,9 +158,13 @@ impl TestRestore<'_> {
 }
 
 /// The original's Pod Security level, if the other namespace has a weaker one or none.
-pub fn lost_level<'a>(original: &'a ObjectMeta, other: &ObjectMeta) -> Option<&'a str> {
+pub fn weakened_pod_security_level<'a>(original: &'a ObjectMeta, other: &ObjectMeta) -> Option<&'a str> {
     let level = original.labels.get(ENFORCE_LABEL).filter(|level| *level != "privileged")?;
-    other.labels.get(ENFORCE_LABEL).is_none_or(|own| own != level && own != "restricted").then_some(level)
+    other
+        .labels
+        .get(ENFORCE_LABEL)
+        .is_none_or(|other_level| other_level != level && other_level != "restricted")
+        .then_some(level)
 }
 
 /// Whether a NetworkPolicy allows connections to anything but pods of its own namespace.
@@ -349,7 +353,7 @@ mod tests {
         assert_eq!(Vec::from_iter(namespace.labels.values()), ["baseline"]);
         for (level, want) in [("privileged", Some("baseline")), ("baseline", None), ("restricted", None)] {
             let other = saved(Kind::Namespace, &format!("labels: {{{ENFORCE_LABEL}: {level}}}"), "");
-            assert_eq!(lost_level(&namespace, other.meta()), want);
+            assert_eq!(weakened_pod_security_level(&namespace, other.meta()), want);
         }
     }
 

@@ -38,7 +38,7 @@ impl TestRestore<'_> {
         let original = objects::namespace_of(saved, self.from);
         let namespace = self.namespace(original.clone());
         if let Ok(existing) = connection.client.get_object(Kind::Namespace, "", to).await
-            && let Some(level) = changes::lost_level(&namespace, existing.meta())
+            && let Some(level) = changes::weakened_pod_security_level(&namespace, existing.meta())
         {
             let message = format!("--into-namespace {to}: it lacks the original's level of pod security, {level}");
             let hint = format!("minictl label --overwrite namespace {to} {}={level}", changes::ENFORCE_LABEL);

@@ -229,7 +229,7 @@ impl Cluster {
     }
 
     /// Whether both ends of each pair have the same path, and all agents report that it works.
-    pub(super) fn is_agreed(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         self.pairs().all(|(from, to)| self.relay(from, to) == self.relay(to, from))
             && self.pairs().all(|(from, to)| self.path(from, to).is_none_or(|path| path.0 == PathState::Works))
     }

@@ -22,7 +22,8 @@ fn can_be_direct(one: Uplink, other: Uplink) -> bool {
 /// Whether all paths work, and each is direct if and only if it can be.
 fn is_best(cluster: &Cluster) -> bool {
     let is_possible = |from: usize, to: usize| can_be_direct(cluster.nodes[from].uplink, cluster.nodes[to].uplink);
-    cluster.is_agreed() && cluster.pairs().all(|(from, to)| cluster.relay(from, to).is_none() == is_possible(from, to))
+    cluster.has_converged()
+        && cluster.pairs().all(|(from, to)| cluster.relay(from, to).is_none() == is_possible(from, to))
 }
 
 /// A cluster with the best paths, after an idle time. For odd seeds, its pods send all the time.
@@ -106,7 +107,7 @@ fn a_relay_is_replaced() {
         assert_eq!(cluster.relay(2, 3), Some(0), "the first by name");
         event(&mut cluster);
         cluster.push_nodes_to_all();
-        cluster.expect_within(seconds, what, |cluster| cluster.relay(2, 3) == Some(1) && cluster.is_agreed());
+        cluster.expect_within(seconds, what, |cluster| cluster.relay(2, 3) == Some(1) && cluster.has_converged());
     }
 }
 
@@ -147,7 +148,7 @@ fn a_path_that_fails_in_one_direction_is_relayed_until_it_works_again() {
     for (seed, blocked) in (0..2).flat_map(|seed| [(seed, (1, 2)), (seed, (2, 1))]) {
         let mut cluster = settled(seed, &[Public; 3], &[0]);
         cluster.blocked.insert(blocked);
-        cluster.expect_within(12, "a relay", |cluster| cluster.relay(1, 2) == Some(0) && cluster.is_agreed());
+        cluster.expect_within(12, "a relay", |cluster| cluster.relay(1, 2) == Some(0) && cluster.has_converged());
         cluster.run(60);
         cluster.blocked.clear();
         cluster.expect_within(20, "the direct path", is_best);
@@ -180,7 +181,7 @@ fn neither_peer_changes_a_failed_path_unilaterally() {
         assert_eq!([cluster.relay(1, 2), cluster.relay(2, 1)], [None, None]);
         assert_eq!(cluster.path(3 - away, away), Some((PathState::Broken, None)));
         cluster.start_agent(away);
-        cluster.expect_within(6, "a relay", Cluster::is_agreed);
+        cluster.expect_within(6, "a relay", Cluster::has_converged);
     }
 }
 
@@ -218,7 +219,7 @@ fn a_node_gets_a_new_range() {
 fn the_mtu_of_a_busy_path_follows_the_network() {
     let mut cluster = Cluster::new(1, &RELAYED, &[0]);
     cluster.nodes[2].mtu = 1_216;
-    cluster.expect_within(15, "the first result", Cluster::is_agreed);
+    cluster.expect_within(15, "the first result", Cluster::has_converged);
     for (limit, want) in [(1_216, Some(1_216)), (1_000, Some(1_000)), (1_300, Some(1_300)), (DEVICE_MTU, None)] {
         cluster.nodes[2].mtu = limit;
         let is_found = |cluster: &Cluster| {

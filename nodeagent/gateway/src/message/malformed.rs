@@ -22,14 +22,14 @@ const PROTOCOL_ERROR: u8 = 1;
 
 /// Scans outgoing frames, because h2 does not report when it resets the stream of a malformed request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct ResetScan {
+pub struct RstStreamDetector {
     /// The current frame's header, and the error code if it is a reset.
     start: [u8; FRAME_HEAD + 4],
     start_bytes: usize,
     bytes_to_skip: usize,
 }
 
-impl ResetScan {
+impl RstStreamDetector {
     /// Returns the streams whose `RST_STREAM` frame with `PROTOCOL_ERROR` is completed by these bytes.
     pub fn streams(&mut self, mut bytes: &[u8]) -> Vec<u32> {
         let mut resets = Vec::new();
@@ -69,7 +69,7 @@ mod tests {
         let reset = frame(RST_STREAM, &[0, 0, 0, PROTOCOL_ERROR]);
         let frames = [frame(0, &reset), frame(4, &[]), reset, frame(RST_STREAM, &[0; 4])].concat().repeat(3);
         let mut random = fastrand::Rng::with_seed(1);
-        let mut scan = ResetScan::default();
+        let mut scan = RstStreamDetector::default();
 
         for _ in 0..200 {
             assert_eq!(
