@@ -10,7 +10,7 @@ mod message;
 use http::{HeaderName, HeaderValue, Request, request::Parts};
 use libfuzzer_sys::fuzz_target;
 use message::{
-    cookies, forwarded, framing::FramingHeaderScanner, hashes, hops, proxy_protocol, target::Target, unreadable,
+    cookies, forwarded, framing::FramingHeaderScanner, hashes, hops, malformed, proxy_protocol, target::Target,
     variables::TemplateValues,
 };
 use minipod_routing::table::Range;
@@ -51,10 +51,10 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(!hashes::verify(b"a password that no input has", &format!("{start}{}", &text[1..])));
     }
 
-    assert!(unreadable::outline(&text).iter().all(|part| !part.contains(' ')));
-    let mut scan = unreadable::RstStreamDetector::default();
+    assert!(malformed::outline(&text).iter().all(|part| !part.contains(' ')));
+    let mut scan = malformed::RstStreamDetector::default();
     assert!(
-        bytes.chunks(3).flat_map(|part| scan.streams(part)).eq(unreadable::RstStreamDetector::default().streams(bytes))
+        bytes.chunks(3).flat_map(|part| scan.streams(part)).eq(malformed::RstStreamDetector::default().streams(bytes))
     );
     for start in [&b"PROXY TCP"[..], b"\r\n\r\n\0\r\nQUIT\n"] {
         let bytes = [start, bytes].concat();

@@ -28,8 +28,11 @@
 //! - [`sleep`] has the annotations and conditions of workloads that sleep (scale to zero or pause while idle).
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 //! - `claims`, `claim_data`, `claim_work` and `data_kinds` cover PVCs, and moving, replicating and backing up their
-//!   data.
+//!   data. `data_kinds` has the API kinds for that, such as BackupPlan and VolumeMove.
 //! - `alarms` has the kind that configures alert receivers.
+//! - `api_level` has the Kubernetes version whose API minipod serves.
+//! - `fill` has the annotation that populates a pod's volumes with initial content.
+//! - `node_pages` lists the kubelet HTTP endpoints that a node serves.
 #![forbid(unsafe_code)]
 
 pub mod accounts;

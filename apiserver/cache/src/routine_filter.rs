@@ -10,7 +10,7 @@ use crate::Delivery;
 /// cache's history, and it would have to relist all pods after a broken connection.
 const BOOKMARK_AFTER: usize = 256;
 
-/// The state of one watch that skips routine changes.
+/// The state of one watch that skips routine changes: pod status updates that do not affect scheduling.
 #[derive(Default)]
 pub struct RoutineChangeFilter {
     /// The changes that were skipped since the last bookmark.

@@ -118,6 +118,7 @@ impl ObjectsApi {
         let subscription = self.registry.subscribe(kind, filter, request.revision).await?;
 
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
+        // A routine change is a pod status update that does not affect scheduling.
         let routine_filter = request.skip_routine_changes.then(RoutineChangeFilter::default);
         tokio::spawn(forward_events(kind, Arc::clone(&self.registry.cache), subscription, routine_filter, sender));
         Ok(ReceiverStream::new(receiver))

@@ -8,7 +8,7 @@
 //! | `joining` | lets more API servers join an embedded datastore |
 //! | `peers`, `addresses` | query the members' status, hash and addresses |
 //! | `quota` | reads the database size limit of an older etcd |
-//! | `cluster_keys` | distributes the CA and the token key, and rotates the encryption key for Secrets |
+//! | `cluster_keys` | distributes the CA and the ServiceAccount signing key, and rotates the Secret encryption key |
 #![forbid(unsafe_code)]
 
 mod addresses;
@@ -118,7 +118,7 @@ enum QueryTarget {
 type StatusReply = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
-    /// The embedded datastore in this process, with the static membership `listed`.
+    /// The embedded datastore in this process, with a fixed member list.
     pub fn with_static_members(store: MemberClient, static_members: PeerMembers, dialer: Dialer) -> Members {
         Members(Arc::new(Backend::Embedded(Box::new(EmbeddedStore {
             store,
@@ -130,13 +130,13 @@ impl Members {
 
     /// The embedded datastore of this process, which other API servers can join.
     pub fn joinable(store: MemberClient, member_admission: MemberAdmission, dialer: Dialer) -> Members {
-        let own = EmbeddedStore {
+        let embedded = EmbeddedStore {
             store,
             static_members: PeerMembers::default(),
             dialer,
             member_admission: Some(member_admission),
         };
-        Members(Arc::new(Backend::Embedded(Box::new(own))))
+        Members(Arc::new(Backend::Embedded(Box::new(embedded))))
     }
 
     /// The handle through which other API servers join the datastore.
@@ -145,7 +145,7 @@ impl Members {
     /// The reason why they cannot join this datastore, with what to do instead.
     pub fn member_admission(&self) -> Result<&MemberAdmission, &'static str> {
         match &*self.0 {
-            Backend::Embedded(own) => own.member_admission.as_ref().ok_or(
+            Backend::Embedded(embedded) => embedded.member_admission.as_ref().ok_or(
                 "the members of this cluster's store are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
                  list and a place in it",
             ),
@@ -175,7 +175,7 @@ impl Members {
     /// The number of members of an embedded datastore. `None` for etcd, or if the local member does not respond.
     pub async fn embedded_member_count(&self) -> Option<usize> {
         match &*self.0 {
-            Backend::Embedded(own) => own.store.members().await.ok().map(|members| members.len()),
+            Backend::Embedded(embedded) => embedded.store.members().await.ok().map(|members| members.len()),
             Backend::Etcd(_) => None,
         }
     }
@@ -184,7 +184,7 @@ impl Members {
     /// concurrently.
     pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {
         match &*self.0 {
-            Backend::Embedded(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
+            Backend::Embedded(embedded) => vec![(embedded.store.endpoint().to_owned(), embedded.store.status().await)],
             Backend::Etcd(members) => {
                 join_all(members.iter().map(async |member| (member.address.clone(), member.status().await))).await
             }
@@ -197,7 +197,7 @@ impl Members {
     /// When no member responds with the list of members.
     pub async fn report(&self) -> Result<Vec<v1::StoreMember>, ApiError> {
         let (first, statuses) = tokio::join!(self.first_responding_member(), self.statuses());
-        let (_, known) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
+        let (_, member_list) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
 
         let own_ids: Vec<u64> = statuses.iter().filter_map(|(_, reply)| Some(reply.as_ref().ok()?.member_id)).collect();
         let mut replies: Vec<(QueryTarget, StatusReply)> = statuses
@@ -208,18 +208,18 @@ impl Members {
             })
             .collect();
 
-        if let Backend::Embedded(own) = &*self.0 {
-            let others = known.iter().filter(|member| !own_ids.contains(&member.id));
+        if let Backend::Embedded(embedded) = &*self.0 {
+            let others = member_list.iter().filter(|member| !own_ids.contains(&member.id));
             replies.extend(
                 join_all(others.map(async |member| {
-                    let reply = peers::fetch_status(&own.dialer, member).await;
+                    let reply = peers::fetch_status(&embedded.dialer, member).await;
                     (QueryTarget::Member(member.id), reply.map(|reply| (member.id, reply)))
                 }))
                 .await,
             );
         }
 
-        Ok(merge_statuses(known, replies))
+        Ok(merge_statuses(member_list, replies))
     }
 
     fn status_message(&self, status: MemberStatus) -> v1::StoreMemberStatus {
@@ -230,13 +230,13 @@ impl Members {
     /// of [`Members::report`]. With etcd, only the members whose addresses this server was given are queried.
     pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
         match &*self.0 {
-            Backend::Embedded(own) => {
-                let own_id = own.store.status().await.ok().map(|reply| reply.member_id);
+            Backend::Embedded(embedded) => {
+                let own_id = embedded.store.status().await.ok().map(|reply| reply.member_id);
                 join_all(members.iter().map(async |member| {
                     let hash = if own_id == Some(member.id) {
-                        peers::hash_of(&own.store, revision).await
+                        peers::hash_of(&embedded.store, revision).await
                     } else {
-                        peers::fetch_hash(&own.dialer, member, revision).await
+                        peers::fetch_hash(&embedded.dialer, member, revision).await
                     };
                     named_hash(&member.name, hash)
                 }))
@@ -261,7 +261,7 @@ impl Members {
     pub async fn defragment(&self) -> Vec<RemoteError> {
         let mut errors = Vec::new();
         match &*self.0 {
-            Backend::Embedded(own) => errors.extend(own.store.defragment().await.err()),
+            Backend::Embedded(embedded) => errors.extend(embedded.store.defragment().await.err()),
             Backend::Etcd(members) => {
                 for member in members {
                     errors.extend(member.defragment().await.err());
@@ -278,7 +278,7 @@ impl Members {
     /// When the member cannot be added. The error says what to do instead.
     pub async fn add(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
         let static_members = match &*self.0 {
-            Backend::Embedded(own) => Some(&own.static_members),
+            Backend::Embedded(embedded) => Some(&embedded.static_members),
             Backend::Etcd(_) => None,
         };
         let urls =
@@ -296,11 +296,11 @@ impl Members {
     /// # Errors
     /// When the member cannot be removed. The error says what to do instead.
     pub async fn remove(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
-        let own = match &*self.0 {
-            Backend::Embedded(own) => own.store.status().await.ok().map(|reply| reply.member_id),
+        let own_id = match &*self.0 {
+            Backend::Embedded(embedded) => embedded.store.status().await.ok().map(|reply| reply.member_id),
             Backend::Etcd(_) => None,
         };
-        let id = change::check_removal(&self.report().await?, own, member).map_err(ApiError::Precondition)?;
+        let id = change::check_removal(&self.report().await?, own_id, member).map_err(ApiError::Precondition)?;
         self.change_membership(|remote| async move { remote.remove_member(id).await }).await
     }
 
@@ -321,7 +321,9 @@ impl Members {
                 Err(error) if change::has_no_leader(&error) && started.elapsed() < ELECTION_TIMEOUT => {
                     tokio::time::sleep(ELECTION_TIMEOUT / 20).await;
                 }
-                changed => return changed.map(|known| merge_statuses(known, Vec::new())).map_err(change::failed),
+                changed => {
+                    return changed.map(|member_list| merge_statuses(member_list, Vec::new())).map_err(change::failed);
+                }
             }
         }
     }
@@ -329,7 +331,7 @@ impl Members {
     /// The member in this process, or the first etcd member that responds, with its member list.
     async fn first_responding_member(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
         let members = match &*self.0 {
-            Backend::Embedded(own) => return Ok((own.store.clone(), own.store.members().await?)),
+            Backend::Embedded(embedded) => return Ok((embedded.store.clone(), embedded.store.members().await?)),
             Backend::Etcd(members) => members,
         };
 
@@ -362,10 +364,11 @@ fn member_id_at(client_urls: &[(u64, Vec<String>)], address: &str) -> Option<u64
 }
 
 /// Merges the member list with the members' status responses.
-fn merge_statuses(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, StatusReply)>) -> Vec<v1::StoreMember> {
-    let urls: Vec<(u64, Vec<String>)> = known.iter().map(|known| (known.id, known.client_urls.clone())).collect();
+fn merge_statuses(member_list: Vec<MemberInfo>, replies: Vec<(QueryTarget, StatusReply)>) -> Vec<v1::StoreMember> {
+    let urls: Vec<(u64, Vec<String>)> =
+        member_list.iter().map(|member| (member.id, member.client_urls.clone())).collect();
 
-    let mut members: Vec<v1::StoreMember> = known
+    let mut members: Vec<v1::StoreMember> = member_list
         .into_iter()
         .map(|MemberInfo { id, name, is_learner, peer_urls, .. }| v1::StoreMember {
             id,
@@ -416,7 +419,7 @@ mod tests {
 
     #[test]
     fn members_are_merged_with_their_statuses() {
-        let known = |id, name: &str, client: &str| MemberInfo {
+        let member_info = |id, name: &str, client: &str| MemberInfo {
             id,
             name: name.into(),
             client_urls: vec![client.into()],
@@ -434,15 +437,19 @@ mod tests {
             (QueryTarget::Member(3), timed_out()),
         ];
 
-        let known =
-            vec![known(1, "a", "http://a:1"), known(2, "b", "http://b:1/"), known(3, "c", ""), known(4, "d", "")];
-        let members = merge_statuses(known, replies);
-        let seen: Vec<_> = members
+        let member_list = vec![
+            member_info(1, "a", "http://a:1"),
+            member_info(2, "b", "http://b:1/"),
+            member_info(3, "c", ""),
+            member_info(4, "d", ""),
+        ];
+        let members = merge_statuses(member_list, replies);
+        let actual: Vec<_> = members
             .iter()
             .map(|member| (member.id, member.name.as_str(), member.status.is_some(), member.problem.as_str()))
             .collect();
         assert_eq!(
-            seen,
+            actual,
             [
                 (1, "a", true, ""),
                 (2, "b", false, "no answer within 10 s"),

@@ -58,6 +58,7 @@ pub(crate) enum Delay {
 
 /// The input and the output of the rules.
 pub(crate) struct Evaluation<'a> {
+    /// Read-only access to the cluster's cached objects.
     pub view: &'a dyn ClusterView,
     pub facts: &'a ClusterFacts,
     pub now: Time,

@@ -54,7 +54,7 @@ pub struct FoundProblems {
 
 impl FoundProblems {
     /// Whether a problem that is neither listed nor unconfirmed can be considered resolved. After startup this stays
-    /// false for longer than `doubts` has entries, because the health of the datastore and the other servers must be
+    /// false for longer than `caveats` has entries, because the health of the datastore and the other servers must be
     /// relearned.
     #[must_use]
     pub fn is_certain(&self) -> bool {

@@ -51,7 +51,7 @@ impl ProblemsApi {
         }
 
         Ok(Response::new(ProblemList {
-            doubts: found.doubts.iter().cloned().chain(viewer.caveat_about(&found.unproven)).collect(),
+            doubts: found.caveats.iter().cloned().chain(viewer.caveat_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
             lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
             young: viewer.select(&found.early_reports).problems,

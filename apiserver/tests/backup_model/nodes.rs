@@ -153,7 +153,7 @@ impl ModelEnvironment {
             exclude: Vec::new(),
             stop: Arc::default(),
         };
-        let snapshot = request.into.repository.save_quiesced(&tree, None, Arc::default())?.snapshot;
+        let snapshot = request.target.repository.save_quiesced(&tree, None, Arc::default())?.snapshot;
         state.saved.insert(snapshot.clone(), (claim.key(), seconds));
         Ok(ClaimCopy { name: tree.claim, uid: claim.uid().to_owned(), snapshot, time_ms, ..ClaimCopy::default() })
     }

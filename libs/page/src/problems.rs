@@ -12,7 +12,7 @@ const UNFOLDED: usize = 5;
 /// Renders the problems, critical ones first. `left_out` counts additional problems that `rows` lacks.
 pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
     rows.sort_by_key(|row| !row.is_critical);
-    let all = rows.len().saturating_add(left_out);
+    let problem_count = rows.len().saturating_add(left_out);
     rows.truncate(MAX_ITEMS);
     let (first, folded) = rows.split_at(rows.len().min(UNFOLDED));
     html! {
@@ -22,14 +22,14 @@ pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
                 details id="more-problems" {
                     summary { (text::counted(all - first.len(), "more problem")) }
                     ul { @for row in folded { (problem(row)) } }
-                    (more(all, rows.len(), "problem"))
+                    (more(problem_count, rows.len(), "problem"))
                 }
             }
         }
     }
 }
 
-/// The problems section of an app or pod view. Omitted if there are none.
+/// The problems section of a workload's or pod's dashboard page. Omitted if there are none.
 pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Markup {
     let same_command = format!("minictl problems -n {}", text::shell_safe_name(namespace));
     html! { @if !rows.is_empty() { (section("problems", "Problems", &same_command, list(rows.iter().collect(), 0))) } }

@@ -1,6 +1,6 @@
 //! URL path normalization. The gateway (minipod's ingress proxy) matches routes against the normalized path and also
-//! forwards it to the backend, unless the client's original is [safe](crate::matching::Matcher::may_keep). A backend
-//! therefore cannot interpret `/admin/../open` as a path that the access rules of `/admin` have not seen.
+//! forwards it to the backend, unless the client's original is [safe](crate::matching::Matcher::may_forward_raw_path).
+//! A backend therefore cannot interpret `/admin/../open` as a path that the access rules of `/admin` have not seen.
 
 use std::borrow::Cow;
 

@@ -55,6 +55,7 @@ impl<R: Read, W: Write> Sender<R, W> {
     /// after each file and each block. After an error, close the stream and start a new copy.
     pub fn pass(&mut self, kind: Pass, progress: &mut dyn FnMut(&Totals)) -> Result<Totals, Error> {
         let previous = self.index.take().ok_or_else(|| invalid("the copy has ended")).during("start a pass")?;
+        // A sync point is the time of a file system sync, after which every write is certain to update the ctime.
         let sync = match kind {
             Pass::Live => SyncPoint::make_at(&self.root)?,
             Pass::Last => SyncPoint::TRUST_NO_CTIME,

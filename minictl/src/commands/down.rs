@@ -25,8 +25,8 @@ pub struct DownArgs {
 /// Stops the named clusters. Without a name it stops every cluster that no running process owns, and cleans up after
 /// crashed ones.
 pub fn run(options: &DownArgs) -> Result<(), CliError> {
-    let known = local::clusters();
-    if known.is_empty() && local::has_clusters_of_root() {
+    let local_clusters = local::clusters();
+    if local_clusters.is_empty() && local::has_clusters_of_root() {
         let hint = "after `up --no-nodes`, give the same TMPDIR; only root sees and ends the clusters of root";
         return Err(CliError::usage("you have no cluster on this machine", hint));
     }
@@ -34,7 +34,7 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
     if !options.clusters.is_empty() {
         // Resolves all names first, so that nothing is stopped if one is unknown.
         let mut named: Vec<&KnownCluster> =
-            options.clusters.iter().map(|name| find(&known, name)).collect::<Result<_, _>>()?;
+            options.clusters.iter().map(|name| find(&local_clusters, name)).collect::<Result<_, _>>()?;
         named.sort_by_key(|cluster| cluster.number);
         named.dedup();
         return named.into_iter().try_for_each(|cluster| {
@@ -49,9 +49,9 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
         });
     }
 
-    let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_detached()).collect();
+    let detached: Vec<&KnownCluster> = local_clusters.iter().filter(|cluster| cluster.is_detached()).collect();
     let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-    if asks_first(options, kept.len(), is_interactive) && !confirm(&kept) {
+    if asks_first(options, detached.len(), is_interactive) && !confirm(&detached) {
         return Err(CliError::usage("no cluster was ended", "end one of them: minictl down NAME"));
     }
 
@@ -61,7 +61,7 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
     }
 
     removed.iter().try_for_each(|number| print(&format!("cluster {number} is down\n")))?;
-    known.iter().for_each(note_data);
+    local_clusters.iter().for_each(note_data);
     Ok(())
 }
 
@@ -81,12 +81,15 @@ fn asks_first(options: &DownArgs, clusters: usize, is_interactive: bool) -> bool
 }
 
 /// Finds the cluster with this name or number.
-fn find<'a>(known: &'a [KnownCluster], name: &str) -> Result<&'a KnownCluster, CliError> {
-    let found = known.iter().find(|known| (!name.is_empty() && known.name == name) || known.number.to_string() == name);
+fn find<'a>(local_clusters: &'a [KnownCluster], name: &str) -> Result<&'a KnownCluster, CliError> {
+    let found = local_clusters
+        .iter()
+        .find(|cluster| (!name.is_empty() && cluster.name == name) || cluster.number.to_string() == name);
     found.ok_or_else(|| {
-        let kept: Vec<String> =
-            known.iter().filter(|known| known.is_detached() || known.keeps_data()).map(label).collect();
-        let hint = if kept.is_empty() { "there is none".to_owned() } else { format!("there is: {}", kept.join(", ")) };
+        let labels: Vec<String> =
+            local_clusters.iter().filter(|cluster| cluster.is_detached() || cluster.keeps_data()).map(label).collect();
+        let hint =
+            if labels.is_empty() { "there is none".to_owned() } else { format!("there is: {}", labels.join(", ")) };
         CliError::usage(format!("this machine has no cluster {name:?}"), hint)
     })
 }
@@ -97,9 +100,9 @@ fn label(cluster: &KnownCluster) -> String {
 }
 
 /// Asks the user whether to stop all of these clusters.
-fn confirm(kept: &[&KnownCluster]) -> bool {
-    print_stderr!("this machine has {} clusters:", kept.len());
-    for cluster in kept {
+fn confirm(detached: &[&KnownCluster]) -> bool {
+    print_stderr!("this machine has {} clusters:", detached.len());
+    for cluster in detached {
         print_stderr!("  {} at {}", label(cluster), cluster.server);
     }
     console::confirm("End all of them? [y/N] (to end one: minictl down NAME)")
@@ -113,8 +116,8 @@ mod tests {
     fn clusters_by_name_and_number() {
         let cluster =
             |number, name: &str, server: &str| KnownCluster { number, name: name.into(), server: server.into() };
-        let known = [cluster(0, "", "http://a"), cluster(1, "dev", "http://b"), cluster(2, "", "")];
-        let number = |name: &str| find(&known, name).map(|known| known.number);
+        let local_clusters = [cluster(0, "", "http://a"), cluster(1, "dev", "http://b"), cluster(2, "", "")];
+        let number = |name: &str| find(&local_clusters, name).map(|cluster| cluster.number);
         assert!(matches!((number("0"), number("dev"), number("1"), number("2")), (Ok(0), Ok(1), Ok(1), Ok(2))));
 
         for name in ["3", "de", "", "01"] {

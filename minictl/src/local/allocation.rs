@@ -1,7 +1,7 @@
 //! Assigns a free number to a new cluster on this machine. The cluster's directories and addresses are derived from the
-//! number, so several clusters can run side by side. A [`ClusterSlot`] is a number with a file lock on it. A number is in use
-//! while a process holds its lock, while its cluster has saved data, or while its cluster is *kept*. A kept cluster
-//! keeps running without an owning process, as after `minictl up`.
+//! number, so several clusters can run side by side. A [`ClusterSlot`] is a number with a file lock on it. A number is
+//! in use while a process holds its lock, while its cluster has saved data, or while its cluster is *detached*. A
+//! detached cluster keeps running without an owning process, as after `minictl up`.
 
 use std::fs::File;
 
@@ -33,7 +33,7 @@ pub(super) fn allocate(name: &str) -> Result<ClusterSlot, LocalError> {
 
     for known in clusters().into_iter().filter(|known| known.name == name) {
         match ClusterSlot::lock(known.number)?.filter(|slot| !slot.is_detached()) {
-            // The cluster is neither locked nor kept, so the process that owned it has crashed.
+            // The cluster is neither locked nor detached, so the process that owned it has crashed.
             Some(slot) => remove(&slot)?,
             None => return Err(LocalError::NameTaken { name: name.to_owned(), number: known.number }),
         }

@@ -1,6 +1,6 @@
-//! A running cluster on this machine: starts its daemons in order, and restarts or stops them. Its `Slot` is a locked
-//! cluster number, from which its names, addresses and directories are derived. The optional *uplink* gives the nodes
-//! NAT access to outside networks.
+//! A running cluster on this machine: starts its daemons in order, and restarts or stops them. Its `ClusterSlot` is a
+//! locked cluster number, from which its names, addresses and directories are derived. The optional *uplink* gives the
+//! nodes NAT access to outside networks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -42,7 +42,7 @@ const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
 #[derive(Debug)]
 pub struct LocalCluster {
     slot: ClusterSlot,
-    /// False after the cluster was kept or removed.
+    /// False after the cluster was detached or removed.
     is_owned: bool,
     options: Options,
     /// The daemons by name, as in [`LocalCluster::daemon`].
@@ -395,7 +395,7 @@ impl LocalCluster {
     /// Keeps the cluster running after this value is dropped. `minictl down` stops it.
     ///
     /// # Errors
-    /// When the file that marks the cluster as kept cannot be written.
+    /// When the file that marks the cluster as detached cannot be written.
     pub fn keep(mut self) -> Result<(), LocalError> {
         self.is_owned = false;
         self.slot.keep(&self.server)

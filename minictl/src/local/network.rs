@@ -1,6 +1,7 @@
 //! The network between the nodes of a cluster on this machine. The nodes are connected by a bridge, which has its own
 //! network namespace. Each node has a network namespace too, and a veth pair from there to the bridge. Another veth
-//! pair connects this machine to the bridge. All names and addresses are derived from the cluster's number, its `Slot`.
+//! pair connects this machine to the bridge. All names and addresses are derived from the cluster's number, its
+//! `ClusterSlot`.
 //!
 //! The bridge is not in this machine's own namespace because the firewall rules there could drop its packets. Docker
 //! loads br_netfilter, which sends bridged packets through the iptables FORWARD chain, and Docker's rules there drop
@@ -20,8 +21,8 @@ const HOST: &str = "host";
 const WIREGUARD: &str = "mpw";
 
 /// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that has its
-/// own. This machine gets the address [`ClusterSlot::gateway`] in the network. API servers without their own namespace listen
-/// on that address.
+/// own. This machine gets the address [`ClusterSlot::gateway`] in the network. API servers without their own namespace
+/// listen on that address.
 pub(super) fn create(slot: &ClusterSlot, machines: usize) -> Result<(), LocalError> {
     let switch = slot.switch_netns();
     let host = slot.host_link();

@@ -30,7 +30,7 @@ use super::slot::ClusterSlot;
 pub(crate) const FORWARDER: &str = "forward-to-gateways";
 /// The file in a cluster's run directory with its [`Record`].
 const FILE: &str = "site-ports.json";
-/// The preferred ports for cluster 0. Each cluster adds its number (its `Slot`), so its URLs stay the same.
+/// The preferred ports for cluster 0. Each cluster adds its number (its `ClusterSlot`), so its URLs stay the same.
 const FIRST: SitePorts = SitePorts { http: 18_080, https: 18_443 };
 /// The time after which the forwarder tries the next node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,8 +1,8 @@
 //! A local cluster's *slot*: its number on this machine, and the names, addresses and directories derived from it.
 //!
 //! A cluster belongs to the process that has started it. That process holds a lock on the number, and removes the
-//! cluster before it exits. `minictl up` keeps its cluster instead: a kept cluster continues to run and belongs to no
-//! process.
+//! cluster before it exits. `minictl up` detaches its cluster instead: a detached cluster continues to run and belongs
+//! to no process.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -22,7 +22,8 @@ const FIRST_POD_USER_ID: u32 = 0x7000_0000;
 const LAST_POD_USER_ID: u32 = 0x7ffd_ffff;
 /// Number of user ids for each pod in a user namespace.
 const IDS_PER_POD: u32 = 65_536;
-/// The file in a cluster's run directory that lists its API server addresses. It exists only if the cluster is kept.
+/// The file in a cluster's run directory that lists its API server addresses. It exists only if the cluster is
+/// detached.
 const KEPT_FILE: &str = "kept";
 /// The file in a cluster's run directory with the cluster's name, if the cluster has one.
 const NAME_FILE: &str = "name";
@@ -197,7 +198,7 @@ impl ClusterSlot {
         fs::write(&path, name).map_err(LocalError::file("write", path))
     }
 
-    /// Marks the cluster as kept. `server` has the addresses of its API servers.
+    /// Marks the cluster as detached. `server` has the addresses of its API servers.
     pub(super) fn keep(&self, server: &str) -> Result<(), LocalError> {
         let path = self.run().join(KEPT_FILE);
         fs::write(&path, server).map_err(LocalError::file("write", path))
@@ -221,7 +222,7 @@ pub struct KnownCluster {
 }
 
 impl KnownCluster {
-    /// Whether the cluster is kept, as after `minictl up`.
+    /// Whether the cluster is detached: it runs without an owning process, as after `minictl up`.
     #[must_use]
     pub fn is_detached(&self) -> bool {
         !self.server.is_empty()
@@ -261,7 +262,7 @@ pub(super) fn saved_file(number: u8) -> PathBuf {
     BaseDir::Data.of(number).join("saved.json")
 }
 
-/// The clusters that are kept.
+/// The clusters that are detached.
 #[must_use]
 pub fn kept() -> Vec<KnownCluster> {
     clusters().into_iter().filter(KnownCluster::is_detached).collect()

@@ -2,7 +2,7 @@
 //!
 //! The machine forwards the nodes' packets under its own address (masquerade), and forwards only replies back to the
 //! nodes. IP forwarding stays enabled after the cluster is removed, because other software may rely on it by then.
-//! Names and addresses are derived from the cluster's number, its `Slot`.
+//! Names and addresses are derived from the cluster's number, its `ClusterSlot`.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};

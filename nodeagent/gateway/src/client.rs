@@ -77,7 +77,7 @@ pub struct Client {
     /// Whether data has moved since the tunnel last checked.
     pub has_traffic: Cell<bool>,
     /// The framing headers seen in the incoming HTTP/1 request head.
-    pub scan: Cell<FramingHeaderScanner>,
+    pub framing_scanner: Cell<FramingHeaderScanner>,
     /// The streams that h2 has reset because of a client error, since the connection last checked.
     pub malformed: RefCell<Vec<u32>>,
     /// Counts against the route's concurrency limit while the connection is a tunnel.
@@ -107,7 +107,7 @@ impl Client {
             stage: Cell::new((if is_tls { ConnectionStage::Handshake } else { ConnectionStage::Head }, now)),
             blocked_since: Cell::default(),
             has_traffic: Cell::default(),
-            scan: Cell::default(),
+            framing_scanner: Cell::default(),
             malformed: RefCell::default(),
             slot: Cell::default(),
             tunnel: Cell::default(),

@@ -62,7 +62,7 @@ pub async fn handle(
     let client = &*open.client;
     let shared = &worker.shared;
     let target = check_size(&head, shared.limits.head_bytes)
-        .and_then(|()| hops::check_framing(&head, client.scan.take()))
+        .and_then(|()| hops::check_framing(&head, client.framing_scanner.take()))
         .and_then(|()| Target::of(&head));
     let is_malformed = target.as_ref().is_err_and(|local_reply| !local_reply.status.is_success());
     let mut response = match target {

@@ -10,7 +10,7 @@ pub const MAX_FILE_BYTES: usize = 64 << 20;
 /// MiB, so such an object fits.
 pub const MAX_BYTES: usize = 3 << 20;
 /// Maximum depth of nesting. The deepest field of a pod is about 15 levels deep. serde_json reads at most 128 levels,
-/// and lists, reviews and `managedFields` add some to those of an object.
+/// and an enclosing List or AdmissionReview, or `managedFields`, adds some to those of an object.
 pub const MAX_DEPTH: usize = 100;
 /// Maximum number of documents in one input.
 pub const MAX_DOCUMENTS: usize = 100_000;

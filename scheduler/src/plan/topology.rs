@@ -76,7 +76,7 @@ impl TopologyKey {
         self.is_high_cardinality |= self.domains.len() > MAX_PARTITION_DOMAINS;
     }
 
-    /// The label's value in a domain, for explanations.
+    /// The label's value in a domain, for messages that say why a pod is unschedulable.
     pub fn value(&self, domain: u32) -> &str {
         self.values.get(domain as usize).map_or("", String::as_str)
     }

@@ -136,6 +136,7 @@ impl Internet<'_> {
         }
     }
 
+    /// Creates the site's NAT router. In its rules, a `visitor` is a test client in the router's own namespace.
     fn create_router(self, site: Site, inwards: &str, outwards: &str) {
         let name = self.router_name(site);
         let made = std::process::Command::new("ip").args(["netns", "add", &name]).status();
@@ -159,7 +160,7 @@ impl Internet<'_> {
         ));
     }
 
-    /// Connects the backbone to the link `wan` of the site's first namespace.
+    /// Connects the backbone to the link `wan` of the site's first namespace. The backbone's end is named `lineN`.
     fn create_uplink(self, site: Site, netns: &str) {
         let number = site as u8;
         self.backbone().run(&format!(

@@ -122,7 +122,7 @@ fn serve_echoes(netns: &Netns) {
 fn listen(cluster: &Cluster, load: &Load) -> Capture {
     let names = cluster.local.names();
     Capture::during(&Netns::named(&names.switch_netns()), &format!("not host {}", names.gateway()), || {
-        load.assert_continues()
+        load.assert_continues();
     })
 }
 

@@ -40,7 +40,7 @@ pub struct CachedObject {
     /// The time at which the datastore reported the object's creation to the cache, in microseconds since the Unix
     /// epoch. 0 if the cache was not watching the datastore at that time.
     pub committed_us: u64,
-    /// Whether the change that led to this state is known to be *routine*: a pod status update that does not affect
+    /// Whether the change that led to this version is known to be *routine*: a pod status update that does not affect
     /// scheduling. See `is_routine_update_of`.
     pub is_routine: bool,
 }
@@ -107,13 +107,15 @@ impl CachedObject {
         CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), object), summary, inner, revision)
     }
 
-    /// Whether the change from `before` to this state is *routine*: it affects only a pod's status, and not its
+    /// Whether the change from `before` to this version is *routine*: it affects only a pod's status, and not its
     /// [`SchedulingStatus`]. Such a change is irrelevant to schedulers.
     pub(crate) fn is_routine_update_of(&self, before: &CachedObject) -> bool {
         let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
         self.summary.scheduling_status.is_some()
             && self.summary.scheduling_status == before.summary.scheduling_status
-            && parts().is_some_and(|(old, new)| old.0 == new.0)
+            && parts().is_some_and(|((old_without_status, _), (new_without_status, _))| {
+                old_without_status == new_without_status
+            })
     }
 
     /// A copy that holds only the encoded bytes until `object` is first used.
@@ -121,13 +123,13 @@ impl CachedObject {
         self.with_bytes(self.inner.clone())
     }
 
-    /// `inner` may differ from this state's bytes only in the resourceVersion.
+    /// `inner` may differ from this version's bytes only in the resourceVersion.
     fn with_bytes(&self, inner: Bytes) -> CachedObject {
         let object = LazyObject::from_bytes(self.object.stored_kind(), inner.clone());
         CachedObject { object, summary: Arc::clone(&self.summary), key: self.key.clone(), inner, ..*self }
     }
 
-    /// The same state with a later revision as its resourceVersion.
+    /// The same object with a later revision as its resourceVersion.
     pub(crate) fn at_revision(&self, revision: i64) -> CachedObject {
         CachedObject { revision, ..self.with_bytes(with_revision(&self.inner, revision)) }
     }

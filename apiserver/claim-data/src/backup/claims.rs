@@ -1,4 +1,8 @@
 //! Has a node agent back up a group of PersistentVolumeClaims (PVCs) into a repository.
+//!
+//! The module `protect` orchestrates backups and decides which PVCs to save. `run.plan` is the BackupPlan object, which
+//! specifies what to back up and when. A `CopyName` or `copy_id` identifies a directory with a PVC's data on a node,
+//! and changes when the PVC moves. A `ClaimCopy` describes the PVC's saved data in a backup.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -24,18 +28,18 @@ use crate::{
 /// Time budget for measuring a PVC's size, which is only needed for progress reporting.
 const MEASURE_MS: u64 = 2_000;
 const DEFAULT_MAX_PAUSE_SECONDS: u32 = 30;
-/// A node that reads nothing for this long is considered hung. Older agents report no progress during their second
-/// pass.
+/// A node that reads nothing for this long is considered hung. Older agents report no progress during the final pass,
+/// which rereads changed files while the pods are frozen.
 const STALLED: Duration = Duration::from_secs(6 * 3_600);
-/// How often to check the progress and the plan.
+/// How often to check the agent's progress, and whether the BackupPlan still exists.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = request.claims.first().map_or("", Resource::namespace);
-    let _step = run.destination.step(namespace, "a move, a restore or another backup uses a claim");
+    let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a claim");
     let _guard = cluster.locks.take(backup_lock_names(request.claims)).await;
-    let _step = run.destination.step(namespace, "a node reads claims");
+    let _progress_message = run.destination.step(namespace, "a node reads claims");
 
     // The PVCs may have moved while earlier groups were saved. If one was deleted, the next attempt skips it.
     let present = request.claims.iter().map(|cached_claim| cluster.claim(namespace, cached_claim.name()));
@@ -47,7 +51,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     let work = Work::Backup {
         claims: sources.clone(),
         backup: request.backup.to_owned(),
-        password: request.into.password.clone(),
+        password: request.target.password.clone(),
         max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
     };
 
@@ -62,7 +66,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         }
         let mut agent = NodeTask::start(&cluster.tunnels, node, &work).await.map_err(JobError::into_retryable)?;
         run.count(Arc::clone(&agent.progress), found.claims.iter().map(|claim| claim.bytes).sum());
-        agent.serve(Arc::clone(&request.into.files));
+        agent.serve(Arc::clone(&request.target.files));
         pause_at_failpoint("saving", &run.plan.metadata.name).await;
         until_report(run, &mut agent).await
     });
@@ -103,8 +107,8 @@ fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, claim: &CopyName, no
     }
 }
 
-/// Waits for the agent's next report. A slow namespace in a cluster backup outlives its job, so this also checks
-/// whether the plan has been deleted.
+/// Waits for the agent's next report. In a cluster backup, a slow namespace continues in the background after the
+/// attempt that started it has returned. So this loop must itself check whether the BackupPlan has been deleted.
 async fn until_report(run: &BackupRun, agent: &mut NodeTask) -> JobResult<Option<Report>> {
     let mut seen_bytes = 0;
     let mut since = Instant::now();

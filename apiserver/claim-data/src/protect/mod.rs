@@ -114,8 +114,8 @@ pub struct WakeOutcome {
 
 /// The arguments of [`BackupEnvironment::save_claims`].
 pub struct SaveClaimsRequest<'a> {
-    /// The repository.
-    pub into: &'a LockedRepository,
+    /// The repository that receives the data.
+    pub target: &'a LockedRepository,
     /// The backup's name.
     pub backup: &'a str,
     /// The PVCs.

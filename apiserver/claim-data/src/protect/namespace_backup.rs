@@ -106,7 +106,7 @@ impl NamespaceBackup<'_> {
 
     async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
         let attempt = self.attempt;
-        let request = SaveClaimsRequest { into, backup: attempt.name(), claims: &group.claims, earlier };
+        let request = SaveClaimsRequest { target: into, backup: attempt.name(), claims: &group.claims, earlier };
         match attempt.environment.save_claims(request).await {
             Ok(saved) => {
                 let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);

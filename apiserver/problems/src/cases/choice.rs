@@ -231,7 +231,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, evaluation: &
         let namespace = &found.pod.owner.namespace;
         problem.cause = one_line(&cause);
         problem.command = match found.symptom {
-            Symptom::Fails(streak) if streak.has_ended_itself => {
+            Symptom::Fails(streak) if streak.has_exited_by_itself => {
                 minictl(&["logs", &pod, "-c", &container, "-p"], namespace)
             }
             _ => minictl(&["why", &format!("pod/{pod}")], namespace),

@@ -1,5 +1,7 @@
 //! Problem rules for expiring certificates. One that the cluster renews is reported only once its renewal is overdue. A
 //! `Site` is a host that the built-in ingress proxy serves, and a node's `login` is its client certificate.
+//!
+//! The rules read the cluster's cached objects from `evaluation.view`, and other inputs from `evaluation.facts`.
 
 use std::collections::BTreeMap;
 

@@ -47,7 +47,7 @@ pub(crate) struct FailureStreak {
     /// Whether the last failure was an OOM kill.
     pub is_out_of_memory: bool,
     /// Whether the process exited on its own in the last failed run. Only then does its log show the cause.
-    pub has_ended_itself: bool,
+    pub has_exited_by_itself: bool,
     is_of_job: bool,
     /// The start of the current run. `None` while the container waits for its restart.
     running_since_ms: Option<i64>,
@@ -102,7 +102,7 @@ impl FailureStreak {
             period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, MAX_BACKOFF_MS)),
             may_be_older: earlier.is_some_and(|earlier| earlier.may_be_older),
             is_out_of_memory: end.reason == "OOMKilled",
-            has_ended_itself: has_exited_by_itself(spec, end),
+            has_exited_by_itself: has_exited_by_itself(spec, end),
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
             running_since_ms: (!is_down)
                 .then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),

@@ -130,7 +130,7 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
 }
 
 /// Renders the problems, and a hint if no alert receiver (`AlarmTarget`) exists. The view reports no problems only if
-/// that is certain: `doubts` lists reasons why the report may be incomplete.
+/// that is certain: `caveats` lists reasons why the report may be incomplete.
 fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &ProblemReport) -> Markup {
     let rows = filtered.problems(report);
     let (elsewhere, left_out) = match filtered.is_filtered() {

@@ -61,7 +61,7 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
         rows: problems::rows(list, &apps),
         left_out: list.left_out as usize,
         // For a namespace-scoped user, the title already says that the view is partial.
-        doubts: list
+        caveats: list
             .doubts
             .iter()
             .cloned()

@@ -75,6 +75,7 @@ impl MonitoredSocket {
             (Poll::Ready(_), Some(_)) => {
                 client.blocked_since.set(None);
                 // The end of a response has waited in a buffer, so the connection was not idle.
+                // `stage` is the connection stage with its start time: keep the stage, and restart its timer.
                 client.stage.set((client.stage.get().0, Instant::now()));
             }
             _ => {}
@@ -86,11 +87,11 @@ impl MonitoredSocket {
     fn record_write(&mut self, slices: &[IoSlice<'_>], progress: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(mut left)) = progress {
             self.client.has_traffic.set(true);
-            if let ProtocolState::Http2(scan) = &mut self.protocol {
+            if let ProtocolState::Http2(detector) = &mut self.protocol {
                 for slice in slices {
                     let written = &slice[..left.min(slice.len())];
                     left -= written.len();
-                    self.client.malformed.borrow_mut().extend(scan.streams(written));
+                    self.client.malformed.borrow_mut().extend(detector.streams(written));
                 }
             }
         }
@@ -134,7 +135,7 @@ impl AsyncRead for MonitoredSocket {
             }
             let new = &buffer.filled()[before..];
             head.extend_from_slice(&new[..new.len().min(LOGGED_HEAD_BYTES - head.len())]);
-            client.scan.set(client.scan.get().after(new));
+            client.framing_scanner.set(client.framing_scanner.get().after(new));
         }
 
         Poll::Ready(Ok(()))

@@ -54,7 +54,7 @@ fn declared_listener(app: &Container, service_ports: &[u16]) -> Option<Listener>
 }
 
 impl Worker {
-    /// Resolves when the app containers are listening, or have timed out.
+    /// Resolves when the app containers behind a sidecar proxy are listening, or have timed out.
     pub(super) fn until_proxied_containers_listen(&self, service_ports: &[u16]) -> impl Future<Output = ()> + use<> {
         let mut listeners = awaited(self.pod.spec(), service_ports);
         for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {

@@ -1,6 +1,10 @@
 //! The pod worker's part of the sleep feature, which freezes idle pods (depth `Freeze`) or scales their workload to
 //! zero (depth `Stop`). The worker allows sleep only while it has nothing else to do. It also delays a new pod's
 //! readiness until clients that are waiting for the wake-up can connect.
+//!
+//! Each sync of the pod computes a `Plan`: the operations to start (`steps`), the pod status to report (`view`), and
+//! the time of the worker's next sync (`wake_at_ms`, which is unrelated to waking the pod). The worker's `record` is
+//! the pod state that it checkpoints to disk. A *handover* replaces one version of an injected sidecar with the next.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +45,8 @@ struct State {
     idle_status: IdleStatus,
     /// Set from the pod's arrival until it is ready and listening, because a frozen app could not finish starting.
     start: Option<Start>,
-    /// The versioned container names and roles of the injected sidecars (`helpers` in the API).
+    /// The versioned container names of the injected sidecars (`helpers` in the API), each with its role in an update:
+    /// the desired version, its predecessor, or a version that is terminating.
     versions: Vec<(String, Role)>,
     /// When `versions` last changed.
     changed_ms: u64,
@@ -127,7 +132,8 @@ impl Worker {
         state.settings = settings;
     }
 
-    /// Call this with each plan, before its steps begin: it thaws the pod for them.
+    /// Allows or forbids sleep. Call this in each sync of the pod, before the planned operations start: it thaws a
+    /// frozen pod for them.
     pub(super) fn sync_sleep(&mut self, plan: &mut Plan, now_ms: u64) {
         if self.sleep.0.is_none() {
             return;
@@ -149,6 +155,7 @@ impl Worker {
             Some(SleepConfig { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
         });
 
+        // If the configuration has changed, withdraw the permission that was given for the old one.
         if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != config.as_ref()).is_some() {
             self.host.sleep.keep_awake(&self.uid.0);
         }
@@ -169,8 +176,9 @@ impl Worker {
     }
 
     /// The time until which the pod stays awake because an injected sidecar is being updated, or monitored after an
-    /// update. A version that never becomes ready keeps the pod awake only until its rollout fails: it gets one
-    /// deadline before the old version stops, and one after.
+    /// update. A version that never becomes ready keeps the pod awake only until its rollout fails. Its readiness
+    /// deadline can run twice, once before the old version stops and again afterwards, so the limit is twice that
+    /// deadline plus the termination grace period.
     pub(super) fn awake_for_sidecars_until_ms(&mut self, now_ms: u64) -> Option<u64> {
         let state = self.sleep.0.as_mut()?;
         let sidecars = &self.pod.spec().helpers;
@@ -183,11 +191,12 @@ impl Worker {
         let limit_ms = self.spec.grace_ms.saturating_add(2 * sidecars.iter().map(deadline_ms).max()?);
         let is_changing = !Version::all(&self.spec, &self.observed).all(Version::is_settled);
         let update_deadline_ms = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
+        // `observations` are the periods after an update in which the node watches the new versions for failures.
         update_deadline_ms.max(self.record.observations.end_ms()).filter(|until_ms| *until_ms > now_ms)
     }
 
-    /// Waits until a new pod listens. With the depth `Stop` it is unready until then: without a probe it would refuse
-    /// the clients that wait for it.
+    /// Starts a background task that polls the ports of a new pod once it is otherwise ready. With the depth `Stop`,
+    /// the pod is reported as unready until it listens: without a probe it would refuse the clients that wait for it.
     fn gate_readiness_on_ports(&mut self, plan: &mut Plan) {
         let Some(State { settings, start: Some(start), .. }) = self.sleep.0.as_deref() else { return };
         let ready = plan.view.conditions.iter_mut().find(|condition| condition.kind == "Ready" && condition.status);
@@ -195,6 +204,7 @@ impl Worker {
             .then(|| self.until_proxied_containers_listen(&settings.ports));
 
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
+        // Startup is complete once the pod is ready and listening, so clear `start`.
         start.take_if(|start| ready.is_some() && (start.is_listening || settings.ports.is_empty()));
 
         let Some(start) = start else { return };

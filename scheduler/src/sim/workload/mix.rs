@@ -31,7 +31,7 @@ const SERVICE: JobProfile =
 const NODE: Amounts = Amounts([32_000, 128 << 10, 0]);
 
 /// Generates `jobs` jobs of independent units. They arrive at random (a Poisson process), one a second on average.
-/// [`Workload::at_load`] can change that rate.
+/// [`Workload::scaled_to_load`] can change that rate.
 pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
     let mut rng = Rng::new(seed);
     let mut at_s = 0.0;

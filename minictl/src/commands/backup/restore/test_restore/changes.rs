@@ -6,6 +6,7 @@ use minipod_api_types::{
     ValueTypeError,
 };
 use minipod_identity::rbac::Subject;
+// `data_kinds` has the API kinds for backups and volume moves, but this constructor is not limited to them.
 use minipod_proto::data_kinds::new_object;
 use minipod_proto::v1::{Container, Object, ObjectMeta, PersistentVolumeClaimSpec, PodSpec, Volume};
 use minipod_proto::{Kind, claims, selector::LabelSelector};
@@ -175,6 +176,7 @@ pub fn opens_egress(policy: &Object) -> bool {
 
 /// Makes a PVC use a new node-local directory instead of a PersistentVolume.
 pub fn use_directory(spec: &mut PersistentVolumeClaimSpec) {
+    // Keep ReadWriteOncePod (`ONE_POD`). Any other access mode becomes ReadWriteOnce (`ONE_NODE`).
     let mode = if spec.access_modes == [claims::ONE_POD] { claims::ONE_POD } else { claims::ONE_NODE };
     *spec = PersistentVolumeClaimSpec {
         access_modes: vec![mode.to_owned()],
@@ -195,6 +197,7 @@ fn change_pod(spec: &mut PodSpec, changes: &mut Vec<String>) {
     let shared =
         [("hostNetwork", &mut spec.host_network), ("hostPID", &mut spec.host_pid), ("hostIPC", &mut spec.host_ipc)];
     for (field, is_set) in shared {
+        // Clear the flag, and report a change if it was set.
         changes.extend(std::mem::take(is_set).then(|| format!("has no {field}")));
     }
 
