@@ -85,7 +85,7 @@ impl<Spec: DeserializeOwned + Default, Status: DeserializeOwned + Default> Typed
     }
 }
 
-/// A new object of one of these kinds.
+/// A new JSON-encoded object with this spec. The kind need not be one of this module.
 pub fn new_object(kind: Kind, metadata: &ObjectMeta, spec: &impl Serialize) -> Object {
     let mut document = crate::v1::Document::empty(kind);
     document.set_content(serde_json::json!({"spec": spec}));

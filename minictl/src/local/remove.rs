@@ -1,4 +1,4 @@
-//! Removes a cluster that runs on this machine: its processes, pods, network, cgroups, mounts and files. A [`ClusterSlot`] is
+//! Removes a local cluster: its processes, pods, network, cgroups, mounts and files. A [`ClusterSlot`] is
 //! the cluster's number with a lock file, and provides the names of all these parts.
 
 use std::fs;
