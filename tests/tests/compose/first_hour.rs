@@ -44,7 +44,7 @@ fn blocks(text: &'static str, language: &str) -> impl Iterator<Item = &'static s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_basic_compose_commands_work() {
+async fn the_commands_of_the_first_hour_work() {
     let files = ["compose.yaml", "compose.prod.yaml"].map(|name| example(&format!("first-hour/{name}")));
     let without_heading = files.each_ref().map(|file| file.split_once('\n').expect("a comment").1);
     assert_eq!(Vec::from_iter(blocks(PAGE, "yaml")), without_heading);
