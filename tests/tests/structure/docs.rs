@@ -57,19 +57,19 @@ fn broken_links_and_forgotten_pages_are_found() {
 fn the_links_in_released_binaries_resolve() {
     let files = files_of_checkout();
     for target in [
-        "docs/guides/compose.md",
-        "docs/guides/install.md",
-        "docs/guides/restore.md",
-        "docs/guides/restore.md#from-a-remaining-member",
-        "docs/guides/restore.md#restore-the-store",
-        "docs/guides/service-accounts.md",
-        "docs/reference/compose.md",
-        "docs/reference/kubernetes-differences.md",
-        "docs/reference/problems.md",
-        "docs/reference/scheduling-strategies.md",
-        "docs/reference/sidecars.md",
+        "guides/compose.md",
+        "guides/install.md",
+        "guides/restore.md",
+        "guides/restore.md#from-a-remaining-member",
+        "guides/restore.md#restore-the-store",
+        "guides/service-accounts.md",
+        "reference/compose.md",
+        "reference/kubernetes-differences.md",
+        "reference/problems.md",
+        "reference/scheduling-strategies.md",
+        "reference/sidecars.md",
     ] {
-        assert_eq!(Link::new("", target).fault(&files), None);
+        assert_eq!(Link::new(INDEX, target).fault(&files), None);
     }
 }
 
