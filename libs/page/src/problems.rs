@@ -18,9 +18,9 @@ pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
     html! {
         div.card.problems {
             ul { @for row in first { (problem(row)) } }
-            @if all > first.len() {
+            @if problem_count > first.len() {
                 details id="more-problems" {
-                    summary { (text::counted(all - first.len(), "more problem")) }
+                    summary { (text::counted(problem_count - first.len(), "more problem")) }
                     ul { @for row in folded { (problem(row)) } }
                     (more(problem_count, rows.len(), "problem"))
                 }
