@@ -94,7 +94,8 @@ fn kind_of(word: &str) -> Result<Kind, CliError> {
         word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));
     Kind::parse(word).or(with_group).or(all).ok_or_else(|| {
         let hint = "see all kinds: minictl api-resources. For a custom resource, minictl has only apply, create, get, \
-                    describe, explain and delete, with one kind at a time; kubectl has the rest";
+                    describe, explain and delete, with one kind at a time; kubectl has the rest. \
+                    For a pod, write pod/NAME";
         CliError::usage(format!("there is no kind {word:?} for this command"), hint)
     })
 }
@@ -238,6 +239,13 @@ pub fn name_of(kind: Kind, word: &str) -> Result<&str, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Docker users type `minictl rm web`.
+    #[test]
+    fn a_name_without_a_kind_gets_a_hint_about_pods() {
+        let error = kind_of("web").expect_err("not a kind");
+        assert!(error.hint().is_some_and(|hint| hint.contains("write pod/NAME")), "{error:?}");
+    }
 
     #[test]
     fn target_argument_cases() {

@@ -41,28 +41,28 @@ const PARTS: [Part; 5] = [
     Part {
         name: "minipod-apiserver",
         word: "apiserver",
-        about: "Keep the cluster's objects, and serve the API",
+        about: "Run the API server",
         main: minipod_apiserver::program::main,
         command: minipod_apiserver::program::command,
     },
     Part {
         name: "minipod-scheduler",
         word: "scheduler",
-        about: "Choose a node for each new pod",
+        about: "Run the scheduler",
         main: minipod_scheduler::program::main,
         command: minipod_scheduler::program::command,
     },
     Part {
         name: "minipod-nodeagent",
         word: "nodeagent",
-        about: "Run the pods of this machine",
+        about: "Run the node agent",
         main: minipod_nodeagent::program::main,
         command: minipod_nodeagent::program::command,
     },
     Part {
         name: "minipod-store",
         word: "store",
-        about: "Run the store as a process of its own",
+        about: "Run a standalone datastore",
         main: minipod_store::program::main,
         command: minipod_store::program::command,
     },
@@ -100,14 +100,14 @@ fn command() -> clap::Command {
     let directory = clap::Arg::new("DIR").required(true).help("An existing directory");
     clap::Command::new("minipod")
         .version(minipod_component_base::version::full())
-        .about("Pods on a cluster of Linux machines: all daemons and minictl in one program.")
+        .about("Pods on a cluster of Linux machines: all daemons and minictl in one binary.")
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands(PARTS.iter().map(|part| clap::Command::new(part.word).about(part.about)))
         .subcommand(clap::Command::new("manual-pages").about("Write the manual pages into a directory").arg(directory))
         .after_help(
-            "Any other command is one of minictl: `minipod up` starts a cluster on this machine.\n\
-             A link with the name of a part, such as minipod-apiserver or minictl, runs that part.",
+            "All other commands are passed to minictl: `minipod up` starts a cluster on this machine.\n\
+             A symlink named after a component, such as minipod-apiserver or minictl, runs that component.",
         )
 }
 

@@ -68,9 +68,7 @@ pub struct Config {
     /// Name of the bridge that connects the pods.
     #[arg(long, default_value = "minipod0")]
     pub bridge: String,
-    /// When to send traffic for pods on other nodes through a VXLAN tunnel. needed: for nodes on another link, and
-    /// where the network drops packets with pod addresses, as in most clouds; always: for all nodes; never: for none.
-    /// Use the same value on all nodes.
+    /// When to send traffic for pods on other nodes through a VXLAN tunnel. Use the same value on all nodes.
     #[arg(long, value_enum, default_value_t)]
     pub tunnel: crate::net::Tunnel,
     /// UDP port of the tunnel. Use the same port on all nodes. The agent accepts packets on it from other nodes only.

@@ -239,7 +239,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
     let cli: Cli = match parsed.or_else(|_| bool_flags::parse(help::with_groups(command()), words.clone())) {
         Ok(cli) => cli,
         Err(mut error) => {
-            tips::add(&mut error);
+            tips::add(&mut error, &words);
             // clap knows whether this is help (standard output, exit code 0) or a usage error (standard error, exit
             // code 2).
             let _ = error.print();

@@ -92,9 +92,12 @@ fn dry_run_accepts_a_mode() {
 
 #[test]
 fn a_command_of_another_tool_gets_a_tip() {
-    let mut error = Cli::try_parse_from(["minictl", "ps"]).expect_err("no command of minictl");
-    super::tips::add(&mut error);
-    assert!(error.to_string().contains("tip: to list pods: minictl get pods"), "{error}");
+    for (line, has_tip) in [("ps", true), ("compose ps", true), ("ls", true), ("list", true), ("config ls", false)] {
+        let words: Vec<OsString> = format!("minictl {line}").split(' ').map(OsString::from).collect();
+        let mut error = Cli::try_parse_from(&words).expect_err("no command of minictl");
+        super::tips::add(&mut error, &words);
+        assert_eq!(error.to_string().contains("tip: to list pods: minictl get pods"), has_tip, "{error}");
+    }
 }
 
 /// The names of all commands that have no subcommands, such as `top pods`.

@@ -1,15 +1,21 @@
 //! Tips for commands that users know from Docker, and that minictl does not have.
 
+use std::ffi::OsString;
+
 use clap::error::{ContextKind, ContextValue};
 
-/// An unknown command, and the tip for it.
-const TIPS: [(&str, &str); 1] = [("ps", "to list pods: minictl get pods")];
+/// The commands with which other tools list containers.
+const LIST_COMMANDS: [&str; 3] = ["ps", "ls", "list"];
+const LIST_TIP: &str = "to list pods: minictl get pods";
 
-/// If the error is about an unknown command that is in `TIPS`, replaces clap's suggestion by the tip.
-pub(super) fn add(error: &mut clap::Error) {
+/// If the error is about one of `LIST_COMMANDS`, replaces clap's suggestion by a tip. `words` is the command line.
+pub(super) fn add(error: &mut clap::Error, words: &[OsString]) {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand) else { return };
-    if let Some((_, tip)) = TIPS.iter().find(|(command, _)| command == unknown) {
+
+    // Below another command, as in `config ls`, only `ps` is about pods.
+    let is_top_level = words.get(1).is_some_and(|word| word == unknown.as_str());
+    if unknown == "ps" || (is_top_level && LIST_COMMANDS.contains(&unknown.as_str())) {
         error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*tip).into()]));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![LIST_TIP.into()]));
     }
 }

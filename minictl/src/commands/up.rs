@@ -45,7 +45,7 @@ pub struct UpArgs {
     /// Datastore backend.
     #[arg(long, value_enum, default_value = "embedded")]
     pub store: Store,
-    /// Directory of image archives (*.tar) to load [default: the built-in busybox and toolbox images].
+    /// Directory of image archives (*.tar) to load [default: the installed example images, or target/images].
     #[arg(long, value_name = "DIR")]
     pub images: Option<PathBuf>,
     /// Keep resources, images and volumes across `down` and reboots. `up` with the same --name reuses them. Without

@@ -45,12 +45,12 @@ pub struct NodeRoute {
 /// When packets to pods of other nodes go through the tunnel. All nodes of a cluster need the same value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Tunnel {
-    /// To nodes that share no link with this one, and to those that the network does not let pods reach directly.
+    /// Only for nodes on another link, and for nodes that pods cannot reach directly.
     #[default]
     Needed,
-    /// To all nodes: for networks that drop packets with addresses of pods, as those of most clouds do.
+    /// For all nodes. Use it where the network drops packets with pod addresses, as in most clouds.
     Always,
-    /// To none.
+    /// Never use the tunnel.
     Never,
 }
 

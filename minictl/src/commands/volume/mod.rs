@@ -39,7 +39,7 @@ pub struct ListArgs {
     /// List PVCs across all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Output format: wide adds the StorageClass and the spare copies.
+    /// Output format: wide adds the StorageClass and the old copies (SPARE COPIES).
     #[arg(short, long, value_enum)]
     output: Option<WideFormat>,
 }
