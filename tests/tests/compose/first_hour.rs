@@ -62,7 +62,7 @@ async fn the_commands_of_the_first_hour_work() {
     let (before_the_loss, after_the_loss) = PAGE.split_once(TOTAL_LOSS).expect("the section");
     for line in blocks(before_the_loss, "sh").flat_map(str::lines) {
         let line = line.replace("192.0.2.1", &first).replace("192.0.2.2", &second);
-        let line = line.replace("/mnt/backups", "$HOME/backups").replace("/usr/share/minipod", "deploy");
+        let line = line.replace("/mnt/backups", "$HOME/backups");
         let (command, promise) = line.split_once(" # ").unwrap_or((&line, ""));
         let script = format!("export MINIPOD_ENGINE=$HOME/engine; [ ! -d visits ] || cd visits; {command}");
         if command == "minictl get nodes" {
