@@ -1,7 +1,7 @@
 //! The client call that lists the cluster's problems: persistent failures, each with a cause and a suggested command.
 
 use minipod_proto::v1::problems_client::ProblemsClient;
-use minipod_proto::v1::{ListProblemsRequest, ProblemList};
+use minipod_proto::v1::{ListProblemsRequest, ProblemList, ProblemSubject};
 
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
@@ -14,9 +14,29 @@ impl Client {
     /// `Denied` if the user may see no problem at all, `Unsupported` from an older API server, and the errors common to
     /// all calls.
     pub async fn problems(&self, namespace: &str) -> Result<ProblemList, ClientError> {
+        self.list_problems(&ListProblemsRequest { namespace: namespace.to_owned(), subject: None }).await
+    }
+
+    /// The problems of one object, and those that name it as related. An older API server returns no pending ones.
+    ///
+    /// # Errors
+    /// As for [`Client::problems`], and `NotFound` if the object's namespace does not exist.
+    pub async fn problems_of(&self, subject: &ProblemSubject) -> Result<ProblemList, ClientError> {
+        let request = ListProblemsRequest { namespace: subject.namespace.clone(), subject: Some(subject.clone()) };
+        let mut list = self.list_problems(&request).await?;
+
+        // An older API server ignores the subject.
+        for problems in [&mut list.problems, &mut list.young, &mut list.pending] {
+            problems.retain(|problem| problem.concerns(subject));
+        }
+
+        Ok(list)
+    }
+
+    async fn list_problems(&self, request: &ListProblemsRequest) -> Result<ProblemList, ClientError> {
         let call = |channel| async move {
             let mut api = ProblemsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            api.list(ListProblemsRequest { namespace: namespace.to_owned() }).await
+            api.list(request.clone()).await
         };
         self.call(Operation::new("list", "problems"), Retry::Always, call).await.map_err(ClientError::or_unknown_call)
     }

@@ -72,6 +72,7 @@ mod objects;
 pub mod pod_defaults;
 pub mod policies;
 pub mod problem;
+mod problems;
 pub mod quantity;
 pub mod references;
 pub mod refused_ports;

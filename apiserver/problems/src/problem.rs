@@ -13,6 +13,8 @@ use crate::{ProblemKind, Severity};
 
 /// The maximum length of a cause, in characters. Several fit into a phone notification.
 const MAX_CAUSE_CHARS: usize = 400;
+/// The maximum number of related objects in the API.
+const MAX_RELATED: usize = 20;
 
 /// The object or cluster component that has a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,6 +38,18 @@ impl ProblemObject {
     #[must_use]
     pub fn of_cluster(kind: &str, name: &str) -> ProblemObject {
         ProblemObject { kind: kind.to_owned(), namespace: String::new(), name: name.to_owned() }
+    }
+
+    /// An object in a namespace, which need not exist.
+    #[must_use]
+    pub fn named(kind: Kind, namespace: &str, name: &str) -> ProblemObject {
+        ProblemObject { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// The object as the API shows it.
+    #[must_use]
+    pub fn to_message(&self) -> v1::ProblemSubject {
+        v1::ProblemSubject { kind: self.kind.clone(), namespace: self.namespace.clone(), name: self.name.clone() }
     }
 
     /// The controller of an object. Users write owner references, so one with an impossible kind or name is ignored.
@@ -130,6 +144,14 @@ pub struct Problem {
     pub pod: String,
     /// The container of that log, or empty.
     pub container: String,
+    /// The cause as a code for programs. It is the kind's name unless a rule knows more.
+    pub reason: String,
+    /// What to change, in one sentence, or empty.
+    pub remedy: String,
+    /// Other objects that cause the problem or suffer from it, the most relevant first.
+    pub related: Vec<ProblemObject>,
+    /// Set while the problem sends no alert.
+    pub silence: Option<v1::ProblemSilence>,
 }
 
 impl Problem {
@@ -145,6 +167,22 @@ impl Problem {
             affected_pods: BTreeMap::new(),
             pod: String::new(),
             container: String::new(),
+            reason: kind.name().to_owned(),
+            remedy: String::new(),
+            related: Vec::new(),
+            silence: None,
+        }
+    }
+
+    /// Adds related objects, without duplicates and up to the API's limit.
+    pub(crate) fn relate(&mut self, objects: impl IntoIterator<Item = ProblemObject>) {
+        for object in objects {
+            if self.related.len() >= MAX_RELATED {
+                return;
+            }
+            if object != self.id.object && !self.related.contains(&object) {
+                self.related.push(object);
+            }
         }
     }
 
@@ -166,6 +204,10 @@ impl Problem {
             affected_pods: self.affected_pods.clone(),
             pod: self.pod.clone(),
             container: self.container.clone(),
+            reason: self.reason.clone(),
+            remedy: one_line(&self.remedy),
+            related: self.related.iter().take(MAX_RELATED).map(ProblemObject::to_message).collect(),
+            silence: self.silence.clone(),
         }
     }
 }

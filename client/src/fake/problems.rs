@@ -30,6 +30,7 @@ impl FakeProblems {
         let mut list = self.0.call("problems")?.problems.clone().ok_or_else(unknown)?;
         let namespace = request.into_inner().namespace;
         list.problems.retain(|problem| namespace.is_empty() || problem.namespace == namespace);
+        list.pending.retain(|problem| namespace.is_empty() || problem.namespace == namespace);
         Ok(Response::new(list))
     }
 }
