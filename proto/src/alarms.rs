@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{data_kinds::Typed, v1::Time};
 
-/// The keys in a target's Secret: the URL, an optional bearer token, and optional certificates of private CAs.
+/// The keys in a target's Secret: the URL, and optionally a bearer token or SMTP password, and private CA certificates.
 pub const URL_KEY: &str = "url";
 pub const TOKEN_KEY: &str = "token";
 pub const CA_KEY: &str = "ca.crt";
@@ -27,6 +27,21 @@ pub enum AlarmFormat {
     Slack,
     Ntfy,
     Heartbeat,
+    Email,
+    Telegram,
+    Discord,
+    Gotify,
+}
+
+impl AlarmFormat {
+    /// The feature level that an API server needs to send this format.
+    #[must_use]
+    pub fn level(self) -> Option<u32> {
+        match self {
+            AlarmFormat::Alertmanager | AlarmFormat::Slack | AlarmFormat::Ntfy | AlarmFormat::Heartbeat => None,
+            AlarmFormat::Email | AlarmFormat::Telegram | AlarmFormat::Discord | AlarmFormat::Gotify => Some(1),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +75,8 @@ pub struct AlarmTargetStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sender: String,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub sender_level: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub delivered_at: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Time>,
@@ -91,11 +108,21 @@ pub struct Alarm {
     pub ended_at: Option<Time>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<String>, // Digests of the additional problems that this alert summarizes.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub remedy: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub escalated_at: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notified_at: Option<Time>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub reminder_due: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub silenced: bool,
 }
 
 impl Alarm {
-    /// Whether the receiver has yet to be notified that the alert fired or resolved.
+    /// Whether the receiver has yet to be notified that the alert fired, is still firing, or resolved.
     pub fn is_news(&self) -> bool {
-        !self.announced || self.ended_at.is_some()
+        !self.announced || self.reminder_due || self.ended_at.is_some()
     }
 }

@@ -16,9 +16,11 @@
 //! - [`quantity`] and [`resources`] do resource arithmetic, [`resize`] covers in-place pod resizes, and [`disruption`]
 //!   disruption budgets.
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
+//! - [`container_reasons`] has the reasons why a container waits or has terminated.
 //! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
 //! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the injected sidecars that pods get from
 //!   them.
+//! - [`silences`] has the annotations that keep problems from alerting.
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] defines the stages of enabling WireGuard, and which nodes may relay traffic for others.
@@ -49,6 +51,7 @@ pub mod claims;
 pub mod cluster_ip_sources;
 pub mod conditions;
 pub mod container_id;
+pub mod container_reasons;
 pub mod data_kinds;
 pub mod default_tolerations;
 pub mod defaults;
@@ -87,6 +90,7 @@ pub mod schema;
 pub mod selector;
 mod shrink;
 pub mod sidecars;
+pub mod silences;
 pub mod sleep;
 pub mod sleep_ignore;
 pub mod templates;
