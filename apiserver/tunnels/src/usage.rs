@@ -41,7 +41,7 @@ impl Tunnels {
             }
         }
         // Hide the usage of the whole machine, because the caller may be allowed to read only pods.
-        let without_machine = |usage| NodeUsage { used: None, capacity: None, ..usage };
+        let without_machine = |usage| NodeUsage { used: None, capacity: None, disk: None, ..usage };
         Ok(UsageReport { nodes: self.measure(uids_by_node).await.into_iter().map(without_machine).collect() })
     }
 

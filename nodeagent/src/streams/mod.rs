@@ -176,7 +176,7 @@ impl Streams {
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
             Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
             Some(Request::Inspect(_)) => inspect::send(tunnel, self.host.clone(), network.now()).await,
-            Some(Request::Measure(request)) => usage::send(tunnel, (states, self.host.cgroup_root()), &request).await,
+            Some(Request::Measure(request)) => usage::send(tunnel, &self.host, &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
             Some(Request::GatewayQuestion(query)) => pages::query_gateway(tunnel, paths.clone(), query).await,

@@ -1,20 +1,21 @@
-//! Measures CPU and memory usage for `minictl top` and the autoscaler. The agent does this only on request, so
-//! measuring costs nothing at other times.
+//! Measures CPU, memory and disk usage for `minictl top`, the dashboard and the autoscaler. The agent does this only
+//! on request, so measuring costs nothing at other times.
 
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_proto::Resource;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{Amounts, ContainerUsage, CpuCounter, MeasureRequest, NodeUsage};
+use minipod_proto::v1::{Amounts, ContainerUsage, CpuCounter, MeasureRequest, NodeDiskUsage, NodeUsage};
 use tonic::Status;
 
 use super::tunnel::{Tunnel, blocking};
 use crate::manifest::Uid;
 use crate::manifest::sidecars::public_name;
-use crate::node::machine::{self, CpuTimes};
-use crate::pod::state::PodStates;
+use crate::node::machine::{self, CpuTimes, FileSystem};
+use crate::pod::host::PodHost;
 use crate::report::chain;
 
 /// Reported CPU usage is averaged over this window. It spans five of the 100 ms periods in which the kernel enforces a
@@ -26,15 +27,11 @@ static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Measures the machine and the running containers of the requested pods, and sends the result on `tunnel`, the
 /// request's stream to the API server.
-pub(super) async fn send(
-    tunnel: &Tunnel,
-    (pods, cgroup_root): (&PodStates, &str),
-    request: &MeasureRequest,
-) -> Result<(), Status> {
+pub(super) async fn send(tunnel: &Tunnel, host: &PodHost, request: &MeasureRequest) -> Result<(), Status> {
     let cgroups = Cgroups::detect().map_err(|error| Status::internal(chain(&error)))?;
     let mut containers = Vec::new();
     for uid in request.pod_uids.iter().filter_map(|uid| Uid::parse(uid)) {
-        let Some(state) = pods.get(&uid) else { continue };
+        let Some(state) = host.states.get(&uid) else { continue };
         for (name, run) in state.runs.iter().filter(|(_, run)| run.running) {
             let container = public_name(state.pod.spec(), name);
             if state.run_name(container, |run| run.running) != name {
@@ -43,7 +40,7 @@ pub(super) async fn send(
 
             let namespace = state.pod.namespace().to_owned();
             let pod = state.pod.name().to_owned();
-            let group = cgroups.pod(cgroup_root, &uid.0).child(&format!("{name}.{}", run.attempt));
+            let group = cgroups.pod(host.cgroup_root(), &uid.0).child(&format!("{name}.{}", run.attempt));
             let run = format!("{}.{name}.{}.{}", uid.0, run.attempt, std::process::id());
             let cpu_counter = Some(CpuCounter { run, ..CpuCounter::default() });
             containers.push((
@@ -53,7 +50,16 @@ pub(super) async fn send(
         }
     }
 
-    tunnel.send(Frame::Usage(blocking(move || measure(containers)).await?)).await
+    // A request for pods does not need the disk, so a hanging disk does not stall the autoscaler.
+    let data_dir = request.pod_uids.is_empty().then(|| host.paths.pods_data());
+    let usage = blocking(move || NodeUsage { disk: data_dir.as_deref().and_then(measure_disk), ..measure(containers) });
+    tunnel.send(Frame::Usage(usage.await?)).await
+}
+
+/// Measures the file system that holds `dir`, or that will hold it once the first pod has created it.
+fn measure_disk(dir: &Path) -> Option<NodeDiskUsage> {
+    let FileSystem { capacity_bytes, available_bytes, .. } = dir.ancestors().find_map(FileSystem::of)?;
+    Some(NodeDiskUsage { capacity_bytes, available_bytes })
 }
 
 fn measure(containers: Vec<(ContainerUsage, CgroupHandle)>) -> NodeUsage {
