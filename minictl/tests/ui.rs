@@ -143,7 +143,9 @@ async fn a_key_works_once_and_only_the_dashboard_itself_gets_data() {
         assert!(shell.contains(header), "{header}: {shell}");
     }
     assert!(status(&shell) == "200" && !shell.contains("unsafe-") && !shell.contains("set-cookie"), "{shell}");
-    for (path, secret) in [("/view/", ""), ("/view/", &page.key), ("/session", ""), ("/session", &page.key[1..])] {
+    for (path, secret) in
+        [("/view/", ""), ("/count", ""), ("/view/", &page.key), ("/session", ""), ("/session", &page.key[1..])]
+    {
         assert_eq!(status(&page.get(path, secret)), "401", "{path} with {secret:?}");
     }
     let foreign = format!("Host: rebound.example, Authorization: Bearer {}", page.key);
@@ -222,10 +224,41 @@ async fn the_views_are_read_only_and_escape_text() {
     assert!(!page.until_shown(&token, "/", &["successor"]).contains("newcomer"));
 
     let reading = "Objects/Get Objects/List Objects/Watch Identities/WhoAmI Problems/List Usage/Nodes Usage/Pods \
-                   Timelines/Get Gateway/Explain PodAccess/Logs KeptLogs/Find KeptLogs/Logs";
+                   Timelines/Get Gateway/Explain PodAccess/Logs KeptLogs/Find KeptLogs/Logs Traffic/History";
     let mut others = fake.called_paths();
     others.retain(|path| reading.split(' ').all(|call| *path != format!("/minipod.v1.{call}")));
     assert_eq!(Vec::from_iter(others), ["/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes/"]);
+}
+
+#[tokio::test]
+async fn a_pending_route_problem_marks_its_site_its_app_and_the_title() {
+    let fake = shop().await;
+    let problem = Problem {
+        kind: "RouteFailing".into(),
+        severity: "critical".into(),
+        object_kind: "Ingress".into(),
+        namespace: "default".into(),
+        name: "web".into(),
+        remedy: "correct the port".into(),
+        ..Problem::default()
+    };
+    fake.put_problems(ProblemList { pending: vec![problem], ..ProblemList::default() });
+    let page = RunningDashboard::start(&fake, &[]);
+    let token = page.token();
+
+    let parts = [
+        "data-count=\"(1 pending)\"",
+        "correct the port",
+        "failing\"><span>RouteFailing (pending)",
+        "failing\"><span>0 of 1 ready",
+        // Like an older API server, the fake has no traffic history.
+        "could not read the request history: it needs a newer API server",
+    ];
+    for view in ["/", APP, "/?q=WEB"] {
+        assert!(!page.until_shown(&token, view, &parts).contains("all-well"), "{view}");
+    }
+    page.until_shown(&token, &format!("{APP}&q=absent"), &["0 results"]);
+    assert!(page.get("/count", &token).ends_with("\n(1 pending)"));
 }
 
 #[tokio::test]

@@ -6,9 +6,10 @@
 use maud::{Markup, html};
 
 use crate::text::{self, natural_order, shell_safe_name, truncate_message};
-use crate::widgets::{self, MAX_ITEMS, address, bar, facts, health_counts, more, node_link, part, section, state_of};
+use crate::widgets::{self, MAX_ITEMS, address, facts, health_counts, more, node_link, part, section, state_of};
 use crate::{
     AppAddress, AppClaim, AppView, DeletedPod, LabeledValue, PageFrame, PageRoute, PodTile, ViewPart, frame, problems,
+    sites,
 };
 
 /// Renders the view of an app.
@@ -22,8 +23,9 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
     };
 
     let addresses_command = format!("minictl get ingresses,services -n {namespace}");
+    let sites_command = format!("minictl get ingresses -n {namespace}");
     let sidecars = format!("minictl get sidecars -n {namespace}");
-    let pods = part(&view.pods, "the pods", |pods| pod_table(pods));
+    let pods = part(&view.pods, "the pods", |pods| pod_table(pods.iter().collect(), false));
     let content = html! {
         div.head id="head" {
             div {
@@ -33,6 +35,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
             (widgets::command(&format!("minictl describe {target}")))
         }
         (problems::of_object(&view.problems, &app.namespace))
+        (sites::list(&view.sites, view.sites.rows.iter().collect(), MAX_ITEMS, &sites_command))
         div.columns id="columns" {
             div {
                 (widgets::why(&view.why, &target))
@@ -106,18 +109,7 @@ fn claims(claims: &[AppClaim]) -> Markup {
                 @for claim in claims.iter().take(MAX_ITEMS) {
                     li data-key=(claim.name) {
                         div.title { h3 { (claim.name) } (state_of(&claim.state)) }
-                        @if claim.size_bytes > 0 {
-                            div.gauge {
-                                p {
-                                    span.quiet { @if claim.used_bytes.is_some() { "Used" } @else { "Size" } } " "
-                                    span {
-                                        @if let Some(used) = claim.used_bytes { strong { (text::memory(used)) } " of " }
-                                        (text::memory(claim.size_bytes))
-                                    }
-                                }
-                                @if claim.used_bytes.is_some() { (bar(claim.used_bytes, None, claim.size_bytes)) }
-                            }
-                        }
+                        (widgets::volume_gauge(claim.used_bytes, claim.size_bytes))
                         (facts(&claim.facts))
                     }
                 }
@@ -127,8 +119,7 @@ fn claims(claims: &[AppClaim]) -> Markup {
     }
 }
 
-fn pod_table(pods: &[PodTile]) -> Markup {
-    let mut pods: Vec<&PodTile> = pods.iter().collect();
+pub(crate) fn pod_table(mut pods: Vec<&PodTile>, has_namespaces: bool) -> Markup {
     pods.sort_by_key(|pod| (pod.state.health.urgency(), natural_order(&pod.name)));
     let (shown, rest) = pods.split_at(pods.len().min(MAX_ITEMS));
     html! {
@@ -142,9 +133,10 @@ fn pod_table(pods: &[PodTile]) -> Markup {
                     } }
                     tbody {
                         @for pod in shown {
-                            tr data-key=(pod.name) {
+                            tr data-key={ (pod.namespace) " " (pod.name) } {
                                 th scope="row" {
                                     a href=(PageRoute::pod(&pod.namespace, &pod.name).href()) { (pod.name) }
+                                    @if has_namespaces { " " small { "in " (pod.namespace) } }
                                 }
                                 td.lead { (state_of(&pod.state)) }
                                 td data-label="Node" { (node_link(&pod.node)) }

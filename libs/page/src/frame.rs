@@ -4,7 +4,10 @@ use maud::{DOCTYPE, Markup, html};
 
 use crate::text::{self, truncate_message};
 use crate::widgets::{command, state};
-use crate::{Health, PageFrame, PageRoute};
+use crate::{Health, PageFrame, PageRoute, ProblemCount};
+
+/// The maximum length of a search. It fits the longest object name with its namespace.
+pub const MAX_SEARCH_CHARS: usize = 320;
 
 /// The favicon: four tiles. The CSS has the same image for the header.
 const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16' \
@@ -53,11 +56,18 @@ pub fn shell() -> String {
 
 /// Renders the children of `#view`. `breadcrumbs` lists the parent views, except the cluster view.
 pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, &str)], content: Markup) -> String {
+    let problem_count = if frame.outage.is_some() { ProblemCount::Unknown } else { frame.problem_count };
     let view = html! {
         header.top id="top" {
             nav aria-label="Views above this one" {
                 a.brand href="/" { "minipod" span.unseen { ": the cluster" } }
                 @for (route, name) in breadcrumbs { a href=(route.href()) title=(name) { (name) } }
+            }
+            // The field has no `value` attribute, so a refresh leaves the user's text alone.
+            div.search role="search" {
+                input id="search" type="search" placeholder="Search" maxlength=(MAX_SEARCH_CHARS) autocomplete="off"
+                    autocapitalize="off" spellcheck="false" aria-keyshortcuts="/"
+                    aria-label="Search problems, sites, apps, nodes, pods and volumes";
             }
             p.login {
                 @if !frame.user.is_empty() { span title=(frame.user) { (frame.user) } " " }
@@ -75,7 +85,7 @@ pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, 
                 }
             }
         }
-        main id="main" tabindex="-1" data-title={ (title) " · minipod" } {
+        main id="main" tabindex="-1" data-title={ (title) " · minipod" } data-count=(problem_count.title_prefix()) {
             (content)
             @if !frame.footnotes.is_empty() {
                 footer id="footnotes" { @for sentence in &frame.footnotes { p.note { (truncate_message(sentence)) } } }

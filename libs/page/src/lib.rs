@@ -3,8 +3,8 @@
 //! `minictl` fills a [`ClusterView`], an [`AppView`] or a [`PodView`], and this crate renders it as the children of
 //! `#view` in the [`shell`]. The [`SCRIPT`] polls for that HTML and updates the DOM.
 //!
-//! `model` has the input data, and `cluster`, `app` and `pod` render the three views. `frame`, `problems` and `widgets`
-//! are shared components. `route` builds URLs, and `text` sanitizes and formats values.
+//! `model` has the input data, and `cluster`, `app` and `pod` render the three views. `frame`, `problems`, `sites` and
+//! `widgets` are shared components. `route` builds URLs, and `text` sanitizes and formats values.
 //!
 //! - User input is never markup: maud escapes each value, and `text.rs` makes control characters visible.
 //! - Each list has a limit, so the size of a view does not grow with the cluster.
@@ -21,6 +21,7 @@ mod model;
 mod pod;
 mod problems;
 mod route;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -28,7 +29,7 @@ mod widgets;
 
 pub use app::app_view;
 pub use cluster::cluster_view;
-pub use frame::{PageNotice, notice_view, shell};
+pub use frame::{MAX_SEARCH_CHARS, PageNotice, notice_view, shell};
 pub use model::*;
 pub use pod::pod_view;
 pub use route::PageRoute;

@@ -1,4 +1,4 @@
-//! The list of problems (persistent failures, as in `minictl problems`) at the top of each dashboard view.
+//! The list of problems (as in `minictl problems`) at the top of each dashboard view.
 
 use maud::{Markup, html};
 
@@ -9,9 +9,10 @@ use crate::{Health, ProblemRow};
 /// Problems beyond this number are collapsed, so that the rest of the view stays on the first screen.
 const UNFOLDED: usize = 5;
 
-/// Renders the problems, critical ones first. `left_out` counts additional problems that `rows` lacks.
+/// Renders the problems, critical ones first and silenced ones last. `left_out` counts additional
+/// problems that `rows` lacks.
 pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
-    rows.sort_by_key(|row| !row.is_critical);
+    rows.sort_by_key(|row| (row.silence.is_some(), !row.is_critical, row.is_pending));
     let problem_count = rows.len().saturating_add(left_out);
     rows.truncate(MAX_ITEMS);
     let (first, folded) = rows.split_at(rows.len().min(UNFOLDED));
@@ -38,7 +39,8 @@ pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Markup {
 fn problem(row: &ProblemRow) -> Markup {
     let (health, severity) = if row.is_critical { (Health::Failing, "Critical") } else { (Health::Warning, "Warning") };
     html! {
-        li.problem.(health.class()) data-key={ (row.kind) " " (row.namespace) " " (row.object) } {
+        li.problem.(health.class()).pending[row.is_pending].silenced[row.silence.is_some()]
+            data-key={ (row.kind) " " (row.namespace) " " (row.object) } {
             p.severity {
                 (state(health, severity))
                 @if !row.age.is_empty() { " " span.quiet { "for " (row.age) } }
@@ -52,8 +54,11 @@ fn problem(row: &ProblemRow) -> Markup {
                     }
                     @if !row.namespace.is_empty() { span.quiet { " in " (row.namespace) } }
                     " " span.badge { (row.kind) }
+                    @if row.is_pending && row.silence.is_none() { " " span.badge.mark { "Pending: no alert yet" } }
+                    @if let Some(silence) = &row.silence { " " span.badge.mark { "Silenced " (truncate_message(silence)) } }
                 }
                 p { (truncate_message(&row.cause)) }
+                @if !row.remedy.is_empty() { p.remedy { strong { "Fix:" } " " (truncate_message(&row.remedy)) } }
             }
             (command(&row.command))
         }

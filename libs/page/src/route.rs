@@ -18,6 +18,8 @@ pub enum PageRoute {
     Namespace(String),
     /// The cluster view, filtered to one node.
     Node(String),
+    /// The objects that match the text of the search box.
+    Search(String),
     /// An app (a top-level workload).
     App(AppName),
     /// A pod, which may have been deleted.
@@ -55,6 +57,7 @@ impl PageRoute {
             PageRoute::Cluster => "/".to_owned(),
             PageRoute::Namespace(namespace) => with_query("/", &[("namespace", namespace)]),
             PageRoute::Node(node) => with_query("/", &[("node", node)]),
+            PageRoute::Search(query) => with_query("/", &[("q", query)]),
             PageRoute::App(AppName { namespace, name, kind }) => {
                 with_query("/app", &[("namespace", namespace), ("kind", kind), ("name", name)])
             }

@@ -8,9 +8,15 @@ const HURRIED_REFRESHES = 8;
 // minictl never waits for a slow section, so a longer delay means that it has exited or is suspended.
 const REQUEST_TIMEOUT_MS = 8000;
 const COPIED_MS = 2000;
+// A search starts after this pause in typing.
+const TYPING_MS = 150;
+// A hidden tab updates only the problem count in its title.
+const HIDDEN_REFRESH_MS = 30000;
+const UNKNOWN_COUNT = "(?)";
 
 const view = document.getElementById("view");
-const address = location.pathname + location.search;
+const address = () => location.pathname + location.search;
+const searchField = () => document.getElementById("search");
 
 // Web storage is scoped to one port, whereas a cookie would be sent to every loopback port.
 // If the browser blocks storage, the token lasts for one view.
@@ -23,7 +29,7 @@ function storage(area, name) {
 }
 
 const token = storage("localStorage", "token");
-const scrollPosition = storage("sessionStorage", "scroll " + address);
+const scrollPosition = () => storage("sessionStorage", "scroll " + address());
 
 // ---------------------------------------------------------------------------------------------------- DOM updates
 
@@ -82,9 +88,11 @@ function show(html) {
   const scrolledUp = logs().filter((log) => log.scrollHeight - log.scrollTop - log.clientHeight > 4);
   const focused = document.activeElement;
   const focusedLink = focused.getAttribute("href");
+  const hadSearchField = searchField() !== null;
 
   updateChildren(view, model.content);
 
+  if (!hadSearchField) searchField().value = new URLSearchParams(location.search).get("q") ?? "";
   for (const log of logs()) {
     if (!scrolledUp.includes(log)) log.scrollTop = log.scrollHeight;
   }
@@ -93,7 +101,11 @@ function show(html) {
     const twin = focusedLink && [...view.querySelectorAll("a")].find((a) => a.getAttribute("href") === focusedLink);
     (focused.isConnected ? focused : twin)?.focus({ preventScroll: true });
   }
-  document.title = view.querySelector("[data-title]")?.dataset.title ?? "minipod";
+  showTitle(view.querySelector("main").dataset.count);
+}
+
+function showTitle(problemCount) {
+  document.title = `${problemCount} ${view.querySelector("main")?.dataset.title ?? "minipod"}`.trim();
 }
 
 // The browser scrolls before the view has rendered, so repeat it until everything has loaded or the user interacts.
@@ -101,7 +113,7 @@ let isArriving = true;
 
 function scrollToStart() {
   const type = performance.getEntriesByType("navigation")[0]?.type;
-  const position = type === "reload" || type === "back_forward" ? scrollPosition.get() : null;
+  const position = type === "reload" || type === "back_forward" ? scrollPosition().get() : null;
   if (position !== null) scrollTo(0, Number(position));
   else if (location.hash) document.getElementById(location.hash.slice(1))?.scrollIntoView();
 }
@@ -111,6 +123,7 @@ function notice(shown) {
   for (const name of ["ended", "key", "locked"]) document.getElementById("notice-" + name).hidden = name !== shown;
   document.documentElement.toggleAttribute("data-stale", shown === "ended");
   if (shown === "key" || shown === "locked") view.replaceChildren();
+  if (shown !== null) showTitle(shown === "ended" ? UNKNOWN_COUNT : "");
 }
 
 // ------------------------------------------------------------------------------------------------------- requests
@@ -131,7 +144,7 @@ function takeKey() {
   const found = location.hash.match(/^#key=(\w*)/);
   if (!found) return;
   [key, hadKey] = [found[1], true];
-  history.replaceState(null, "", address);
+  history.replaceState(null, "", address());
 }
 
 let refreshes = 0;
@@ -144,11 +157,14 @@ async function refreshOnce() {
     if (granted !== null) token.set(granted);
     key = null;
   }
-  const html = token.get() === null ? null : await ask("/view" + address, token.get());
+  const requested = address();
+  const html = token.get() === null ? null : await ask("/view" + requested, token.get());
   if (html === null) {
     notice(hadKey ? "key" : "locked");
     return null;
   }
+  // The user has changed the search meanwhile.
+  if (requested !== address()) return 0;
   show(html);
   notice(null);
   [hadKey, shownAt] = [false, Date.now()];
@@ -175,6 +191,20 @@ async function refresh() {
   if (pause !== null || key !== null) timer = setTimeout(refresh, pause ?? 0);
 }
 
+async function refreshHiddenTitle() {
+  if (!document.hidden || token.get() === null) return;
+  showTitle((await ask("/count", token.get()).catch(() => null)) ?? UNKNOWN_COUNT);
+}
+
+// The search is part of the URL, so it survives a reload and the back button. Clearing it restores the view.
+function search(text) {
+  const url = new URL(location);
+  if (text.trim() === "") url.searchParams.delete("q");
+  else url.searchParams.set("q", text);
+  history.replaceState(null, "", url);
+  refresh();
+}
+
 async function copy(button) {
   await navigator.clipboard.writeText(button.dataset.copy);
   const announcer = document.getElementById("announce");
@@ -191,10 +221,21 @@ view.addEventListener("click", (event) => {
   // Without clipboard permission, the user can copy the selected command.
   if (button) copy(button).catch(() => getSelection().selectAllChildren(button.querySelector("code") ?? button));
 });
+let typingTimer = null;
+view.addEventListener("input", (event) => {
+  clearTimeout(typingTimer);
+  typingTimer = setTimeout(search, TYPING_MS, event.target.value);
+});
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target === searchField()) return;
+  event.preventDefault();
+  searchField()?.focus();
+});
+setInterval(refreshHiddenTitle, HIDDEN_REFRESH_MS);
 for (const type of ["wheel", "keydown", "pointerdown"]) {
   addEventListener(type, () => (isArriving = false), { passive: true });
 }
-addEventListener("pagehide", () => scrollPosition.set(String(scrollY)));
+addEventListener("pagehide", () => scrollPosition().set(String(scrollY)));
 document.addEventListener("visibilitychange", refresh);
 // Another tab has obtained a token.
 addEventListener("storage", refresh);

@@ -73,6 +73,15 @@ pub(crate) fn number(count: usize) -> String {
     }
 }
 
+/// Formats a count in a few characters, such as `1,500`, `48k` or `1.2M`.
+pub(crate) fn compact_number(count: u64) -> String {
+    match count {
+        0..10_000 => number(count as usize),
+        10_000..999_500 => format!("{}k", rounded(count as f64 / 1e3)),
+        _ => format!("{}M", rounded(count as f64 / 1e6)),
+    }
+}
+
 /// Formats a count with its noun, such as `1 pod` or `5,000 pods`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })

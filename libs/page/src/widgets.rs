@@ -145,6 +145,15 @@ pub(crate) fn more(all: usize, shown: usize, noun: &str) -> Markup {
     html! { @if all > shown { p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) } } }
 }
 
+/// Like [`more`], for items that the search box finds.
+pub(crate) fn more_to_search(all: usize, shown: usize, noun: &str) -> Markup {
+    html! {
+        @if all > shown {
+            p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) ". Search by name to find one." }
+        }
+    }
+}
+
 pub(crate) fn facts(facts: &[LabeledValue]) -> Markup {
     html! {
         @if !facts.is_empty() {
@@ -170,6 +179,34 @@ pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup 
             @if let Some(marked) = marked.map(|marked| text::percent(marked as f64, whole as f64)) {
                 line x1=(marked) x2=(marked) y1="1" y2="11" {}
             }
+        }
+    }
+}
+
+/// The size of a volume, with a bar if its usage is known.
+pub(crate) fn volume_gauge(used_bytes: Option<u64>, size_bytes: u64) -> Markup {
+    html! {
+        @if size_bytes > 0 {
+            div.gauge {
+                p {
+                    span.quiet { @if used_bytes.is_some() { "Used" } @else { "Size" } } " "
+                    span {
+                        @if let Some(used) = used_bytes { strong { (text::memory(used)) } " of " }
+                        (text::memory(size_bytes))
+                    }
+                }
+                @if used_bytes.is_some() { (bar(used_bytes, None, size_bytes)) }
+            }
+        }
+    }
+}
+
+/// The first address, and the number of others.
+pub(crate) fn first_address(urls: &[String]) -> Markup {
+    html! {
+        @if let Some((first, others)) = urls.split_first() {
+            (address(first))
+            @if !others.is_empty() { " " small { "and " (others.len()) " more" } }
         }
     }
 }

@@ -15,6 +15,7 @@ use minipod_proto::{Resource, manifest};
 use minipod_tests::cluster::{Cluster, bin_dir, example, text};
 use minipod_tests::hollow::HollowNode;
 use minipod_tests::wait;
+use minipod_tests::web::{self, node_ip};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tonic::transport::Endpoint;
@@ -89,6 +90,14 @@ async fn create_in(cluster: &Cluster, namespace: &str, manifest: &str) {
     }
 }
 
+/// Sends requests to a site until one succeeds or is redirected to HTTPS.
+fn visit(cluster: &Cluster, host: &str) {
+    wait::blocking(host, || match web::client::Client::new(node_ip(cluster, 0)).get(host, "/") {
+        Ok(response) if response.starts_with(['2', '3']) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
 async fn save(tab: &BrowserTab<'_>, name: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let dir = root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into())).join("test/page");
@@ -118,7 +127,7 @@ async fn the_dashboard_shows_empty_to_broken_clusters_and_requires_authenticatio
     let browser = Browser::start().await;
     let mut page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
     let tab = browser.open(&page.url_with_key()).await;
-    tab.until_text("main", &["Nothing runs here yet", "No problems", "node-b"]).await;
+    tab.until_text("main", &["Nothing runs here yet", "No problems", "node-b", "Disk"]).await;
     assert_eq!(tab.run("location.hash + document.cookie").await, "");
     save_all_looks(&tab, "empty").await;
 
@@ -135,10 +144,14 @@ async fn the_dashboard_shows_empty_to_broken_clusters_and_requires_authenticatio
     tab.until_text("#apps", &["3 of 3 ready", "https://shop.home.internal/", "asleep"]).await;
     tab.until(ARE_BOTH_ASLEEP).await;
     tab.until(IS_ALL_WELL).await;
+    visit(&cluster, "shop.home.internal");
+    tab.until_text("#sites", &["responding", "Requests", "Errors", "Latency"]).await;
+    tab.until_text("#volumes", &["data-db-0", "Used"]).await;
     save_all_looks(&tab, "healthy").await;
 
     the_keyboard_leads_to_an_app_and_a_pod(&tab).await;
     a_refresh_keeps_the_users_place(&cluster, &tab).await;
+    a_search_survives_refreshes_and_reloads(&cluster, &tab).await;
     looking_wakes_no_app(&cluster, &page, &tab).await;
     hostile_text_stays_text(&cluster, &page, &tab).await;
     assert_eq!(browser.take_complaints().await, [""; 0]);
@@ -148,6 +161,7 @@ async fn the_dashboard_shows_empty_to_broken_clusters_and_requires_authenticatio
     tab.go(&page.url("/")).await;
     cluster.local.power_off("node-b").expect("turned off");
     tab.until_text("#problems", &["node/node-b", "deployment/hostile"]).await;
+    tab.until(r"/^\(\d/.test(document.title)").await;
     save_all_looks(&tab, "broken").await;
 
     // A hung server does not close its connections.
@@ -207,6 +221,19 @@ async fn a_refresh_keeps_the_users_place(cluster: &Cluster, tab: &BrowserTab<'_>
     let place = tab.run("[document.activeElement === window.focused, String(getSelection()).trim(), scrollY]").await;
     assert_eq!(place, serde_json::json!([true, "Cluster", 40]));
     tab.resize(LAPTOP).await;
+}
+
+async fn a_search_survives_refreshes_and_reloads(cluster: &Cluster, tab: &BrowserTab<'_>) {
+    tab.run("searchField().focus(); document.execCommand('insertText', false, 'latecomer')").await;
+    tab.until_text("#head", &["0 results"]).await;
+    run(cluster, "create deployment latecomer --image=app --replicas=0");
+    tab.until_text("#apps", &["latecomer"]).await;
+    assert_eq!(tab.run("document.activeElement.value").await, "latecomer");
+
+    tab.run("window.isOld = true; location.reload()").await;
+    tab.until("!window.isOld && document.querySelector('#search')?.value === 'latecomer'").await;
+    tab.run("searchField().focus(); searchField().select(); document.execCommand('delete')").await;
+    tab.until_text("main h1", &["Cluster"]).await;
 }
 
 async fn looking_wakes_no_app(cluster: &Cluster, page: &ServedPage, tab: &BrowserTab<'_>) {

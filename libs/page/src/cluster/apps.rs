@@ -4,9 +4,8 @@
 use maud::{Markup, html};
 
 use super::FilteredCluster;
-use crate::AppRow;
 use crate::text::{counted, natural_order, truncate_message};
-use crate::widgets::{address, health_counts, part, section, state, state_of};
+use crate::widgets::{first_address, health_counts, part, section, state, state_of};
 
 const MAX_ROWS: usize = 50;
 /// Namespace and node views show more rows, because they are how users reach the apps that the cluster view omits.
@@ -56,7 +55,7 @@ fn rows(filtered: &FilteredCluster) -> Markup {
                                 }
                                 @if has_namespaces { td data-label="Namespace" { (app.name.namespace) } }
                                 td.lead { (state(app.health, &app.state)) }
-                                @if has_urls { td.wide { (first_address(app)) } }
+                                @if has_urls { td.wide { (first_address(&app.urls)) } }
                                 @if has_sleep { td data-label="Sleep" { (truncate_message(&app.sleep)) } }
                                 @if has_backups { td data-label="Backup" { (state_of(&app.backup)) } }
                             }
@@ -66,19 +65,10 @@ fn rows(filtered: &FilteredCluster) -> Markup {
                 @if !rest.is_empty() {
                     p.more {
                         "and " (counted(rest.len(), "more app")) " " (health_counts(rest.iter().map(|app| app.health)))
-                        @if !filtered.is_filtered() { " Choose a namespace to see them." }
+                        @if !filtered.is_filtered() { " Search, or choose a namespace to see them." }
                     }
                 }
             }
-        }
-    }
-}
-
-fn first_address(app: &AppRow) -> Markup {
-    html! {
-        @if let Some((first, others)) = app.urls.split_first() {
-            (address(first))
-            @if !others.is_empty() { " " small { "and " (others.len()) " more" } }
         }
     }
 }

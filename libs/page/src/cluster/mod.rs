@@ -1,9 +1,11 @@
-//! The dashboard's overview of the cluster, a namespace or a node. It shows problems (persistent failures that the API
-//! server has diagnosed), the node map (a box of pod tiles for each node), and the table of apps (top-level workloads).
+//! The dashboard's overview of the cluster, a namespace or a node. It shows problems, sites (Ingresses and routes), the
+//! node map (a box of pod tiles for each node), apps (top-level workloads) and volumes.
 
 mod apps;
 mod node_map;
+mod search;
 mod tiles;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -12,21 +14,25 @@ use maud::{Markup, html};
 use crate::text::{self, counted, shell_safe_name, truncate_message};
 use crate::widgets::{MAX_ITEMS, command, health_counts, more, part, section, state};
 use crate::{
-    AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, ProblemReport, ProblemRow, ViewPart, frame,
-    problems,
+    AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, ProblemReport, ProblemRow, SiteRow, ViewPart,
+    VolumeRow, frame, problems, sites,
 };
 
 /// With more namespaces than this, the filter becomes a menu.
 const NAMESPACES_IN_A_ROW: usize = 6;
 const MAX_NAMESPACES: usize = 300;
+const MAX_SITES: usize = 8;
 
-/// The objects of a [`ClusterView`] that match the route's namespace or node filter.
+/// The objects of a [`ClusterView`] that match the route's namespace, node or search.
 struct FilteredCluster<'a> {
     view: &'a ClusterView,
     namespace: Option<&'a str>,
     node: Option<&'a str>,
+    is_search: bool,
     pods: Vec<&'a PodTile>,
     apps: Vec<&'a AppRow>,
+    sites: Vec<&'a SiteRow>,
+    volumes: Vec<&'a VolumeRow>,
 }
 
 impl<'a> FilteredCluster<'a> {
@@ -42,16 +48,29 @@ impl<'a> FilteredCluster<'a> {
         pods.retain(|pod| node.is_none_or(|wanted| pod.node == wanted));
         let mut apps: Vec<&AppRow> = view.apps.shown().into_iter().flatten().collect();
         apps.retain(|app| namespace.is_none_or(|wanted| app.name.namespace == wanted));
-        if node.is_some() {
+        let mut sites: Vec<&SiteRow> = view.sites.rows.iter().collect();
+        sites.retain(|site| namespace.is_none_or(|wanted| site.namespace == wanted));
+        let mut volumes: Vec<&VolumeRow> = view.volumes.iter().collect();
+        volumes.retain(|volume| namespace.is_none_or(|wanted| volume.namespace == wanted));
+
+        if let Some(node) = node {
             let on_node: BTreeSet<&AppName> = pods.iter().filter_map(|pod| pod.app.as_ref()).collect();
             apps.retain(|app| on_node.contains(&app.name));
+            sites.retain(|site| site.apps.iter().any(|app| on_node.contains(app)));
+            volumes.retain(|volume| volume.node == node);
         }
 
-        FilteredCluster { view, namespace, node, pods, apps }
+        FilteredCluster { view, namespace, node, is_search: false, pods, apps, sites, volumes }
     }
 
     fn is_filtered(&self) -> bool {
-        self.namespace.is_some() || self.node.is_some()
+        self.namespace.is_some() || self.node.is_some() || self.is_search
+    }
+
+    fn site_list(&self) -> Markup {
+        let limit = if self.is_filtered() { MAX_ITEMS } else { MAX_SITES };
+        let same_command = format!("minictl get ingresses {}", self.namespace_flag());
+        sites::list(&self.view.sites, self.sites.clone(), limit, &same_command)
     }
 
     /// The namespace flag for a command that lists these objects. A command accepts only one of the user's namespaces.
@@ -92,8 +111,12 @@ impl<'a> FilteredCluster<'a> {
     }
 }
 
-/// Renders the cluster view, filtered by namespace or node if the route specifies one.
+/// Renders the cluster view, filtered by namespace, node or search if the route specifies one.
 pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) -> String {
+    if let PageRoute::Search(query) = route {
+        return search::results(frame, view, query);
+    }
+
     let filtered = FilteredCluster::new(view, route);
     let (kind, title) = match (filtered.namespace, filtered.node) {
         (Some(namespace), _) => ("namespace", namespace),
@@ -123,8 +146,10 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
         }
         (section("problems", "Problems", &format!("minictl problems{problems_command}"), problems))
         @if is_empty { (first_steps(&filtered)) }
+        (filtered.site_list())
         (node_map::nodes(&filtered))
         @if !is_empty { (apps::table(&filtered)) }
+        (volumes::list(&filtered))
     };
     frame::framed(frame, title, &[], content)
 }

@@ -7,13 +7,13 @@ use maud::{Markup, html};
 use super::FilteredCluster;
 use super::tiles::{self, TileLimits};
 use crate::text::{self, counted, natural_order, shell_safe_name};
-use crate::widgets::{bar, command, health_counts, more, node_link, part, section, state, state_of};
+use crate::widgets::{bar, command, health_counts, more_to_search, node_link, part, section, state, state_of};
 use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 
 /// With more nodes than this, unhealthy nodes have priority for a box.
 const MAX_BOXES: usize = 12;
 /// The maximum number of remaining nodes in the collapsed list.
-const MAX_LISTED: usize = 200;
+const MAX_LISTED: usize = 100;
 const MULTI_NODE_LIMITS: TileLimits = TileLimits { named: 4, single: 48, stacks: 9 };
 const SINGLE_NODE_LIMITS: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
 
@@ -70,9 +70,11 @@ pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
             p.note.legend {
                 span { "A tile is a pod. Its size shows the memory that it requests or uses." }
                 @if are_all_of_pods {
-                    " " span { "A bar shows the use of the pods, not of the machine." }
+                    " " span { "A bar for CPU or memory shows the use of the pods, not of the machine." }
                 } @else if !of_pods.is_empty() {
-                    " " span { "The bars of " (of_pods.join(", ")) " show the use of the pods, not of the machine." }
+                    " " span {
+                        "The CPU and memory bars of " (of_pods.join(", ")) " show the use of the pods, not of the machine."
+                    }
                 }
                 @if boxes.iter().any(|node| node.facts.is_some_and(has_request_marker)) {
                     " " span { "The mark on a bar shows how much the pods request." }
@@ -132,6 +134,7 @@ fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup
                 div.gauges {
                     (gauge("CPU", facts.cpu_millis, text::cpu))
                     (gauge("Memory", facts.memory_bytes, text::memory))
+                    (gauge("Disk", facts.disk_bytes, text::memory))
                 }
             }
             (tiles::pods(&node.pods, limits, false))
@@ -196,7 +199,7 @@ fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
                     }
                 }
             }
-            (more(nodes.len(), MAX_LISTED, "node"))
+            (more_to_search(nodes.len(), MAX_LISTED, "node"))
         }
     }
 }

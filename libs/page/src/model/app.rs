@@ -1,6 +1,6 @@
 //! The data of the dashboard's app view. An app is a workload that no other workload owns.
 
-use super::{AppName, LabeledValue, PodTile, ProblemRow, StateText, ViewPart};
+use super::{AppName, LabeledValue, PodTile, ProblemRow, SiteList, StateText, ViewPart};
 
 /// An app. Sections with an empty list are omitted, except for the pods.
 #[derive(Debug, Clone, Default)]
@@ -11,6 +11,8 @@ pub struct AppView {
     pub state: StateText,
     /// The persistent failures (as in `minictl problems`) of the app, its pods and its PersistentVolumeClaims (PVCs).
     pub problems: Vec<ProblemRow>,
+    /// The Ingresses and routes that lead to the app.
+    pub sites: SiteList,
     /// The output of `minictl why`, which explains the app's state.
     pub why: ViewPart<String>,
     /// The addresses at which the app is reachable.

@@ -1,7 +1,7 @@
 //! The data of the dashboard's cluster view: problems, apps (top-level workloads), and the node map, which draws each
 //! node as a box with a tile for each pod.
 
-use super::{AppName, Health, StateText, ViewPart};
+use super::{AppName, Health, SiteList, StateText, ViewPart};
 use crate::PageRoute;
 
 /// Everything that the user may read. The namespace and node views filter it.
@@ -15,6 +15,10 @@ pub struct ClusterView {
     pub pods: ViewPart<Vec<PodTile>>,
     /// All apps.
     pub apps: ViewPart<Vec<AppRow>>,
+    /// All Ingresses and routes.
+    pub sites: SiteList,
+    /// All PersistentVolumeClaims.
+    pub volumes: Vec<VolumeRow>,
     /// The namespaces that were read, if the user may not read all. Empty for the whole cluster.
     pub only_namespaces: Vec<String>,
 }
@@ -32,7 +36,7 @@ pub struct ProblemReport {
     pub lacks_alarm_target: bool,
 }
 
-/// A persistent failure that the API server has detected.
+/// A failure that the API server has detected.
 #[derive(Debug, Clone, Default)]
 pub struct ProblemRow {
     /// Whether the problem is critical. Otherwise it is a warning.
@@ -51,6 +55,14 @@ pub struct ProblemRow {
     pub cause: String,
     /// A suggested troubleshooting command.
     pub command: String,
+    /// What to change, in one sentence.
+    pub remedy: String,
+    /// Whether the problem has not yet lasted long enough to alert.
+    pub is_pending: bool,
+    /// Describes the problem's silence, such as `for another 2h: new disk`.
+    pub silence: Option<String>,
+    /// The apps that have the problem, cause it or suffer from it.
+    pub apps: Vec<AppName>,
 }
 
 /// A node.
@@ -60,12 +72,14 @@ pub struct NodeBox {
     pub name: String,
     /// The STATUS column of `minictl get nodes`.
     pub state: StateText,
-    /// Whether the gauges show the usage of the node's pods rather than of the whole machine.
+    /// Whether the CPU and memory gauges show the usage of the node's pods rather than of the whole machine.
     pub is_use_of_pods: bool,
     /// The CPU, in millicores.
     pub cpu_millis: NodeGauge,
     /// The memory.
     pub memory_bytes: NodeGauge,
+    /// The file system of the node's data directory.
+    pub disk_bytes: NodeGauge,
 }
 
 /// One resource of a node.
@@ -116,4 +130,23 @@ pub struct AppRow {
     /// The oldest of its volumes' latest backups, such as `3h old` or `none`. Empty for an app without
     /// PersistentVolumeClaims.
     pub backup: StateText,
+}
+
+/// A PersistentVolumeClaim (PVC) in the list of volumes.
+#[derive(Debug, Clone, Default)]
+pub struct VolumeRow {
+    /// The namespace.
+    pub namespace: String,
+    /// The PVC's name.
+    pub name: String,
+    /// The node that stores the data. Empty if none does.
+    pub node: String,
+    /// The app that uses the PVC.
+    pub app: Option<AppName>,
+    /// The PVC's worst problem. Empty if it has none.
+    pub state: StateText,
+    /// The bytes in use, if they are known.
+    pub used_bytes: Option<u64>,
+    /// The PVC's size. 0 if it is unknown.
+    pub size_bytes: u64,
 }

@@ -6,10 +6,12 @@
 mod app;
 mod cluster;
 mod pod;
+mod site;
 
 pub use app::{AppAddress, AppClaim, AppView, DeletedPod};
-pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow};
+pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow, VolumeRow};
 pub use pod::{ContainerCard, LogExcerpt, PodView, StageProgress, StartStage, StartTimeline, UsageSample};
+pub use site::{SiteList, SiteMinute, SiteRow};
 
 /// A section of a view that loads, and can fail, independently.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -42,7 +44,7 @@ pub enum Health {
     Failing,
     /// It needs attention: a pod that is not ready, an old backup, a cordoned node.
     Warning,
-    /// In transition: a starting, terminating or unscheduled pod, a rollout in progress.
+    /// In transition: a starting or terminating pod, a rollout in progress.
     Changing,
     /// It works.
     Good,
@@ -109,6 +111,37 @@ pub struct PageFrame {
     pub outage: Option<DataOutage>,
     /// Notes below the view about missing data, and about flags that its commands need.
     pub footnotes: Vec<String>,
+    /// The count for the tab's title.
+    pub problem_count: ProblemCount,
+}
+
+/// How many problems the user can see in the whole cluster, without the silenced ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ProblemCount {
+    /// The problems could not be read.
+    #[default]
+    Unknown,
+    /// The problems have been read.
+    Known {
+        /// Those that have lasted long enough to alert.
+        lasting: usize,
+        /// The others.
+        pending: usize,
+    },
+}
+
+impl ProblemCount {
+    /// The start of the tab's title, such as `(2)`. Empty if there is no problem.
+    #[must_use]
+    pub fn title_prefix(self) -> String {
+        match self {
+            ProblemCount::Unknown => "(?)".to_owned(),
+            ProblemCount::Known { lasting: 0, pending: 0 } => String::new(),
+            ProblemCount::Known { lasting, pending: 0 } => format!("({lasting})"),
+            ProblemCount::Known { lasting: 0, pending } => format!("({pending} pending)"),
+            ProblemCount::Known { lasting, pending } => format!("({lasting} + {pending} pending)"),
+        }
+    }
 }
 
 /// A period during which the cluster is unreachable.

@@ -1,6 +1,7 @@
 //! Tests that render whole dashboard views. An app is a top-level workload, and a problem is a persistent failure that
 //! the API server has diagnosed.
 
+mod outcomes;
 mod samples;
 mod text;
 
@@ -69,7 +70,7 @@ fn the_samples_have_unique_ids_and_keys_and_nothing_inline() {
             assert!(!names.any(|name| name.contains(" style=") || name.contains(" on")), "{name}: {tag}");
             if tag.starts_with('/') {
                 keys_by_depth.pop();
-            } else {
+            } else if !tag.starts_with("input ") {
                 let siblings = keys_by_depth.last_mut().expect("a parent");
                 assert!(values(tag, "data-key").into_iter().all(|key| siblings.insert(key)), "{name}: {tag}");
                 keys_by_depth.push(BTreeSet::new());

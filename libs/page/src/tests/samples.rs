@@ -36,7 +36,7 @@ impl Samples {
 
     pub fn frame(&self) -> PageFrame {
         let footnotes = Vec::from_iter((!self.0.is_empty()).then(|| self.text("Your login may not read ingresses.")));
-        PageFrame { cluster: self.text("home"), user: self.text("admin"), outage: None, footnotes }
+        PageFrame { cluster: self.text("home"), user: self.text("admin"), footnotes, ..PageFrame::default() }
     }
 
     pub fn tile(&self, app: &str, suffix: &str, node: &str, mib: u64, (health, status): (Health, &str)) -> PodTile {
@@ -60,6 +60,7 @@ impl Samples {
             is_use_of_pods: false,
             cpu_millis: gauge(cores * 1_000, percent / 2),
             memory_bytes: gauge(gib * 1_024 * MIB, percent),
+            disk_bytes: NodeGauge { requested: None, ..gauge(120 * 1_024 * MIB, percent + 10) },
         }
     }
 
@@ -74,7 +75,68 @@ impl Samples {
             age: self.text("42m"),
             cause: self.text(cause),
             command: self.text(&format!("minictl why {}/{} -n {}", words[1], words[2], words[0])),
+            ..ProblemRow::default()
         }
+    }
+
+    /// A site with up to about `rate` requests per minute.
+    fn site(&self, app: &str, host: &str, rate: u64) -> SiteRow {
+        let app = self.app_name(app);
+        let minutes = (0..60).map(|minute: u64| {
+            let requests = rate * (70 - minute.abs_diff(38) + minute * minute % 23) / 90;
+            let latency_micros = 14_000 + minute * minute % 17 * 900 + if minute == 21 { 60_000 } else { 0 };
+            SiteMinute {
+                requests,
+                errors: if minute == 21 { requests / 8 } else { 0 },
+                total_latency_micros: requests * latency_micros,
+                max_latency_micros: 4 * latency_micros,
+            }
+        });
+        SiteRow {
+            namespace: app.namespace.clone(),
+            object: format!("ingress/{}", app.name),
+            urls: vec![self.text(&format!("https://{host}.example.org/"))],
+            apps: vec![app],
+            state: if rate > 0 { self.state(Good, "responding") } else { self.state(Neutral, "no recent requests") },
+            minutes: if rate > 0 { minutes.collect() } else { Vec::new() },
+        }
+    }
+
+    fn volume(&self, app: &str, name: &str, used_gib: u64, size_gib: u64) -> VolumeRow {
+        let app = self.app_name(app);
+        VolumeRow {
+            namespace: app.namespace.clone(),
+            name: self.text(name),
+            node: self.text("node-b"),
+            app: Some(app),
+            state: StateText::default(),
+            used_bytes: Some(used_gib << 30),
+            size_bytes: size_gib << 30,
+        }
+    }
+
+    /// A site has just begun to fail although its pods are ready.
+    pub fn outage(&self) -> ClusterView {
+        let mut view = self.healthy();
+        let site = &mut view.sites.rows[0];
+        site.state = self.state(Failing, "RouteFailing (pending)");
+        site.minutes.iter_mut().skip(58).for_each(|minute| minute.errors = minute.requests);
+        view.sites.missing_nodes = Shown(vec![self.text("node-c")]);
+        view.volumes[1].state = self.state(Warning, "ClaimFull (silenced)");
+
+        let silenced = ProblemRow {
+            silence: Some(self.text("for another 2h: new disk")),
+            ..self.problem("ClaimFull", "home/deployment/photos", "The volume has less than 10% free space.")
+        };
+        let pending = ProblemRow {
+            is_pending: true,
+            age: self.text("70s"),
+            remedy: self.text("Set the Service's targetPort to the port on which the app listens."),
+            ..self.problem("RouteFailing", "shop/ingress/web", "The pods refuse connections on port 8081.")
+        };
+        let lasting = self.problem("BackupOverdue", "shop/statefulset/db", "The last backup is 2d old.");
+        view.problems = Shown(ProblemReport { rows: vec![silenced, pending, lasting], ..ProblemReport::default() });
+        view
     }
 
     pub fn healthy(&self) -> ClusterView {
@@ -117,7 +179,24 @@ impl Samples {
 
         let nodes = vec![self.node("node-a", 4, 4, 52), self.node("node-b", 4, 8, 38), self.node("node-c", 2, 4, 44)];
         let problems = Shown(ProblemReport::default());
-        ClusterView { problems, nodes: Shown(nodes), pods: Shown(pods), apps: Shown(apps), only_namespaces: vec![] }
+        let sites = site_list(vec![
+            self.site("shop/deployment/web", "shop", 900),
+            self.site("home/deployment/photos", "photos", 2),
+            self.site("home/deployment/wiki", "wiki", 0),
+        ]);
+        let volumes = vec![
+            self.volume("shop/statefulset/db", "data-db-0", 3, 10),
+            self.volume("home/deployment/photos", "photos", 46, 50),
+        ];
+        ClusterView {
+            problems,
+            nodes: Shown(nodes),
+            pods: Shown(pods),
+            apps: Shown(apps),
+            sites,
+            volumes,
+            only_namespaces: vec![],
+        }
     }
 
     pub fn broken(&self) -> ClusterView {
@@ -136,7 +215,7 @@ impl Samples {
             pod.state = self.state(Failing, "Unknown");
         }
 
-        pods.push(self.tile("home/deployment/photos", "58b7c-q7w2m", "", 1_200, (Changing, "Pending")));
+        pods.push(self.tile("home/deployment/photos", "58b7c-q7w2m", "", 1_200, (Warning, "Unschedulable")));
         (apps[1].health, apps[1].state) = (Failing, self.text("1 of 2 ready"));
         apps[2].backup = self.state(Warning, "2d old");
         let lost = ProblemRow {
@@ -166,7 +245,11 @@ impl Samples {
 
         let mut apps = Vec::new();
         let mut rows = Vec::new();
+        let mut sites = site_list(Vec::new());
+        let mut volumes = Vec::new();
         for pod in (7..pods).step_by(50) {
+            sites.rows.push(self.site(&app(pod), &format!("site-{}", pod / 50), 100));
+            volumes.push(self.volume(&app(pod), &format!("data-{}", pod / 50), 1, 10));
             let health = state(pod).0;
             let state = self.text(if health == Good { "50 of 50 ready" } else { "49 of 50 ready" });
             apps.push(AppRow { name: self.app_name(&app(pod)), health, state, ..AppRow::default() });
@@ -175,7 +258,7 @@ impl Samples {
 
         let problems = Shown(ProblemReport { rows, left_out: 3, ..ProblemReport::default() });
         let pods = Shown(tiles.collect());
-        ClusterView { problems, nodes: Shown(boxes), pods, apps: Shown(apps), only_namespaces: vec![] }
+        ClusterView { problems, nodes: Shown(boxes), pods, apps: Shown(apps), sites, volumes, only_namespaces: vec![] }
     }
 
     pub fn app(&self) -> AppView {
@@ -205,6 +288,7 @@ impl Samples {
             name: self.app_name(app),
             state: self.state(Warning, "2 of 3 ready"),
             problems: vec![self.problem("OutOfMemory", app, "The container app needs more than its 256Mi.")],
+            sites: site_list(vec![self.site(app, "shop", 900)]),
             why: Shown(self.text(why)),
             addresses: Shown(vec![
                 address("https://shop.example.org/", "ingress/shop", self.state(Good, "Let's Encrypt, ends in 61d")),
@@ -296,13 +380,15 @@ impl Samples {
         let cluster = |view: &ClusterView| cluster_view(&frame, view, &PageRoute::Cluster);
         let problems = Shown(ProblemReport { lacks_alarm_target: true, ..ProblemReport::default() });
         let nodes = Shown(vec![self.node("node-a", 4, 4, 4)]);
-        let empty = ClusterView { problems, nodes, pods: Shown(vec![]), apps: Shown(vec![]), only_namespaces: vec![] };
+        let empty = ClusterView { problems, nodes, pods: Shown(vec![]), apps: Shown(vec![]), ..ClusterView::default() };
         let mut team = ClusterView { nodes: ViewPart::NotAllowed, ..self.healthy() };
         if let (Shown(pods), Shown(apps)) = (&mut team.pods, &mut team.apps) {
             pods.retain(|pod| pod.namespace.ends_with("shop"));
             apps.retain(|app| app.name.namespace.ends_with("shop"));
         }
 
+        team.sites.rows.truncate(1);
+        team.volumes.truncate(1);
         team.only_namespaces = vec![self.text("shop")];
         let outage = DataOutage { age: self.text("3m"), reason: self.text("192.0.2.1:6443 refuses the connection.") };
         let stale = PageFrame { outage: Some(outage), ..self.frame() };
@@ -316,6 +402,8 @@ impl Samples {
         vec![
             ("healthy", cluster(&self.healthy())),
             ("broken", cluster(&self.broken())),
+            ("outage", cluster(&self.outage())),
+            ("search", cluster_view(&frame, &self.outage(), &PageRoute::Search(self.text(" shop")))),
             ("empty", cluster(&empty)),
             ("team", cluster(&team)),
             ("stale", cluster_view(&stale, &unsure, &PageRoute::Cluster)),
@@ -330,6 +418,10 @@ impl Samples {
             ("failed", notice_view(&frame, &PageNotice::Failed(self.text("no answer within 10s")))),
         ]
     }
+}
+
+fn site_list(rows: Vec<SiteRow>) -> SiteList {
+    SiteList { rows, missing_nodes: Shown(Vec::new()) }
 }
 
 fn gauge(capacity: u64, percent: u64) -> NodeGauge {

@@ -1,7 +1,7 @@
 //! For the dashboard: finds the addresses of an app (a top-level workload) from its Services, Ingresses and HTTPRoutes.
 //! `SitePorts` are the loopback ports that forward a local cluster's Ingress traffic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use minipod_api_types::{Ingress, IntOrString, Protocol, Service, ServiceType};
@@ -12,6 +12,7 @@ use minipod_routing::gateway_api::{ApiKind, GROUP};
 use serde::Deserialize;
 
 use super::cache::ObjectSummary;
+use super::links::ObjectName;
 use super::workloads::AppSummary;
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -68,9 +69,7 @@ impl ObjectSummary for ServiceSummary {
 /// The routes of an Ingress or of an HTTPRoute.
 #[derive(Clone)]
 pub struct HostRoutes {
-    namespace: String,
-    /// Such as `ingress/shop`.
-    source: String,
+    name: ObjectName,
     routes: Vec<HostRoute>,
 }
 
@@ -102,7 +101,13 @@ impl ObjectSummary for HostRoutes {
 impl HostRoutes {
     fn new(object: &Object, kind: &str, routes: Vec<HostRoute>) -> HostRoutes {
         let meta = object.meta();
-        HostRoutes { namespace: meta.namespace.clone(), source: format!("{kind}/{}", meta.name), routes }
+        HostRoutes { name: ObjectName::new(kind, &meta.namespace, &meta.name), routes }
+    }
+
+    /// The distinct URLs, in the order of the rules.
+    fn urls(&self, ports: Option<SitePorts>) -> Vec<String> {
+        let mut seen = BTreeSet::new();
+        self.routes.iter().map(|route| route.url(ports)).filter(|url| seen.insert(url.clone())).collect()
     }
 }
 
@@ -203,7 +208,9 @@ pub async fn certificate(connection: Connection, url: String) -> Result<StateTex
 }
 
 /// Finds the Services and routes of an app without reading those of all other apps.
+#[derive(Default)]
 pub struct AddressIndex<'a> {
+    sites: Vec<&'a HostRoutes>,
     /// Keyed by namespace and the selector's first label and value.
     services: BTreeMap<[&'a str; 3], Vec<&'a ServiceSummary>>,
     /// Keyed by namespace and Service name.
@@ -217,17 +224,18 @@ impl<'a> AddressIndex<'a> {
         sources: impl IntoIterator<Item = &'a HostRoutes>,
         ports: Option<SitePorts>,
     ) -> AddressIndex<'a> {
-        let mut index = AddressIndex { services: BTreeMap::new(), routes: BTreeMap::new(), ports };
+        let mut index = AddressIndex { ports, ..AddressIndex::default() };
         for service in services {
             let Some((label, value)) = service.selector.first_key_value() else { continue };
             index.services.entry([&service.namespace, label, value].map(String::as_str)).or_default().push(service);
         }
 
         for source in sources {
+            index.sites.push(source);
             for route in &source.routes {
                 index
                     .routes
-                    .entry([&source.namespace, &route.service].map(String::as_str))
+                    .entry([&source.name.namespace, &route.service].map(String::as_str))
                     .or_default()
                     .push((source, route));
             }
@@ -244,6 +252,22 @@ impl<'a> AddressIndex<'a> {
         found
     }
 
+    /// Each Ingress and route with its URLs.
+    pub fn sites(&self) -> Vec<(ObjectName, Vec<String>)> {
+        self.sites.iter().map(|site| (site.name.clone(), site.urls(self.ports))).collect()
+    }
+
+    /// The Services that select an app, and the Ingresses and routes that lead to them.
+    pub fn services_and_routes(&self, app: &'a AppSummary) -> Vec<ObjectName> {
+        let mut objects = Vec::new();
+        for service in self.services_of(app) {
+            objects.push(ObjectName::new("service", &service.namespace, &service.name));
+            let routes = self.routes.get(&[service.namespace.as_str(), service.name.as_str()]);
+            objects.extend(routes.into_iter().flatten().map(|(site, _)| site.name.clone()));
+        }
+        objects
+    }
+
     /// The addresses for clients outside of the cluster, those with a host name first. The certificate state is filled
     /// in later.
     pub fn external(&self, app: &'a AppSummary) -> Vec<AppAddress> {
@@ -251,7 +275,7 @@ impl<'a> AddressIndex<'a> {
         let keys = services.iter().map(|&service| [&service.namespace, &service.name].map(String::as_str));
         let routes = keys.filter_map(|key| self.routes.get(&key)).flatten();
         let mut all: Vec<AppAddress> =
-            routes.map(|(source, route)| address(route.url(self.ports), &source.source)).collect();
+            routes.map(|(source, route)| address(route.url(self.ports), &source.name.with_kind())).collect();
         all.dedup_by(|one, other| one.url == other.url);
         all.extend(services.iter().flat_map(|service| service.addresses(&service.external)));
         all

@@ -13,12 +13,14 @@ use minipod_page::{
 use minipod_proto::v1::{FindGonePodsRequest, GonePodList, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, kept_logs};
 
-use super::addresses::{self, AddressIndex};
+use super::addresses::{self, AddressIndex, HostRoutes};
 use super::cache::RefreshPolicy;
+use super::links::{AppLinks, ObjectName};
 use super::pods::{NodeSummary, PodSummary};
+use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged, required};
 use super::workloads::{AppIndex, AppSummary};
-use super::{problems, rollout};
+use super::{rollout, sites};
 use crate::commands::{why, why_claims};
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -50,37 +52,53 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
     };
     let connection = context.sources.connection.in_namespace(&name.namespace);
     let interval_ms = RefreshPolicy::SLOW.interval_ms + INTERVAL_PER_POD_MS * items_of(&pods).len() as u64;
-    let (why, addresses, claims, deleted_pods) = tokio::join!(
+    let (why, services, ingresses, http_routes, traffic, claims, deleted_pods) = tokio::join!(
         context.why(
             subject,
             RefreshPolicy { interval_ms, ..RefreshPolicy::SLOW },
             explain(connection.clone(), name.clone())
         ),
-        addresses(context, &connection, app),
+        context.objects(&context.caches.services, Kind::Service),
+        context.objects(&context.caches.ingresses, Kind::Ingress),
+        http_routes(context, &connection),
+        sites::traffic(context, &name.namespace),
         claims(context, &connection, app),
         deleted_pods(context, *kind, name),
     );
 
-    let mut problems = context.problems.shown().map(|list| problems::rows(list, &apps)).unwrap_or_default();
+    let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
+    let address_index = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
+    let addresses = addresses(context, &connection, &address_index, app).await;
+    let links = AppLinks::new(&apps, &address_index);
+    let problem_index = context.problem_index(&links);
+    let state = problem_index.state_of(&ObjectName::of_app(name), &app.state_at(context.now));
+    let mut sites = sites::list(&traffic, &address_index, &links, &problem_index);
+    sites.rows.retain(|site| site.apps.contains(name));
+
+    let mut problems = problem_index.rows.clone();
     problems.retain(|row| match &row.route {
+        _ if row.apps.contains(name) => true,
         Some(PageRoute::Pod { namespace, name: pod, .. }) => {
             *namespace == name.namespace && items_of(&pods).iter().any(|own| own.tile.name == *pod)
         }
         Some(PageRoute::Node(node)) => items_of(&pods).iter().any(|own| own.tile.node == *node),
-        _ => problems::app_of(row) == Some(name),
+        _ => false,
     });
-    let worst = problems::worst_by_app(&problems);
+
     Ok(AppView {
         name: name.clone(),
-        state: problems::app_state(&app.state, worst.get(name).copied()),
+        state,
         problems,
+        sites,
         why,
-        addresses,
+        addresses: map_part(&services, |_| addresses),
         release: ViewPart::Shown(rollout::facts(&app.object, apps.revisions_of(name))),
         helpers: map_part(&pods, |pods| helpers(pods)),
         sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], context.now)),
-        claims,
-        pods: map_part(&pods, |pods| pods.iter().map(|pod| pod.to_tile(Some(name.clone()), context.now)).collect()),
+        claims: map_part(&claims, |claims| with_problems(claims, &name.namespace, &problem_index)),
+        pods: map_part(&pods, |pods| {
+            pods.iter().map(|pod| pod.to_tile(Some(name.clone()), &problem_index, context.now)).collect()
+        }),
         deleted_pods,
     })
 }
@@ -89,31 +107,31 @@ async fn explain(connection: Connection, app: AppName) -> Result<String, CliErro
     why::of_object(&connection, &format!("{}/{}", app.kind, app.name)).await
 }
 
-async fn addresses(context: &ViewContext<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppAddress>> {
-    let caches = context.caches;
-    let namespace = &connection.namespace;
-    let (services, ingresses, http_routes) = tokio::join!(
-        context.objects(&caches.services, Kind::Service),
-        context.objects(&caches.ingresses, Kind::Ingress),
-        caches.http_routes.fetch(namespace.clone(), RefreshPolicy::RARE, addresses::http_routes(connection.clone())),
-    );
-    let http_routes = context.part(http_routes);
+async fn http_routes(context: &ViewContext<'_>, connection: &Connection) -> Rc<Vec<HostRoutes>> {
+    let call = addresses::http_routes(connection.clone());
+    let response = context.caches.http_routes.fetch(connection.namespace.clone(), RefreshPolicy::RARE, call).await;
+    let http_routes = context.part(response);
 
     // A namespace-scoped user is denied HTTPRoutes even if the cluster lacks that kind, so a denial is not worth
     // reporting.
     if !matches!(http_routes, ViewPart::NotAllowed) {
         context.note_gap("httproutes", &http_routes);
     }
+    http_routes.shown().cloned().unwrap_or_default()
+}
 
-    let http_routes = http_routes.shown().cloned().unwrap_or_default();
-    let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
-    let index = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
+async fn addresses<'a>(
+    context: &ViewContext<'_>,
+    connection: &Connection,
+    index: &AddressIndex<'a>,
+    app: &'a AppSummary,
+) -> Vec<AppAddress> {
     let mut all = index.external(app);
     let sites =
         all.iter_mut().filter(|address| address.url.starts_with("https://") && !address.source.starts_with("service/"));
     join_all(sites.take(MAX_DETAILS).map(|address| add_certificate(context, connection, address))).await;
     all.extend(index.internal(app));
-    map_part(&services, |_| all)
+    all
 }
 
 async fn add_certificate(context: &ViewContext<'_>, connection: &Connection, address: &mut AppAddress) {
@@ -167,6 +185,14 @@ async fn claims(context: &ViewContext<'_>, connection: &Connection, app: &AppSum
         .map(|(index, claim)| claim_details(context, connection, claim, nodes.shown(), index < MAX_DETAILS));
     let found = join_all(each).await;
     map_part(&all, |_| found)
+}
+
+fn with_problems(claims: &[AppClaim], namespace: &str, problems: &ProblemIndex) -> Vec<AppClaim> {
+    let mut claims = claims.to_vec();
+    for claim in &mut claims {
+        claim.state = problems.state_of(&ObjectName::of_claim(namespace, &claim.name), &claim.state);
+    }
+    claims
 }
 
 /// `nodes` is `None` if the user may not read them.

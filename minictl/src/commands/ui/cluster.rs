@@ -8,15 +8,19 @@ use std::rc::Rc;
 use minipod_page::{
     AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport, StateText, ViewPart,
 };
-use minipod_proto::v1::{Amounts, NodeUsage, PersistentVolumeClaim, Time, UsageReport, UsageRequest};
+use minipod_proto::v1::{
+    Amounts, NodeDiskUsage, NodeUsage, PersistentVolumeClaim, ProblemList, Time, UsageReport, UsageRequest,
+};
 use minipod_proto::{Kind, Resource};
 
 use super::addresses::AddressIndex;
 use super::cache::RefreshPolicy;
+use super::links::{AppLinks, ObjectName};
 use super::pods::{NodeAmounts, NodeSummary, PodSummary};
-use super::problems;
+use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged};
 use super::workloads::{AppIndex, AppSummary};
+use super::{sites, volumes};
 use crate::error::CliError;
 use crate::view::age;
 
@@ -51,32 +55,30 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
     {
         check_namespace(context, namespace).await?;
     }
-    let (node_usage, pod_usage) = tokio::join!(
+
+    let visible_claims = items_of(&claims).iter().map(Rc::as_ref).filter(|claim| match route {
+        PageRoute::Namespace(namespace) => claim.namespace() == namespace.as_str(),
+        _ => true,
+    });
+    let (node_usage, pod_usage, claim_usage, traffic) = tokio::join!(
         measure(context, Kind::Node, items_of(&nodes).len()),
         measure(context, Kind::Pod, if has_all_pods { items_of(&pods).len() } else { 0 }),
+        volumes::measure(context, visible_claims.collect()),
+        sites::traffic(context, ""),
     );
+
     let workloads = merged(workloads.into_iter().map(|(_, part)| part));
     let apps = AppIndex::new(items_of(&workloads));
-    let problems = map_part(&context.problems, |list| ProblemReport {
-        rows: problems::rows(list, &apps),
-        left_out: list.left_out as usize,
-        // For a namespace-scoped user, the title already says that the view is partial.
-        caveats: list
-            .doubts
-            .iter()
-            .cloned()
-            .chain((list.is_partial && only_namespaces.is_empty()).then(|| PARTIAL.to_owned()))
-            .collect(),
-        lacks_alarm_target: list.lacks_alarm_target,
-    });
-
-    let worst = problems::worst_by_app(problems.shown().map_or(&[], |report| &report.rows));
     let routes = items_of(&ingresses).iter().map(Rc::as_ref);
     let addresses = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
+    let links = AppLinks::new(&apps, &addresses);
+    let problems = context.problem_index(&links);
+    let volumes = volumes::rows(items_of(&claims), &claim_usage, &links, &problems);
+
     let claims: ClaimsByName<'_> =
         items_of(&claims).iter().map(|claim| ((claim.namespace(), claim.name()), &**claim)).collect();
-    let rows = items_of(&workloads).iter().filter_map(|workload| workload.app.as_ref()).map(|app| {
-        let state = problems::app_state(&app.state, worst.get(&app.name).copied());
+    let rows = apps.apps().into_iter().map(|app| {
+        let state = problems.state_of(&ObjectName::of_app(&app.name), &app.state_at(context.now));
         AppRow {
             name: app.name.clone(),
             health: state.health,
@@ -88,11 +90,30 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
     });
     Ok(ClusterView {
         apps: map_part(&workloads, |_| rows.collect()),
-        nodes: map_part(&nodes, |nodes| boxes(nodes, has_all_pods.then(|| items_of(&pods)), [&node_usage, &pod_usage])),
-        pods: map_part(&pods, |pods| tiles(pods, &apps, &pod_usage, context.now)),
-        problems,
+        nodes: map_part(&nodes, |nodes| {
+            boxes(nodes, has_all_pods.then(|| items_of(&pods)), [&node_usage, &pod_usage], &problems)
+        }),
+        pods: map_part(&pods, |pods| tiles(pods, &apps, &pod_usage, &problems, context.now)),
+        sites: sites::list(&traffic, &addresses, &links, &problems),
+        volumes,
+        problems: map_part(&context.problems, |list| problem_report(list, &problems, only_namespaces.is_empty())),
         only_namespaces,
     })
+}
+
+fn problem_report(list: &ProblemList, problems: &ProblemIndex, is_whole_cluster: bool) -> ProblemReport {
+    let mut caveats = list.doubts.clone();
+    // For a namespace-scoped user, the title already says that the view is partial.
+    if list.is_partial && is_whole_cluster {
+        caveats.push(PARTIAL.to_owned());
+    }
+
+    ProblemReport {
+        rows: problems.rows.clone(),
+        left_out: list.left_out as usize,
+        caveats,
+        lacks_alarm_target: list.lacks_alarm_target,
+    }
 }
 
 /// The resource usage of all nodes or pods. It is only a detail, so a failure gives an empty report.
@@ -138,7 +159,12 @@ fn oldest_backup(app: &AppSummary, claims: &ClaimsByName<'_>, now: Time) -> Stat
 }
 
 /// `all_pods` is `None` if the user may not read all of them.
-fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: [&UsageReport; 2]) -> Vec<NodeBox> {
+fn boxes(
+    nodes: &[Rc<NodeSummary>],
+    all_pods: Option<&[Rc<PodSummary>]>,
+    usage: [&UsageReport; 2],
+    problems: &ProblemIndex,
+) -> Vec<NodeBox> {
     let mut requests = BTreeMap::<&str, NodeAmounts>::new();
     for pod in all_pods.unwrap_or_default() {
         let sum = requests.entry(&pod.tile.node).or_default();
@@ -164,7 +190,7 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
         };
         NodeBox {
             name: node.name.clone(),
-            state: node.state.clone(),
+            state: node_state(node, problems),
             is_use_of_pods,
             cpu_millis: NodeGauge {
                 capacity: capacity.cpu_millis,
@@ -176,9 +202,25 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
                 requested: requested.map(|sum| sum.memory_bytes),
                 used: used.map(|used| used.memory_bytes),
             },
+            disk_bytes: machine.and_then(|machine| machine.disk).map(disk_gauge).unwrap_or_default(),
         }
     });
     boxes.collect()
+}
+
+/// A ready node with a problem gets a warning. The node map draws a failing node as unreachable.
+fn node_state(node: &NodeSummary, problems: &ProblemIndex) -> StateText {
+    let state = problems.state_of(&ObjectName::new("node", "", &node.name), &node.state);
+    if node.state.health != Health::Failing && state.health == Health::Failing {
+        return StateText::new(Health::Warning, state.text);
+    }
+    state
+}
+
+/// Space that is reserved for root counts as used, as it does for eviction.
+fn disk_gauge(disk: NodeDiskUsage) -> NodeGauge {
+    let used = disk.capacity_bytes.saturating_sub(disk.available_bytes);
+    NodeGauge { capacity: disk.capacity_bytes, requested: None, used: Some(used) }
 }
 
 /// The resource usage of a node's pods.
@@ -193,7 +235,13 @@ fn use_of_pods(pods: Option<&NodeUsage>, is_empty: bool) -> Option<Amounts> {
     Some(sum)
 }
 
-fn tiles(pods: &[Rc<PodSummary>], apps: &AppIndex<'_>, usage: &UsageReport, now: Time) -> Vec<PodTile> {
+fn tiles(
+    pods: &[Rc<PodSummary>],
+    apps: &AppIndex<'_>,
+    usage: &UsageReport,
+    problems: &ProblemIndex,
+    now: Time,
+) -> Vec<PodTile> {
     let mut used_bytes = BTreeMap::<(&str, &str), u64>::new();
     for container in usage.nodes.iter().flat_map(|node| &node.containers) {
         let sum = used_bytes.entry((&container.namespace, &container.pod)).or_default();
@@ -202,7 +250,10 @@ fn tiles(pods: &[Rc<PodSummary>], apps: &AppIndex<'_>, usage: &UsageReport, now:
 
     let tiles = pods.iter().map(|pod| {
         let used = used_bytes.get(&(pod.tile.namespace.as_str(), pod.tile.name.as_str())).copied().unwrap_or(0);
-        PodTile { memory_bytes: used.max(pod.tile.memory_bytes), ..pod.to_tile(apps.name_of(pod.owner.as_ref()), now) }
+        PodTile {
+            memory_bytes: used.max(pod.tile.memory_bytes),
+            ..pod.to_tile(apps.name_of(pod.owner.as_ref()), problems, now)
+        }
     });
     tiles.collect()
 }

@@ -9,7 +9,8 @@
 //! cluster, app, pod               collect the data of one view; `minipod_page` renders its HTML
 //! sources    everything that the views read from the API server
 //! cache      runs API calls in the background, and caches their responses
-//! pods, workloads, rollout, addresses, problems   convert API objects into view data
+//! pods, workloads, rollout, addresses, sites, volumes, problems   convert API objects into view data
+//! links      finds the apps that an object belongs to
 //! ```
 //!
 //! All tasks run on one thread, so they share their data without locks.
@@ -20,13 +21,16 @@ mod app;
 mod cache;
 mod cluster;
 mod keys;
+mod links;
 mod pod;
 mod pods;
 mod problems;
 mod rollout;
 mod route;
 mod server;
+mod sites;
 mod sources;
+mod volumes;
 mod workloads;
 
 use std::io::{IsTerminal, stdin};

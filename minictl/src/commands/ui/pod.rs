@@ -12,9 +12,10 @@ use minipod_page::{
 use minipod_proto::v1::{Container, FindGonePodsRequest, GonePod, LogsRequest, Pod, UsageRequest};
 use minipod_proto::{Kind, Resource, node_loss, resources};
 
+use super::addresses::AddressIndex;
 use super::cache::RefreshPolicy;
+use super::links::AppLinks;
 use super::pods::{self, NodeAmounts, PodSummary, UsageHistories};
-use super::problems;
 use super::sources::{ViewContext, items_of, map_part, required};
 use super::workloads::{AppIndex, WorkloadName};
 use crate::commands::{timeline::recorded, why};
@@ -93,12 +94,13 @@ async fn present_pod(
     );
 
     let summary = PodSummary::new(&pod);
-    let tile = summary.to_tile(apps.name_of(summary.owner.as_ref()), context.now);
-    let mut problems = context.problems.shown().map(|list| problems::rows(list, apps)).unwrap_or_default();
+    let problem_index = context.problem_index(&AppLinks::new(apps, &AddressIndex::default()));
+    let tile = summary.to_tile(apps.name_of(summary.owner.as_ref()), &problem_index, context.now);
+    let mut problems = problem_index.rows;
     let own_routes = [PageRoute::pod(&tile.namespace, &tile.name), PageRoute::Node(tile.node.clone())];
-    problems.retain(|row| match problems::app_of(row) {
-        Some(app) => tile.app.as_ref() == Some(app),
-        None => row.route.as_ref().is_some_and(|route| own_routes.contains(route)),
+    problems.retain(|row| match &row.route {
+        Some(route @ (PageRoute::Pod { .. } | PageRoute::Node(_))) => own_routes.contains(route),
+        _ => tile.app.as_ref().is_some_and(|app| row.apps.contains(app)),
     });
     let address = Some(&pod.status().pod_ip).filter(|address| !address.is_empty());
     let spec = pod.spec();
@@ -166,7 +168,7 @@ fn card(pod: &Pod, container: &Container, histories: &UsageHistories) -> Contain
         image: container.image.clone(),
         state: match status {
             _ if node_loss::has_stale_status(pod) && !pod.is_terminal() => StateText::new(Health::Warning, "Unknown"),
-            Some(status) => pods::container_state(status),
+            Some(status) => pods::container_state(pod, status),
             None => StateText::new(Health::Changing, "Waiting"),
         },
         restarts: status.map_or(0, |status| status.restart_count.unsigned_abs().into()),

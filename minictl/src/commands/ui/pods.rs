@@ -4,13 +4,16 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+use minipod_diagnosis::{Cause, Context, Diagnosis, State, diagnose, diagnose_container, diagnose_containers};
 use minipod_page::{AppName, Health, PodTile, StateText, UsageSample};
+use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::resources::{self, Resources};
-use minipod_proto::sleep::Depth;
 use minipod_proto::v1::{ContainerStatus, GonePod, Object, Pod, Time};
-use minipod_proto::{Phase, Resource, node_loss};
+use minipod_proto::{Phase, Resource};
 
 use super::cache::ObjectSummary;
+use super::links::ObjectName;
+use super::problems::ProblemIndex;
 use super::workloads::WorkloadName;
 use crate::container_states::{terminated_state, waiting_state};
 use crate::view::{age, injected_sidecars, pod_status};
@@ -19,6 +22,8 @@ use crate::view::{age, injected_sidecars, pod_status};
 const MAX_HISTORIES: usize = 64;
 /// Half an hour with a sample every two seconds.
 const MAX_SAMPLES: usize = 900;
+
+const NOT_READY: &str = "Running, not ready";
 
 /// A pod, in a few hundred bytes.
 pub struct PodSummary {
@@ -84,47 +89,58 @@ impl PodSummary {
         }
     }
 
-    pub fn to_tile(&self, app: Option<AppName>, now: Time) -> PodTile {
-        PodTile { app, age: age::since(self.created, now), ..self.tile.clone() }
-    }
-}
-
-/// `word` is the value of the STATUS column.
-fn pod_state(pod: &Pod, word: String) -> StateText {
-    let status = pod.status();
-    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
-    let has_fault = containers.any(|container| container_state(container).health == Health::Failing);
-    let health = match pod.phase() {
-        Phase::Succeeded => Health::Done,
-        // Most processes exit with an error on the termination signal.
-        _ if pod.is_terminating() => Health::Changing,
-        Phase::Failed => Health::Failing,
-        _ if node_loss::has_stale_status(pod) => Health::Failing,
-        _ if Depth::Freeze.is_reached_by(pod) => Health::Asleep,
-        _ if pod.condition_true("Ready") && has_fault => Health::Warning,
-        _ if pod.condition_true("Ready") => Health::Good,
-        _ if has_fault => Health::Failing,
-        Phase::Running if word == "Running" => return StateText::new(Health::Warning, "Running, not ready"),
-        Phase::Running => Health::Warning,
-        _ => Health::Changing,
-    };
-    StateText::new(health, word)
-}
-
-pub fn container_state(status: &ContainerStatus) -> StateText {
-    match (waiting_state(status), terminated_state(status)) {
-        (Some(waiting), _) => match waiting.reason.as_str() {
-            "" => StateText::new(Health::Changing, "Waiting"),
-            reason @ ("ContainerCreating" | "PodInitializing") => StateText::new(Health::Changing, reason),
-            reason => StateText::new(Health::Failing, reason),
-        },
-        (_, Some(ended)) if ended.exit_code == 0 => StateText::new(Health::Done, "Completed"),
-        (_, Some(ended)) => {
-            StateText::new(Health::Failing, format!("{} (exit code {})", ended.reason, ended.exit_code))
+    pub fn to_tile(&self, app: Option<AppName>, problems: &ProblemIndex, now: Time) -> PodTile {
+        let mut tile = PodTile { app, age: age::since(self.created, now), ..self.tile.clone() };
+        // The pod alone does not show every fault: one that waits for a missing ConfigMap seems to be starting.
+        if problems.worst_of(&ObjectName::new("pod", &tile.namespace, &tile.name)).is_some() {
+            tile.state.health = tile.state.health.min(Health::Warning);
         }
-        _ if status.ready => StateText::new(Health::Good, "Running"),
-        _ => StateText::new(Health::Warning, "Running, not ready"),
+        tile
     }
+}
+
+/// `status_column` is the pod's STATUS in `minictl get pods`.
+fn pod_state(pod: &Pod, status_column: String) -> StateText {
+    let context = Context::default();
+    let diagnosis = diagnose(pod, &context);
+    let health = match health_of(&diagnosis) {
+        // An optional sidecar can fail in a ready pod.
+        Health::Good if diagnose_containers(pod, &context).iter().any(Diagnosis::is_fault) => Health::Warning,
+        health => health,
+    };
+    match diagnosis.cause {
+        Cause::Unschedulable { .. } => StateText::new(health, "Unschedulable"),
+        _ if is_running_unready(&diagnosis) && pod.phase() == Phase::Running => StateText::new(health, NOT_READY),
+        _ => StateText::new(health, status_column),
+    }
+}
+
+pub fn container_state(pod: &Pod, status: &ContainerStatus) -> StateText {
+    let text = match (waiting_state(status), terminated_state(status)) {
+        (Some(waiting), _) if waiting.reason.is_empty() => "Waiting".to_owned(),
+        (Some(waiting), _) => waiting.reason.clone(),
+        (_, Some(ended)) if ended.exit_code == 0 => TerminationReason::Completed.to_string(),
+        (_, Some(ended)) => format!("{} (exit code {})", ended.reason, ended.exit_code),
+        _ if status.ready => "Running".to_owned(),
+        _ => NOT_READY.to_owned(),
+    };
+    StateText::new(health_of(&diagnose_container(pod, status, &Context::default())), text)
+}
+
+/// The colour of a diagnosis.
+fn health_of(diagnosis: &Diagnosis) -> Health {
+    match diagnosis.state() {
+        _ if is_running_unready(diagnosis) || matches!(diagnosis.cause, Cause::Unschedulable { .. }) => Health::Warning,
+        State::Ready => Health::Good,
+        State::Asleep => Health::Asleep,
+        State::Done => Health::Done,
+        State::Progress => Health::Changing,
+        State::Fault => Health::Failing,
+    }
+}
+
+fn is_running_unready(diagnosis: &Diagnosis) -> bool {
+    matches!(diagnosis.cause, Cause::Starting | Cause::NoLongerReady | Cause::NotReady { .. })
 }
 
 /// How a deleted pod terminated.
@@ -205,6 +221,7 @@ mod tests {
                 "ContainerCreating",
             ),
             ("Pending", "False", json!({"waiting": {"reason": "ErrImagePull"}}), Health::Failing, "ErrImagePull"),
+            ("Pending", "False", json!({"waiting": {"reason": "AwaitingUpload"}}), Health::Changing, "AwaitingUpload"),
             ("Succeeded", "False", json!({"terminated": {"reason": "Completed"}}), Health::Done, "Completed"),
             ("Failed", "False", json!({"terminated": {"reason": "Error", "exitCode": 1}}), Health::Failing, "Error"),
         ] {
@@ -213,9 +230,18 @@ mod tests {
                 "conditions": [{"type": "Ready", "status": ready}],
                 "containerStatuses": [{"name": "main", "ready": ready == "True", "state": state}],
             });
-            let pod: Pod = serde_json::from_value(json!({"status": status})).expect("a pod");
+            let spec = json!({"nodeName": "node-a", "containers": [{"name": "main"}]});
+            let pod: Pod = serde_json::from_value(json!({"spec": spec, "status": status})).expect("a pod");
             assert_eq!(PodSummary::new(&pod).tile.state, StateText::new(health, text));
         }
+    }
+
+    #[test]
+    fn an_unschedulable_pod_is_not_in_progress() {
+        let conditions =
+            json!([{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "full"}]);
+        let pod: Pod = serde_json::from_value(json!({"status": {"conditions": conditions}})).expect("a pod");
+        assert_eq!(PodSummary::new(&pod).tile.state, StateText::new(Health::Warning, "Unschedulable"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Parses the URL of a dashboard view.
 
-use minipod_page::{AppName, PageRoute};
+use minipod_page::{AppName, MAX_SEARCH_CHARS, PageRoute};
 use minipod_proto::{Kind, names, templates};
 
 /// The inverse of [`PageRoute::href`]. `None` if the URL matches no view. All names in the result are valid.
@@ -9,6 +9,8 @@ pub fn parse(path: &str, query: &str) -> Option<PageRoute> {
     let subdomain = |name: &str| Some(value(query, name)).filter(|text| names::dns_subdomain(text).is_ok());
     let has = |name: &str| !value(query, name).is_empty();
     match path {
+        // The search box is in every view, and keeps the rest of the URL for when it is cleared.
+        _ if has("q") => Some(PageRoute::Search(value(query, "q").chars().take(MAX_SEARCH_CHARS).collect())),
         "/" if has("namespace") => label("namespace").map(PageRoute::Namespace),
         "/" if has("node") => subdomain("node").map(PageRoute::Node),
         "/" => Some(PageRoute::Cluster),
@@ -45,6 +47,7 @@ mod tests {
             ("/?node=a.example", true),
             ("/app?namespace=shop&kind=statefulset&name=db", true),
             ("/pod?namespace=shop&name=db-0&gone=0b9d-2c1e&container=main&previous=1", true),
+            ("/?q=%3Cb%3E%20shop", true),
             ("/other", false),
             ("/?namespace=%3Cb%3E", false),
             ("/app?namespace=shop&kind=secret&name=db", false),

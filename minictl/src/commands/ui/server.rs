@@ -120,7 +120,12 @@ impl DashboardServer {
                 let route = route::parse(view, request.uri().query().unwrap_or_default());
                 response(StatusCode::OK, HTML, self.view(route).await)
             }
-            (_, Some(_)) => response(StatusCode::UNAUTHORIZED, TEXT, "The token is missing or wrong.\n"),
+            ("/count", _) if self.keys.is_token(secret) => {
+                response(StatusCode::OK, TEXT, self.sources.problem_count().await.title_prefix())
+            }
+            ("/count", _) | (_, Some(_)) => {
+                response(StatusCode::UNAUTHORIZED, TEXT, "The token is missing or wrong.\n")
+            }
             _ => response(StatusCode::NOT_FOUND, TEXT, "The page has no such address.\n"),
         }
     }

@@ -7,16 +7,19 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 use minipod_client::{Client, ClientError};
 use minipod_component_base::clock::boot_ms;
-use minipod_page::{DataOutage, PageFrame, PageNotice, PageRoute, StateText, ViewPart};
+use minipod_page::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
 use minipod_proto::v1::{
-    FindGonePodsRequest, GonePodList, Object, PersistentVolumeClaim, Pod, ProblemList, Time, Timeline, UsageReport,
+    FindGonePodsRequest, GonePodList, Object, PersistentVolumeClaim, Pod, ProblemList, Time, Timeline, TrafficReport,
+    UsageReport,
 };
 use minipod_proto::{Kind, templates};
 
 use super::addresses::{HostRoutes, ServiceSummary};
 use super::cache::{CachedResponse, ObjectSummary, RefreshPolicy, ResponseCache, SummaryTable};
+use super::links::AppLinks;
 use super::pods::{NodeSummary, PodSummary, UsageHistories};
+use super::problems::{self, ProblemIndex};
 use super::workloads::WorkloadSummary;
 use crate::connection::Connection;
 use crate::console::collect_stderr;
@@ -46,9 +49,11 @@ pub struct DashboardCaches {
     why: ResponseCache<String>,
     pub namespace_exists: ResponseCache<bool>,
     pub usage: ResponseCache<UsageReport>,
+    pub traffic: ResponseCache<TrafficReport>,
     pub http_routes: ResponseCache<Vec<HostRoutes>>,
     pub certificates: ResponseCache<StateText>,
     pub claim_sizes: ResponseCache<Option<MeasuredClaim>>,
+    pub namespace_claim_sizes: ResponseCache<Vec<MeasuredClaim>>,
     deleted_pods: ResponseCache<GonePodList>,
     pub pod: ResponseCache<Option<Pod>>,
     pub timelines: ResponseCache<Timeline>,
@@ -132,9 +137,11 @@ impl DashboardSources {
     pub async fn begin_request(&self, route: Option<&PageRoute>) -> ViewContext<'_> {
         let client = self.connection.client.clone();
         let problems = async move { client.problems("").await.map_err(CliError::from) };
-        let (frame, problems) =
+        let (mut frame, problems) =
             tokio::join!(self.frame(), self.caches.problems.fetch(String::new(), RefreshPolicy::QUICK, problems));
         let problems = part_of(problems, frame.outage.is_some());
+        frame.problem_count = problems.shown().map(|list| problems::count(list)).unwrap_or_default();
+
         let mut namespaces = self.namespaces(route, problems.shown().map(Rc::as_ref));
         let has_more_namespaces = namespaces.len() > MAX_NAMESPACES;
         namespaces.truncate(MAX_NAMESPACES);
@@ -147,6 +154,14 @@ impl DashboardSources {
             namespaces,
             has_more_namespaces,
             gaps: RefCell::default(),
+        }
+    }
+
+    /// The count for the title of a hidden tab, which asks too rarely to keep a cache entry alive.
+    pub async fn problem_count(&self) -> ProblemCount {
+        match tokio::time::timeout(RefreshPolicy::QUICK.limit, self.connection.client.problems("")).await {
+            Ok(Ok(list)) => problems::count(&list),
+            _ => ProblemCount::Unknown,
         }
     }
 
@@ -168,7 +183,13 @@ impl DashboardSources {
             },
         });
         let footnotes = Vec::from_iter(self.flags_note.clone());
-        PageFrame { cluster: self.connection.client.servers(), user: self.first_user.clone(), outage, footnotes }
+        PageFrame {
+            cluster: self.connection.client.servers(),
+            user: self.first_user.clone(),
+            outage,
+            footnotes,
+            ..PageFrame::default()
+        }
     }
 
     /// A namespace-scoped user may not list namespaces, so the dashboard tries the context's and those it has seen.
@@ -181,7 +202,10 @@ impl DashboardSources {
         };
 
         let readable = self.readable.borrow();
-        let troubled = problems.into_iter().flat_map(|list| &list.problems).map(|problem| &problem.namespace);
+        let troubled = problems
+            .into_iter()
+            .flat_map(|list| list.problems.iter().chain(problems::pending(list)))
+            .map(|problem| &problem.namespace);
         for namespace in std::iter::once(&self.connection.namespace).chain(readable.iter()).chain(troubled) {
             if namespaces.len() <= MAX_NAMESPACES && !namespace.is_empty() && !namespaces.contains(namespace) {
                 namespaces.push(namespace.clone());
@@ -210,6 +234,11 @@ fn part_of<T>(response: CachedResponse<T>, has_outage: bool) -> ViewPart<Rc<T>> 
 impl ViewContext<'_> {
     pub fn part<T>(&self, response: CachedResponse<T>) -> ViewPart<Rc<T>> {
         part_of(response, self.frame.outage.is_some())
+    }
+
+    /// The problems by object. Empty if they could not be read.
+    pub fn problem_index(&self, links: &AppLinks) -> ProblemIndex {
+        self.problems.shown().map(|list| ProblemIndex::new(list, links)).unwrap_or_default()
     }
 
     /// Records that some data is missing from the view. `subject` is, for example, `ingresses`.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use minipod_api_types::{CronJob, DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet};
 use minipod_page::{AppName, Health, StateText};
 use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
-use minipod_proto::v1::{Object, ObjectMeta};
+use minipod_proto::v1::{Object, ObjectMeta, Time};
 use minipod_proto::{Kind, Resource, claims, templates};
 
 use super::cache::ObjectSummary;
@@ -52,7 +52,7 @@ pub struct WorkloadSummary {
 pub struct AppSummary {
     pub name: AppName,
     pub object: Object,
-    pub state: StateText,
+    state: StateText,
     /// The labels of its first pod.
     pub labels: BTreeMap<String, String>,
     pub claims: BTreeSet<String>,
@@ -80,6 +80,19 @@ impl AppSummary {
             claims: pods.iter().flat_map(claims::of_pod).map(str::to_owned).collect(),
             object,
         }
+    }
+
+    /// The app's state, without regard to problems. A CronJob's includes the age of its last success.
+    pub fn state_at(&self, now: Time) -> StateText {
+        if self.object.kind_of() != Some(Kind::CronJob) {
+            return self.state.clone();
+        }
+
+        let success = match CronJob::of(&self.object).status.last_successful_time {
+            Some(time) => format!("last success {} ago", age::since(Some(time), now)),
+            None => "no success yet".to_owned(),
+        };
+        StateText::new(self.state.health, format!("{success}, {}", self.state.text))
     }
 
     /// When the app sleeps (pauses or scales to zero while idle), such as `after 15m`. Empty if it cannot sleep.
@@ -175,13 +188,13 @@ impl<'a> AppIndex<'a> {
         self.0.values().copied().filter(is_own).filter_map(|set| set.revision.as_ref()).collect()
     }
 
-    /// The app that uses each PVC, keyed by the PVC's namespace and name.
-    pub fn claim_users(&self) -> BTreeMap<(&'a str, &'a str), &'a AppSummary> {
-        let mut users = BTreeMap::new();
-        for app in self.0.values().copied().filter_map(|workload| workload.app.as_ref()) {
-            users.extend(app.claims.iter().map(|claim| ((app.name.namespace.as_str(), claim.as_str()), app)));
-        }
-        users
+    pub fn apps(&self) -> Vec<&'a AppSummary> {
+        self.0.values().copied().filter_map(|workload| workload.app.as_ref()).collect()
+    }
+
+    /// Each workload with its app.
+    pub fn workloads(&self) -> Vec<(&'a WorkloadName, &'a AppSummary)> {
+        self.0.keys().copied().filter_map(|workload| Some((workload, self.app_of(Some(workload))?))).collect()
     }
 }
 
@@ -217,6 +230,17 @@ mod tests {
         ] {
             let summary = workload(kind, json!({"spec": {"replicas": 2}, "status": status}));
             assert_eq!(summary.app.as_ref().expect("an app").state, StateText::new(health, text));
+        }
+    }
+
+    #[test]
+    fn a_cron_job_shows_its_last_success() {
+        for (status, expected) in [
+            (json!({}), "no success yet, on the schedule @daily"),
+            (json!({"lastSuccessfulTime": "1970-01-01T00:00:10Z"}), "last success 30s ago, on the schedule @daily"),
+        ] {
+            let summary = workload(Kind::CronJob, json!({"spec": {"schedule": "@daily"}, "status": status}));
+            assert_eq!(summary.app.as_ref().expect("an app").state_at(Time::from_unix(40, 0)).text, expected);
         }
     }
 
