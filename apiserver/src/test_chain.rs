@@ -35,7 +35,7 @@ pub struct TestChain {
 impl TestChain {
     pub async fn start() -> TestChain {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = Store::open(Config::single_member(dir.path().join("store"))).await.expect("a new store");
+        let store = Store::open(Config::single_member(dir.path().join("store"))).await.expect("a new datastore");
         let client = store.client(None).await.expect("a client");
         let watch_client = store.client(Some(watch_client_options())).await.expect("a client");
         let storage = Storage::from_clients(&client, &watch_client, 128);
@@ -76,6 +76,6 @@ struct FailingWebhookSender;
 
 impl WebhookSender for FailingWebhookSender {
     fn post<'a>(&'a self, _: &'a WebhookClientConfig, _: &'a str, _: String) -> BoxFuture<'a, Result<Json, SendError>> {
-        Box::pin(async { Err("no answer".into()) })
+        Box::pin(async { Err("no response".into()) })
     }
 }

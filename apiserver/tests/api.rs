@@ -384,7 +384,7 @@ async fn unavailable_etcd_members_fail_no_request() {
 #[tokio::test]
 async fn a_store_watch_sees_a_deletion_at_the_compaction_revision() {
     let etcd = Etcd::start();
-    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
     let key = b"/other/a".to_vec();
     storage.put(vec![KeyWrite::Put(key.clone(), b"x".to_vec())]).await.expect("written");
     let deleted = storage.put(vec![KeyWrite::Delete(key.clone())]).await.expect("deleted");
@@ -525,7 +525,7 @@ async fn gangs_bind_whole_or_not_at_all() {
     assert_eq!((results[0].code(), results[1].code()), (Code::AlreadyBound, Code::Gang), "{results:?}");
     let many = gang((0..200).map(|n| Item { pod: format!("q{n}"), ..item(&pods[3], "n1") }).collect());
     let status = scheduling.bind_batch(many).await.expect_err("too many");
-    assert!(status.message().contains("the store takes 128"), "{status}");
+    assert!(status.message().contains("the datastore takes 128"), "{status}");
 
     // The scheduler reports why the pod is pending, which gives the pod a new revision. The server must still accept a
     // binding that specifies the earlier revision.
@@ -652,14 +652,14 @@ async fn the_server_outlives_the_store_and_watches_go_on() {
     cluster.etcd.kill();
     let status: Status = objects.get(get("Pod", "default", "before")).await.expect_err("no store");
     assert_eq!(status.code(), Grpc::Unavailable, "{status}");
-    assert!(status.message().contains("the store cannot be reached"), "{status}");
+    assert!(status.message().contains("the datastore cannot be reached"), "{status}");
 
     let mut stale = list("Pod");
     stale.allow_stale = true;
     assert_eq!(objects.list(stale).await.expect("from the cache").into_inner().items.len(), 1);
 
     cluster.etcd.run();
-    eventually("the store is reached again", || {
+    eventually("the datastore is reached again", || {
         let mut objects = objects.clone();
         async move { objects.create(create(pod("after", "1m", "1Mi"))).await.map(drop).map_err(|status| status.to_string()) }
     })
@@ -691,7 +691,7 @@ async fn watches_are_resumed_by_another_server_until_the_past_is_compacted() {
     assert_eq!(objects.list(list("Pod")).await.expect("listed").into_inner().items.len(), 4, "lists are linearizable");
 
     let storage = minipod_apiserver_storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
-        .expect("the store");
+        .expect("the datastore");
     let now = storage.revision().await.expect("its revision");
     storage.compact(now).await.expect("compacted");
     let third = Server::start(config(&cluster.etcd)).await;
@@ -760,7 +760,7 @@ async fn an_upgrade_deletes_no_pod_whose_owner_is_missing() {
     let Cluster { etcd, server } = Cluster::with(|config| config.settings.values.has_controllers = false).await;
     create_pod(&server, exported("old")).await;
     server.stop().await;
-    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
     storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
 
     // The first start creates the list, and the second one reads it.
@@ -824,7 +824,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
 
     // Without the settings record, this looks like a version 0.1.1 datastore. The ranges are inferred from its nodes
     // and Services.
-    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
     storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::SETTINGS.into())]).await.expect("deleted");
     let upgraded = Server::start(without_flags()).await;
     assert_eq!(ranges_for(&upgraded, "d").await, "10.99.3.0/24 10.99.0.0/16 10.96.0.1");

@@ -188,7 +188,7 @@ async fn ten_binders_never_bind_twice_and_never_overcommit() {
         "{acked} bindings, {living} pods bound at the end, {last} revisions checked, binding took {took:?}; {seen:?}"
     );
     assert_eq!(living, NODES * FIT_PER_NODE, "all pods are alike, so that every node is filled to the brim");
-    assert_eq!(acked, world.first_nodes.len(), "every binding that was told of is in the store, and no other");
+    assert_eq!(acked, world.first_nodes.len(), "every binding that was told of is in the datastore, and no other");
 }
 
 /// The datastore is killed and restarted while ten clients bind pods through two servers.
@@ -217,7 +217,10 @@ async fn a_store_that_dies_loses_no_binding_and_makes_none_twice() {
 
     let acked: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();
     let (world, last) = check_history(&cluster).await;
-    eprintln!("{acked} bindings told of, {} in the store, {last} revisions checked; {seen:?}", world.first_nodes.len());
-    assert!(acked <= world.first_nodes.len(), "a binding that was told of is not in the store");
+    eprintln!(
+        "{acked} bindings told of, {} in the datastore, {last} revisions checked; {seen:?}",
+        world.first_nodes.len()
+    );
+    assert!(acked <= world.first_nodes.len(), "a binding that was told of is not in the datastore");
     assert_eq!(world.first_nodes.len(), NODES * 10, "all pods are alike, so that every node is filled to the brim");
 }

@@ -68,7 +68,7 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
     remove(&server, "Ingress", "default/shop").await;
     until_listed(&server, "CertificateExpiring/", false).await;
 
-    lists(&server, "StoreNearlyFull/", false).await.expect("the store has room");
+    lists(&server, "StoreNearlyFull/", false).await.expect("the datastore has room");
     for number in 0..20 {
         let filler = object("v1", "ConfigMap", &format!("default/filler-{number}"));
         let filler = with(filler, "data", json!({"a": "a".repeat(256 << 10)}));

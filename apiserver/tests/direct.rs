@@ -15,7 +15,7 @@ const ROUNDS: usize = 400;
 const KEYS: usize = 12;
 
 async fn open(dir: &Path) -> (Store, Storage) {
-    let store = Store::open(Config::single_member(dir.to_owned())).await.expect("a new store");
+    let store = Store::open(Config::single_member(dir.to_owned())).await.expect("a new datastore");
     let client = store.client(None).await.expect("a client");
     let watch_client = store.client(Some(storage::watch_client_options())).await.expect("a client");
     let storage = Storage::from_clients(&client, &watch_client, 128);
@@ -118,7 +118,7 @@ async fn concurrent_first_requests_agree_on_the_cluster_id() {
 
         let mut ids = Vec::new();
         for asked in asking {
-            ids.push(asked.await.expect("no panic").expect("an id").expect("the store has room"));
+            ids.push(asked.await.expect("no panic").expect("an id").expect("the datastore has room"));
         }
 
         ids.dedup();

@@ -70,7 +70,7 @@ async fn stored(server: &Server, name: &str) -> Node {
 }
 
 fn store_of(cluster: &Cluster) -> Storage {
-    Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the store")
+    Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the datastore")
 }
 
 struct Agent {

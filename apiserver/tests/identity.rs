@@ -131,7 +131,7 @@ async fn only_a_valid_certificate_authenticates() {
     let year = Duration::from_secs(365 * 86_400);
     let admin = ("admin", MASTERS);
     for (channel, why) in [
-        (secure.channel(&Credentials::none(secure.trust())), "a login is needed"),
+        (secure.channel(&Credentials::none(secure.trust())), "credentials are needed"),
         (secure.with(&other, admin, now), "was not issued by this cluster's CA"),
         (secure.with(&secure.authority, admin, now - year), "has expired"),
         (secure.with(&secure.authority, admin, now + year), "is not valid yet; compare the clocks"),
@@ -174,7 +174,7 @@ async fn non_grpc_requests_need_authentication_too() {
         ("/version", "200", "\"minor\":\"36\""),
         ("/livez", "200", "ok"),
         ("/readyz", "200", "ok"),
-        ("/api/v1/pods", "401", "a login is needed"),
+        ("/api/v1/pods", "401", "credentials are needed"),
         ("/", "401", "\"kind\":\"Status\""),
     ] {
         let stream = tokio::net::TcpStream::connect(secure.address).await.expect("a connection");

@@ -11,7 +11,7 @@ const LINES: &[u8] = b"the password hunter2 is wrong";
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_are_deleted_with_their_rollout_failure_and_encrypted_like_secrets() {
     let etcd = Etcd::start();
-    let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
     // The rollout failure was cleared while no API server was running.
     store.put(vec![KeyWrite::Put(KEY.into(), LINES.to_vec())]).await.expect("written");
     assert_eq!(store.get_confidential(KEY).await.expect("read").as_deref(), Some(LINES));

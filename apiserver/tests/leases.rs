@@ -33,7 +33,7 @@ async fn read(server: &Server, kind: &str, namespace: &str, name: &str) -> Objec
 /// 0.1.0.
 async fn store_old(cluster: &Cluster, kind: Kind, mut object: Object) {
     object.meta_mut().expect("an object").resource_version.clear();
-    let storage = Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
     storage.put(vec![KeyWrite::Put(keys::object(kind, &object.key()), object.encode_inner())]).await.expect("written");
 }
 

@@ -418,7 +418,7 @@ async fn eight_binders_that_propose_anything_break_no_rule() {
     let bindings = pair.check_history().await;
     let count = |code| seen.iter().filter_map(|codes| codes.get(&code)).sum::<usize>();
     eprintln!("{bindings} bindings checked, {took:?}: {seen:?}");
-    assert_eq!(bindings, count(Code::Bound), "every binding that was told of is in the store, and no other");
+    assert_eq!(bindings, count(Code::Bound), "every binding that was told of is in the datastore, and no other");
     assert!(bindings > 100 && count(Code::RuleBroken) > 100, "too little happened");
 }
 
@@ -442,7 +442,7 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
         objects.delete(request).await.expect("deleted");
     }
 
-    let storage = Storage::connect(&[pair.cluster.etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[pair.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
     let (item, _) = storage.get(keys::registered_rules()).await.expect("read");
     let registered_rules =
         minipod_apiserver_cache::rules::registered_rules::RegisteredRules::decode(&item.expect("announcements").value);

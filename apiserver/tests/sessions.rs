@@ -201,7 +201,7 @@ pub async fn until_event(server: &Server, name: &str, reason: &str) -> String {
 
 async fn used_pods(cluster: &Cluster, node: &str) -> i64 {
     let storage = minipod_apiserver_storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
-        .expect("the store");
+        .expect("the datastore");
     let (item, _) = storage.get(minipod_apiserver_storage::keys::ledger(node)).await.expect("the ledger");
     let ledger: minipod_apiserver_storage::ledger::Ledger =
         prost::Message::decode(item.expect("a ledger").value.as_slice()).expect("decodes");
@@ -1156,7 +1156,7 @@ async fn a_node_with_pods_of_another_cluster_is_told_so() {
         let request = from("n1", &first.cluster_id, &uid);
         async move {
             match nodes.register(request).await {
-                Err(refused) if refused.message().contains("bring the former store back") => Ok(refused),
+                Err(refused) if refused.message().contains("bring the former datastore back") => Ok(refused),
                 other => Err(format!("{other:?}")),
             }
         }

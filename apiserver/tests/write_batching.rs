@@ -64,7 +64,7 @@ fn assert_stored(
     for ((namespace, name), outcome) in names.iter().zip(outcomes) {
         let Ok(object) = outcome else { continue };
         let (revision, uid) = &stored_pods[&format!("{namespace}/{name}")];
-        assert_eq!(&object.meta().uid, uid, "{name}: the answer is of another one");
+        assert_eq!(&object.meta().uid, uid, "{name}: the response is of another one");
         assert_eq!(object.meta().name, *name);
         assert_eq!(object.meta().resource_version, revision.to_string(), "{name}");
     }
@@ -240,11 +240,11 @@ async fn every_call_completes_exactly_once_during_a_store_outage() {
         assert!(outcomes[index].replace(outcome).is_none(), "call {index} ended twice");
     }
     // In the worst case, a request waits for two transactions, one after the other, until each one times out.
-    assert!(begun.elapsed() < Duration::from_secs(40), "the last answer came after {:?}", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(40), "the last response came after {:?}", begun.elapsed());
     let outcomes: Vec<Result<Object, Status>> = outcomes.into_iter().map(|outcome| outcome.expect("an end")).collect();
     let codes = codes(&outcomes);
     assert!(codes.keys().all(|code| matches!(code, Code::Ok | Code::Unavailable)), "{codes:?}");
-    assert!(codes.contains_key(&Code::Unavailable), "{codes:?}: the store was not away in time");
+    assert!(codes.contains_key(&Code::Unavailable), "{codes:?}: the datastore was not away in time");
 
     cluster.etcd.run();
     let stored_pods = stored_pods(&cluster).await;

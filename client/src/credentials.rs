@@ -110,7 +110,8 @@ fn in_file(
     token: Option<&str>,
     is_wanted: impl Fn(&ResolvedContext) -> bool,
 ) -> Option<Result<ResolvedContext, KubeconfigError>> {
-    let file = Kubeconfig::read(path).inspect_err(|error| tracing::debug!(%error, "no login from this file")).ok()?;
+    let file =
+        Kubeconfig::read(path).inspect_err(|error| tracing::debug!(%error, "no credentials from this file")).ok()?;
     let matches = |name: Option<&str>| file.resolve_anonymous(name, path).is_ok_and(|context| is_wanted(&context));
     if matches(None) {
         return Some(file.resolve(None, path, token));

@@ -74,7 +74,7 @@ pub enum JoinError {
     #[error("join the cluster: {0}")]
     Refused(String),
     /// None of the token's API servers responded.
-    #[error("no API server of the token answers: {0}")]
+    #[error("no API server of the token responds: {0}")]
     Unreachable(String),
 }
 
@@ -90,7 +90,7 @@ impl DaemonLogin {
         if let Some(token) = token.filter(|token| !path.exists() || !was_used(path, token)) {
             match DaemonLogin::join(path, token, name).await {
                 Err(JoinError::Refused(why)) if path.exists() => {
-                    tracing::warn!(why, "the cluster refuses the join token, so the daemon keeps its login");
+                    tracing::warn!(why, "the cluster refuses the join token, so the daemon keeps its credentials");
                     mark_used(path, token)?;
                 }
                 joined => joined?,

@@ -30,7 +30,7 @@ impl Client {
     /// # Errors
     /// The errors common to all calls. After an error, `take` may have received only some of the chunks.
     pub async fn inspect_store(&self, take: impl FnMut(StorePiece)) -> Result<(), ClientError> {
-        let operation = Operation::new("inspect", "the store");
+        let operation = Operation::new("inspect", "the datastore");
         let call = |channel| async move { api(channel).store(InspectStoreRequest {}).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
         ResponseStream { stream, operation }.read_all(TIMEOUT, take).await
@@ -42,7 +42,7 @@ impl Client {
     /// The errors common to all calls. A member that does not respond is not an error.
     pub async fn inspect_members(&self, revision: i64) -> Result<MembersInspection, ClientError> {
         let call = |channel| async move { api(channel).members(InspectMembersRequest { revision }).await };
-        self.call_for(TIMEOUT, Operation::new("inspect", "the members of the store"), Retry::Always, call).await
+        self.call_for(TIMEOUT, Operation::new("inspect", "the members of the datastore"), Retry::Always, call).await
     }
 
     /// Lists the pod resources in a node's kernel and on its disk, such as processes, cgroups and directories.

@@ -19,7 +19,7 @@ impl Client {
     /// `NotFound` for the namespace, `Invalid`, `Unsupported` from an older API server, and the errors common to all
     /// calls.
     pub async fn find_gone_pods(&self, request: FindGonePodsRequest) -> Result<GonePodList, ClientError> {
-        let operation = Operation::new("find", format!("the gone pods of namespace {}", request.namespace));
+        let operation = Operation::new("find", format!("the deleted pods of namespace {}", request.namespace));
         let call = |channel| async { KeptLogsClient::new(channel).find(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }

@@ -45,7 +45,7 @@ impl Client {
     /// # Errors
     /// The errors common to all calls.
     pub async fn store_status(&self) -> Result<StoreStatus, ClientError> {
-        let operation = Operation::new("ask for the status of", "the store");
+        let operation = Operation::new("ask for the status of", "the datastore");
         let call = |channel| async { StoresClient::new(channel).status(StoreStatusRequest {}).await };
         self.call(operation, Retry::Always, call).await
     }
@@ -55,7 +55,7 @@ impl Client {
     /// # Errors
     /// `Unsupported` from a 0.1.0 server, and the errors common to all calls.
     pub async fn store_snapshot(&self) -> Result<StoreSnapshot, ClientError> {
-        let operation = Operation::new("save a snapshot of", "the store");
+        let operation = Operation::new("save a snapshot of", "the datastore");
         let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
         let stream = self.call_for(SNAPSHOT_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(StoreSnapshot { stream: ResponseStream { stream, operation } })
@@ -67,7 +67,7 @@ impl Client {
     /// # Errors
     /// `Refused`, with advice, when the change is not possible now; and the errors common to all calls.
     pub async fn add_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
-        let operation = Operation::new("add", format!("member {member} to the store"));
+        let operation = Operation::new("add", format!("member {member} to the datastore"));
         let request = StoreAddMemberRequest { member: member.to_owned() };
         let call = |channel| async { StoreAdminClient::new(channel).add_member(request.clone()).await };
         Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)
@@ -79,7 +79,7 @@ impl Client {
     /// # Errors
     /// `Refused`, with advice, when the change is not possible now; and the errors common to all calls.
     pub async fn remove_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
-        let operation = Operation::new("remove", format!("member {member} of the store"));
+        let operation = Operation::new("remove", format!("member {member} of the datastore"));
         let request = StoreRemoveMemberRequest { member: member.to_owned() };
         let call = |channel| async { StoreAdminClient::new(channel).remove_member(request.clone()).await };
         Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)

@@ -93,7 +93,7 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
         return Ok(InterceptedService::new(set_up(endpoint).connect_lazy(), headers));
     }
 
-    let unusable = |error: TlsError| bad(format!("its login cannot be used: {error}"));
+    let unusable = |error: TlsError| bad(format!("its credentials cannot be used: {error}"));
     let of_found = || found.as_ref().map(|found| Credentials::of(&found.login));
     let credentials = options.credentials.clone().map(Ok).or_else(of_found).transpose().map_err(unusable)?;
     let mut credentials = credentials.unwrap_or_else(|| Credentials::none(Trust::System));

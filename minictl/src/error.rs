@@ -217,7 +217,7 @@ impl CliError {
             }
             CliError::Usage { hint, .. } | CliError::Failed { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
-                "the API server serves its store where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
+                "the API server serves its datastore where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
             ),
             CliError::StoreFiles(error) => store_hint(error).map(str::to_owned),
             _ => None,
@@ -265,7 +265,7 @@ const fn store_hint(error: &AdminError) -> Option<&'static str> {
             Some("use an older snapshot, or save one from a running server: minictl store snapshot FILE")
         }
         AdminError::NotEmpty { .. } => {
-            Some("a restore never replaces a store: move the directory away first, or name another one")
+            Some("a restore never replaces a datastore: move the directory away first, or name another one")
         }
         AdminError::Empty { .. } => {
             Some("name the directory that the API server has as --data-dir, or a saved snapshot")
@@ -310,7 +310,7 @@ mod tests {
         for message in ["node m2 did not open a stream within 10 s", "the stream from node m2 has ended early"] {
             assert!(hint_for(message).is_some_and(|hint| hint.ends_with("minictl describe node m2")), "{message}");
         }
-        assert!(hint_for("the store cannot be reached").is_some_and(|hint| hint.starts_with("try again")));
+        assert!(hint_for("the datastore cannot be reached").is_some_and(|hint| hint.starts_with("try again")));
     }
 
     #[test]

@@ -59,9 +59,10 @@ pub fn check_quorum_without(
         return Ok(());
     }
 
-    let names = if unreachable.is_empty() { String::new() } else { format!(" (silent: {})", unreachable.join(", ")) };
+    let names =
+        if unreachable.is_empty() { String::new() } else { format!(" (unreachable: {})", unreachable.join(", ")) };
     Err(format!(
-        "without the API server {} the cluster stops: its store needs {needed} other members that answer, and has \
+        "without the API server {} the cluster stops: its datastore needs {needed} other members that respond, and has \
          {answering}{names}",
         leaving.name
     ))
@@ -95,14 +96,14 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
             }
         };
         if let Some(remaining) = remaining.filter(|all| all.iter().all(|member| member.id != leaving.id)) {
-            print(&format!("member {} is removed from the store\n", text::line(&leaving.name)))?;
+            print(&format!("member {} is removed from the datastore\n", text::line(&leaving.name)))?;
             return Ok(remaining);
         }
     }
 
     let reasons: Vec<String> = errors.iter().map(ClientError::to_string).collect();
     Err(CliError::usage(
-        format!("member {} stays in the store: {}", leaving.name, reasons.join("; ")),
+        format!("member {} stays in the datastore: {}", leaving.name, reasons.join("; ")),
         format!("run on another API server: minictl store member remove {:x}", leaving.id),
     ))
 }
@@ -154,7 +155,7 @@ mod tests {
         }
 
         let all = members("a -b c");
-        let refusal = check_quorum_without(&all, &all[0], MemberDeparture::Removed).expect_err("b is silent");
-        assert!(refusal.ends_with("needs 2 other members that answer, and has 1 (silent: b)"), "{refusal}");
+        let refusal = check_quorum_without(&all, &all[0], MemberDeparture::Removed).expect_err("b is unreachable");
+        assert!(refusal.ends_with("needs 2 other members that respond, and has 1 (unreachable: b)"), "{refusal}");
     }
 }

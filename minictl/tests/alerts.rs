@@ -87,7 +87,7 @@ async fn mistakes_are_refused_without_showing_the_url() {
         (&["add", "phone", URL, "--format", "ntfy", "--every", "1m"], "only a heartbeat"),
         (&["add", "phone", URL, "--group-wait", "1500ms"], "want whole seconds"),
         (&["add", "phone", "-"], "is empty"),
-        (&["add", "phone", URL], "too old for alarms"),
+        (&["add", "phone", URL], "too old for alerts"),
         (&["remove", "phone"], "there is none yet"),
     ] {
         let ran = minictl(&fake, &[&["alarms"][..], words].concat()).await;
@@ -119,7 +119,7 @@ async fn a_failing_target_is_listed_tested_and_removed() {
     assert!(
         rows[2].starts_with("chat slack critical problems 2 failing for ") && rows[2].ends_with("; a message waits")
     );
-    assert!(listed.stderr.contains("chat: it is away; try minictl alarms test chat"), "{}", listed.stderr);
+    assert!(listed.stderr.contains("chat: it is away; try minictl alerts test chat"), "{}", listed.stderr);
 
     fake.answer_alarm_tests(taken());
     for (name, is_repeated) in [("alive", false), ("chat", true)] {

@@ -304,10 +304,10 @@ async fn a_schedule_is_changed_suspended_and_resumed() {
     assert_eq!(spec()["keep"], 7);
 
     let changed = run(&fake, "backup create nightly --schedule @daily --keep-weekly 4").await;
-    assert!(ok(&changed).contains("configured") && changed.stderr.contains("hooks get your rights"));
+    assert!(ok(&changed).contains("configured") && changed.stderr.contains("hooks get your permissions"));
     printed(&fake, "backup suspend nightly").await;
     printed(&fake, "backup create nightly --schedule @daily --keep-weekly 0 --keep-monthly 6").await;
-    fails_with(&run(&fake, "backup resume nightly").await, r#"with your rights: ["sync"]"#);
+    fails_with(&run(&fake, "backup resume nightly").await, r#"with your permissions: ["sync"]"#);
 
     let found = ["keepDaily", "keepWeekly", "keepMonthly", "exclude", "suspend"].map(|field| spec()[field].clone());
     assert_eq!(json!(found), json!([7, null, 6, [{"claim": "a"}, {"path": "/b"}], true]));

@@ -619,7 +619,7 @@ async fn describe_and_why_bring_the_events() {
     assert!(ok(&why).contains("node node-a is not ready"), "{}", why.stdout);
 
     let deleted = minictl(&fake, &["delete", "pod", "b", "--timeout", "1s"]).await;
-    assert!(deleted.stderr.contains("node node-a is silent"), "{}", deleted.stderr);
+    assert!(deleted.stderr.contains("node node-a is unreachable"), "{}", deleted.stderr);
 }
 
 #[tokio::test]

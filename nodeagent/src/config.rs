@@ -305,7 +305,7 @@ impl Config {
             tracing::warn!(
                 registry,
                 helper,
-                "the registry's login is kept by a credential helper, which the agent does not run"
+                "the registry's credentials are kept by a credential helper, which the agent does not run"
             );
         }
 

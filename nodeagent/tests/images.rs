@@ -34,7 +34,7 @@ async fn image_names_in_answer(node: &Node, request: Request) -> Vec<String> {
                 return names;
             }
             Some(_) => {}
-            None => panic!("no answer\n{}", node.agent_log()),
+            None => panic!("no response\n{}", node.agent_log()),
         }
     }
 }
@@ -111,7 +111,7 @@ fn a_loaded_image_is_kept_while_a_workload_may_reference_it() {
         node.api.name_images(None);
         node.start(&[]);
         let has_asked_twice = || node.agent_log().matches("the server does not tell").nth(1).map(drop);
-        node.api.wait_for("two rounds without an answer", has_asked_twice, || node.agent_log()).await;
+        node.api.wait_for("two rounds without a response", has_asked_twice, || node.agent_log()).await;
         assert_eq!(names(&node).await, [BUSYBOX, TOOLBOX]);
 
         node.api.name_images(Some(&[TOOLBOX]));

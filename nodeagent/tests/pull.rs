@@ -63,7 +63,7 @@ fn unused_address() -> (TcpSocket, String) {
 fn assert_no_leftovers(dir: &Path, store: &ImageStore) {
     let layers: Vec<String> =
         store.list().iter().flat_map(|image| image.layers.clone()).map(|l| l.hex().to_owned()).collect();
-    for entry in std::fs::read_dir(dir.join("layers")).expect("the store is there").flatten() {
+    for entry in std::fs::read_dir(dir.join("layers")).expect("the datastore is there").flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         assert!(layers.contains(&name), "{name} is left behind");
     }
@@ -685,7 +685,7 @@ fn an_image_removed_during_a_registry_request_is_pulled_again() {
             match tunnel.next().await {
                 Some(Frame::Images(list)) => break list.images,
                 Some(_) => {}
-                None => panic!("no answer\n{}", node.agent_log()),
+                None => panic!("no response\n{}", node.agent_log()),
             }
         };
         assert!(gone.iter().any(|gone| gone.names.contains(&image)), "{gone:?}");
@@ -750,7 +750,7 @@ async fn credentials_give_access_to_private_images() {
     let text = format!(r#"{{"auths": {{"{}": {{}}}}, "credsStore": "pass"}}"#, fake_registry.host);
     let helper_config = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     let error = puller.pull(&reference, &helper_config, &Progress::default()).await.expect_err("closed").to_string();
-    assert!(error.contains("leaves the login for it to docker-credential-pass"), "{error}");
+    assert!(error.contains("leaves its credentials to docker-credential-pass"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -186,7 +186,7 @@ async fn query_peer(config: &Config, listed: Identity, member: &Member) -> Resul
                 Err(problem) => format!("{url} {problem}"),
             },
             Ok(Err(error)) => with_causes(&error),
-            Err(_) => format!("{url} does not answer"),
+            Err(_) => format!("{url} does not respond"),
         };
     }
 
@@ -373,7 +373,7 @@ async fn join(
                 if started_at.elapsed() >= timeout && *last != logged {
                     tracing::warn!(
                         %last,
-                        "this member has lost its data and waits for a leader among the others, which need a majority with their data; if more \
+                        "this member has lost its data and waits for a leader among the others, which need a quorum with their data; if more \
                          members have lost theirs, save what one has (minictl store snapshot) and restore all (minictl store restore)"
                     );
                     logged.clone_from(last);

@@ -124,7 +124,7 @@ pub enum StoreError {
     #[error(transparent)]
     Replica(#[from] ReplicaError),
     /// A thread could not be started.
-    #[error("start the store's threads")]
+    #[error("start the datastore's threads")]
     Thread(#[source] std::io::Error),
     /// The configured member list does not include this member.
     #[error(
@@ -137,7 +137,7 @@ pub enum StoreError {
         known: String,
     },
     /// No member of the cluster has responded.
-    #[error("join: none of {tried} answered; the last answer was: {last}")]
+    #[error("join: none of {tried} answered; the last response was: {last}")]
     Join {
         /// The addresses.
         tried: String,
@@ -184,7 +184,7 @@ pub enum StoreError {
         source: std::io::Error,
     },
     /// Opening the store was interrupted.
-    #[error("opening the store was interrupted")]
+    #[error("opening the datastore was interrupted")]
     Interrupted,
 }
 
@@ -238,7 +238,7 @@ pub(crate) fn restrict_permissions(dir: &Path) -> Result<(), StoreError> {
         RealDisk.create_dir(&inner)?;
         // An older release may have created the directories readable by other users.
         if let Err(error) = std::fs::set_permissions(&inner, Permissions::from_mode(0o700)) {
-            tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the store, Secrets with it");
+            tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the datastore, Secrets with it");
         }
     }
     Ok(())

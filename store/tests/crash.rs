@@ -188,7 +188,7 @@ async fn a_datastore_is_restored_from_a_saved_snapshot() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
     let output = restore(&again.dir);
-    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("has a store already"));
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("has a datastore already"));
     again.start();
     let mut client = again.client().await;
     let found = client.get("k/", Some(GetOptions::new().with_prefix())).await.expect("read");

@@ -182,7 +182,7 @@ impl RestoredEtcd {
         let restored = Self { client: common::RawClient::connect(address).await, address, process };
         let start = Instant::now();
         while let Err(status) = restored.client.members(&PbMemberListRequest::default()).await {
-            assert!(start.elapsed() < TEST_TIMEOUT, "the restored etcd does not answer: {status}");
+            assert!(start.elapsed() < TEST_TIMEOUT, "the restored etcd does not respond: {status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
 

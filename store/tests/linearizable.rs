@@ -263,7 +263,9 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
     for (revision, key, value) in &history.acknowledged {
         let found = written.get(value);
         if found != Some(&(*revision, key.clone())) {
-            return Err(format!("{key} = {value} was acknowledged at revision {revision}; the store has {found:?}"));
+            return Err(format!(
+                "{key} = {value} was acknowledged at revision {revision}; the datastore has {found:?}"
+            ));
         }
     }
 

@@ -89,7 +89,7 @@ impl Side {
                 answered = http_get(self.web, "/").is_ok_and(|page| page.contains(&wanted)).then(|| start.elapsed());
             }
             let ended = command.join().map_err(|_| "the thread of the command has panicked")??;
-            let answered = answered.ok_or_else(|| format!("{} does not answer with {wanted}", self.web))?;
+            let answered = answered.ok_or_else(|| format!("{} does not respond with {wanted}", self.web))?;
             Ok([millis(ended.max(answered)), millis(answered)])
         })
     }

@@ -81,7 +81,7 @@ struct Recovery {
 async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> Result<Recovery, String> {
     let leader = cluster.store_leader().await;
     let number = leader.strip_prefix("apiserver-").and_then(|number| number.parse::<usize>().ok());
-    let victim = (number.ok_or(format!("the store's leader is {leader}"))? + after_leader) % SERVERS;
+    let victim = (number.ok_or(format!("the datastore's leader is {leader}"))? + after_leader) % SERVERS;
     let mut addresses: Vec<String> = cluster.local.server().split(',').map(str::to_owned).collect();
     addresses.rotate_left(victim);
 

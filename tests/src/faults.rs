@@ -45,7 +45,7 @@ impl Cluster {
     /// # Panics
     /// When the datastore gets no leader in time.
     pub async fn store_leader(&self) -> String {
-        wait::until("a leader of the embedded store", || async {
+        wait::until("a leader of the embedded datastore", || async {
             let members = self.client().store_status().await.map_err(|error| error.to_string())?.members;
             let leader =
                 members.iter().find(|one| one.status.as_ref().is_some_and(|status| status.leader_id == one.id));

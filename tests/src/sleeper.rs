@@ -151,6 +151,6 @@ pub async fn ask(mut stream: TcpStream) -> io::Result<String> {
     tokio::time::timeout(wait::WAIT_TIMEOUT, stream.read_to_string(&mut response)).await??;
     match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.contains(" 200 ") => Ok(body.trim_end().to_owned()),
-        _ => Err(io::Error::other(format!("the answer is {response:?}"))),
+        _ => Err(io::Error::other(format!("the response is {response:?}"))),
     }
 }

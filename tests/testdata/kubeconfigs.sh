@@ -42,7 +42,7 @@ admin create serviceaccount anna -n shop
 admin create rolebinding anna -n shop --clusterrole=edit --serviceaccount=shop:anna
 admin create kubeconfig anna -n shop >anna.conf
 
-echo "A file that acts as another user never gives the rights of its own login."
+echo "A file that acts as another user never gives the permissions of its own login."
 grep -E 'client-(certificate|key)-data' far/pki/admin.conf | paste -sd, >certificate
 login "$(<certificate), as: viewer, as-groups: [staff]" >viewer.conf
 says staff minictl --kubeconfig viewer.conf auth whoami
@@ -90,7 +90,7 @@ says 'name: x' env KUBECONFIG=other.conf minictl create configmap x --dry-run=cl
 [[ $(sort -u other.log | paste -sd,) == 'listening,request without certificate and token' && ! -e was-run ]]
 # Check that the other server does detect credentials.
 fails '' minictl --kubeconfig other.conf auth whoami
-eventually grep 'request with a login' other.log
+eventually grep 'request with credentials' other.log
 
 echo "Logins name all API servers."
 mkdir -p /var/lib/minipod/store
@@ -109,4 +109,4 @@ says pod/db minictl --kubeconfig anna.conf get pods -o name
 says node/m2 minictl --kubeconfig mine.conf get nodes -o name
 says node/m2 minictl get nodes -o name
 kill -9 $far
-fails 'no API server answers at https://127.0.0.1:6443,https://127.0.0.2:6443' minictl get nodes
+fails 'no API server responds at https://127.0.0.1:6443,https://127.0.0.2:6443' minictl get nodes

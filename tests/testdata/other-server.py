@@ -1,5 +1,5 @@
 """Plays an API server of Kubernetes at 127.0.0.3:6443: answers each request of HTTP/2 with a version, and prints
-whether the request had a login. The arguments are the certificate and the key of a CA."""
+whether the request had credentials. The arguments are the certificate and the key of a CA."""
 import socket, ssl, sys
 
 HEADERS, SETTINGS, DATA = 1, 4, 0
@@ -22,7 +22,7 @@ def serve(client):
             client.sendall(frame(SETTINGS, ACK, stream))
         if head[3] == HEADERS:
             has_login = client.getpeercert(True) or len(payload) > TOKEN_BYTES
-            print("request", "with a login" if has_login else "without certificate and token", flush=True)
+            print("request", "with credentials" if has_login else "without certificate and token", flush=True)
             status_200 = frame(HEADERS, END_HEADERS, stream, b"\x88")
             client.sendall(status_200 + frame(DATA, END_STREAM, stream, b'{"gitVersion": "v1.33.4"}'))
 

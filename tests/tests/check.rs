@@ -188,8 +188,8 @@ async fn broken_kernel_state_is_reported() {
         }
     })
     .await;
-    assert_eq!(report.broken(), ["C: node b is silent"], "{report}");
-    assert!(report.unchecked().contains(&"O: node b: it is silent".to_owned()), "{report}");
+    assert_eq!(report.broken(), ["C: node b is unreachable"], "{report}");
+    assert!(report.unchecked().contains(&"O: node b: it is unreachable".to_owned()), "{report}");
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ async fn kept_logs_are_reached_through_each_server(cluster: &mut Cluster, count:
     let all = FindGonePodsRequest { namespace: "default".into(), ..FindGonePodsRequest::default() };
     for server in addresses(cluster) {
         let client = client_of(&server);
-        let pods = wait::until(&format!("the gone pods through {server}"), || async {
+        let pods = wait::until(&format!("the deleted pods through {server}"), || async {
             let found = client.find_gone_pods(all.clone()).await.map_err(|error| error.to_string())?;
             if found.pods.len() == count { Ok(found.pods) } else { Err(format!("{found:?}")) }
         })

@@ -144,7 +144,9 @@ fn a_datastore_is_inspected_saved_verified_and_restored() {
     let revision: i64 =
         restored.trim_end().rsplit(' ').next().and_then(|number| number.parse().ok()).expect("a revision");
     assert!(revision > 1_000_000_000, "everybody who has seen more must list anew: {restored}");
-    assert!(again.refused(&["store", "restore", &saved_text, "--data-dir", &new_dir]).contains("has a store already"));
+    assert!(
+        again.refused(&["store", "restore", &saved_text, "--data-dir", &new_dir]).contains("has a datastore already")
+    );
     again.start_embedded(&[]);
     assert_eq!(again.config_maps(), ["configmap/one", "configmap/two"], "as it was when it was saved");
     again.must_apply(&root, "four", "new");
@@ -191,11 +193,11 @@ fn members_are_identified_removed_and_added() {
     drop(c.process.take());
     let seen = states(a);
     assert_eq!(seen[..2], healthy[..2]);
-    assert!(!seen[2].1 && seen[2].2.contains("does not answer"), "{seen:?}");
+    assert!(!seen[2].1 && seen[2].2.contains("does not respond"), "{seen:?}");
     assert!(a.stdout_of(&["store", "status"]).contains("unreachable"));
     let member = |verb, name| ["store", "member", verb, name];
     for (arguments, words) in [
-        (member("remove", "b"), "without b the store would lose its quorum"),
+        (member("remove", "b"), "without b the datastore would lose its quorum"),
         (member("remove", "b"), "start c first, or remove c instead"),
         (member("remove", "x"), "it has a, b and c"),
         (member("remove", "a"), "ask another API server"),
@@ -252,7 +254,10 @@ fn a_snapshot_uses_the_default_port_if_no_api_server_responds() {
     command.args(["--net", "bash", "-c", script]).env("BIN", bin_dir()).env("DIR", root.path()).stdin(Stdio::null());
     let message = text(&command.output().expect("unshare runs").stdout);
     assert!(message.starts_with("saved "), "{message}");
-    assert!(message.contains("no API server answers") && message.contains("the store at 127.0.0.1:2379"), "{message}");
+    assert!(
+        message.contains("no API server responds") && message.contains("the datastore at 127.0.0.1:2379"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -324,7 +329,7 @@ fn a_full_datastore_is_reported_allows_deletes_and_recovers_automatically() {
     let endpoint = server.endpoint();
     let megabyte = "x".repeat(1_000_000);
     let mut accepted = 0;
-    let message = until("the store is nearly full", || {
+    let message = until("the datastore is nearly full", || {
         // `create` and not `apply`: `apply` stores a copy of the manifest in an annotation, and annotations cannot be
         // this large.
         let output = server.send("create", &root, &format!("large-{accepted}"), &megabyte);
@@ -371,7 +376,7 @@ fn a_full_datastore_is_reported_allows_deletes_and_recovers_automatically() {
     assert_eq!(server.status()["alarms"][0]["kind"], "NOSPACE");
     assert!(server.http("/metrics").lines().any(|line| line == "minipod_store_alarms_no_space 1"));
     let message = text(&server.apply(&root, "large-0", "changed").stderr);
-    assert!(message.contains("the store is full") && message.contains("--store-quota"), "{message}");
+    assert!(message.contains("the datastore is full") && message.contains("--store-quota"), "{message}");
 
     // Deleting must work on a full datastore. When the deleted history is compacted, all other writes must work again.
     etcdctl_stdout(&endpoint, &["del", "/other/", "--prefix"]);

@@ -24,7 +24,7 @@ use crate::{
 };
 
 const NO_CREDENTIALS: &str =
-    "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
+    "credentials are needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
 
 impl AccessControl {
     /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate

@@ -46,7 +46,7 @@ impl AuthCheck {
     /// Checks a request. Returns its caller, if the caller may make it.
     pub async fn check(&mut self, access: &AccessControl, head: &Parts, body: &mut Body) -> Result<Caller, Status> {
         let peer = head.extensions.get::<Peer>();
-        let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no login"))?;
+        let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no credentials"))?;
         let needed = requirement_of(head.uri.path());
         let user = match (needed, &peer.credentials) {
             (Some(AccessRequirement::Nothing), PeerCredentials::None | PeerCredentials::Certificate(_))

@@ -17,8 +17,8 @@ fn warning(deleted: &DeleteResponse) -> Option<String> {
     let object = deleted.object.as_ref().filter(|_| !deleted.gone)?;
     let kind = object.kind_of()?;
     let effect = match kind {
-        Kind::Node => "keeps its login",
-        _ if roles::KINDS.contains(&kind) => "grants its rights",
+        Kind::Node => "keeps its credentials",
+        _ if roles::KINDS.contains(&kind) => "grants its permissions",
         _ => return None,
     };
     let finalizers = object.meta().finalizers.join(", ");
@@ -37,9 +37,9 @@ mod tests {
             (
                 Kind::ClusterRoleBinding,
                 false,
-                "ClusterRoleBinding a grants its rights until its finalizers are removed: b/c",
+                "ClusterRoleBinding a grants its permissions until its finalizers are removed: b/c",
             ),
-            (Kind::Node, false, "Node a keeps its login until its finalizers are removed: b/c"),
+            (Kind::Node, false, "Node a keeps its credentials until its finalizers are removed: b/c"),
             (Kind::ClusterRoleBinding, true, ""),
             (Kind::ServiceAccount, false, ""),
         ] {

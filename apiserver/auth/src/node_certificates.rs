@@ -95,5 +95,5 @@ impl AccessControl {
 fn outdated(certificate: &Certificate, why: &ClientCertificateError, advice: &str) -> Status {
     let state = if *why == ClientCertificateError::Expired { "has expired" } else { "is not valid yet" };
     let [from, to] = [certificate.not_before, certificate.not_after].map(Time::from);
-    Status::unauthenticated(format!("the login {state} (it is for {from} to {to}); {advice}"))
+    Status::unauthenticated(format!("the client certificate {state} (it is for {from} to {to}); {advice}"))
 }

@@ -560,7 +560,7 @@ mod tests {
             Some(AccessRequirement::Permissions(read)) => {
                 read(&message).expect("a message").iter().map(shown).collect::<Vec<_>>()
             }
-            _ => panic!("{path} needs no rights"),
+            _ => panic!("{path} needs no permissions"),
         };
 
         let object = |kind, namespace: &str, name: &str| {

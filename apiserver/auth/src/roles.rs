@@ -69,7 +69,9 @@ impl Roles {
         {
             return Ok(());
         }
-        Err(Status::unavailable("this API server has not read its store yet, so it cannot check rights; try again"))
+        Err(Status::unavailable(
+            "this API server has not read its datastore yet, so it cannot check permissions; try again",
+        ))
     }
 
     /// Builds a new policy if the roles or bindings in the cache have changed. Call it only after the cache is filled.

@@ -235,7 +235,7 @@ impl Binder {
         if keys > limit {
             return Err(ApiError::Invalid(format!(
                 "items: an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and {rules} keys for \
-                 rules between pods are {keys} keys, but the store takes {limit}"
+                 rules between pods are {keys} keys, but the datastore takes {limit}"
             )));
         }
 
@@ -282,7 +282,7 @@ impl Binder {
         let mut min_revision = MinRevision::default();
         let mut done = Results::new();
         let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
-        let mut failure = decide::result(Code::Conflict, format!("the store was contended {MAX_ATTEMPTS} times"));
+        let mut failure = decide::result(Code::Conflict, format!("the datastore was contended {MAX_ATTEMPTS} times"));
 
         for attempt in 0..MAX_ATTEMPTS {
             if batch.is_empty() {

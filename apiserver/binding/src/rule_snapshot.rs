@@ -237,7 +237,7 @@ impl Binder {
         }
         let reached = self.registry.cache.wait_for_revision(revision).await;
         reached.map_err(|error: ApiError| StoreError::Unavailable {
-            operation: "follow the store",
+            operation: "follow the datastore",
             detail: error.to_string(),
         })
     }

@@ -220,7 +220,11 @@ impl Cache {
     /// An empty cache; [`reflector::sync_with_store`] fills it.
     pub fn new(limits: Limits, registry: &Registry) -> Arc<Cache> {
         let metrics = Metrics {
-            revision: registry.gauge("minipod_cache_revision", &[], "The store's revision that the cache has reached."),
+            revision: registry.gauge(
+                "minipod_cache_revision",
+                &[],
+                "The datastore's revision that the cache has reached.",
+            ),
             watchers: registry.gauge("minipod_watchers", &[], "Open watches, those of node sessions included."),
             terminated_watches: registry.counter(
                 "minipod_watchers_cut_total",
@@ -233,7 +237,7 @@ impl Cache {
         Arc::new(Cache {
             state: RwLock::new(CacheState::new(limits)),
             revision: watch::Sender::new(0),
-            sync_error: RwLock::new(Some("the first list of the store is not done yet".into())),
+            sync_error: RwLock::new(Some("the first list of the datastore is not done yet".into())),
             is_rejecting_watches: watch::Sender::new(false),
             pending_writes: Arc::default(),
             encryption: Notify::new(),
@@ -288,7 +292,7 @@ impl Cache {
     pub async fn watchers_disconnected(&self) -> ApiError {
         // This cannot fail: the cache owns the sender.
         let _ = self.is_rejecting_watches.subscribe().wait_for(|is_rejecting_watches| *is_rejecting_watches).await;
-        ApiError::Unavailable("this API server cannot reach its store: watch at another one".into())
+        ApiError::Unavailable("this API server cannot reach its datastore: watch at another one".into())
     }
 
     /// Waits until the cache has all changes up to a revision.

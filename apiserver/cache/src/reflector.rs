@@ -63,13 +63,13 @@ async fn run(cache: &Cache, storage: &Storage) {
             Err(StoreError::Compacted { .. }) => {
                 tracing::warn!(
                     revision = cache.revision(),
-                    "the store has compacted what was not seen yet: listing again"
+                    "the datastore has compacted what was not seen yet: listing again"
                 );
                 needs_list = true;
             }
             Err(error) => {
                 if cache.unhealthy_reason().is_none() {
-                    tracing::warn!(%error, "the store's changes cannot be followed; trying again");
+                    tracing::warn!(%error, "the datastore's changes cannot be followed; trying again");
                 }
                 cache.set_sync_error(Some(error.to_string()));
                 tokio::time::sleep(backoff.next_wait()).await;
@@ -100,7 +100,7 @@ async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), 
     let revision = storage.each_page(PREFIX, revision, |page| listing.add(page)).await?;
     let ended = || StoreError::Unavailable { operation: "list", detail: "this server is going down".to_owned() };
     let listed = listing.finish().await.ok_or_else(ended)?;
-    tracing::info!(items = listed.records.len(), revision, "the store is listed");
+    tracing::info!(items = listed.records.len(), revision, "the datastore is listed");
     cache.replace(listed, revision);
     Ok(())
 }
@@ -128,7 +128,7 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
             // An idle watch sends nothing, so only a read can confirm that the datastore has recovered.
             storage.revision().await?;
             cache.set_sync_error(None);
-            tracing::info!(revision = cache.revision(), "the store's changes are followed");
+            tracing::info!(revision = cache.revision(), "the datastore's changes are followed");
         }
 
         let batch = store_watch.next().await?;

@@ -34,7 +34,7 @@ async fn an_invalid_response_fails_the_attempt_with_a_short_error() {
     let other_url = format!("https://{}/", other_server.local_addr().expect("bound"));
     let redirect = format!("302 Found\r\nlocation: {other_url}");
     let cases = [
-        ("/directory", "200 OK", "<html>".to_owned(), "the answer is not ACME"),
+        ("/directory", "200 OK", "<html>".to_owned(), "the response is not ACME"),
         ("/directory", "200 OK", " ".repeat(100_000), "more than 65536 bytes"),
         ("/directory", &redirect, String::new(), "answers with 302: it names no reason"),
         ("/account", "403 No", problem("", &"\u{1b}[2J\n\u{202e}".repeat(1_000)), "answers with 403:  [2J   [2J"),

@@ -140,7 +140,7 @@ impl Cluster {
         match self.cache().get(Kind::Node, name) {
             None => Err(JobError::Wait(format!("node {name} does not exist"))),
             Some(entry) if entry.object.as_node().is_some_and(is_marked_silent) => {
-                Err(JobError::Wait(format!("node {name} is silent")))
+                Err(JobError::Wait(format!("node {name} is unreachable")))
             }
             Some(_) => Ok(()),
         }

@@ -32,8 +32,16 @@ pub fn add(registry: &Registry, view: &dyn ClusterView, now: Time) {
         let set = |name, help, value: i64| registry.gauge(name, &labels, help).set(value);
         let record = destination.care();
         set("minipod_backup_damaged_repositories", "Repositories with a damaged backup.", record.damage.len() as i64);
-        set("minipod_backup_care_failed", "1 if the last daily care has failed.", (!record.problem.is_empty()).into());
-        set("minipod_backup_used_bytes", "The size of all repositories at the last care.", record.used_bytes as i64);
+        set(
+            "minipod_backup_care_failed",
+            "1 if the last daily maintenance has failed.",
+            (!record.problem.is_empty()).into(),
+        );
+        set(
+            "minipod_backup_used_bytes",
+            "The size of all repositories at the last maintenance.",
+            record.used_bytes as i64,
+        );
     }
 
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {

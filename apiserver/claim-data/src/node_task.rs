@@ -69,7 +69,7 @@ impl NodeTask {
     /// Runs a task that needs no commands. Returns its report, if any.
     pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<Option<Report>> {
         let response = async { NodeTask::start(tunnels, node, work).await?.next().await };
-        let late = |_| JobError::Wait(format!("node {node} has not answered in {} s", SHORT_WORK_TIMEOUT.as_secs()));
+        let late = |_| JobError::Wait(format!("node {node} has not responded in {} s", SHORT_WORK_TIMEOUT.as_secs()));
         tokio::time::timeout(SHORT_WORK_TIMEOUT, response).await.map_err(late)?
     }
 
@@ -189,7 +189,7 @@ fn is_busy(status: &Status) -> bool {
 }
 
 pub fn unexpected_response(node: &str) -> JobError {
-    JobError::Retry(format!("node {node} has given an unexpected answer"))
+    JobError::Retry(format!("node {node} has given an unexpected response"))
 }
 
 pub fn sealed_path(report: Option<Report>, node: &str) -> JobResult<String> {

@@ -128,7 +128,7 @@ impl ClaimDataApi {
         let user = Caller::of(&request).user;
         let request = request.into_inner();
         if request.namespace.is_empty() {
-            return Err(Status::invalid_argument("namespace: missing: the cluster's objects are in its store"));
+            return Err(Status::invalid_argument("namespace: missing: the cluster's objects are in its datastore"));
         }
 
         let destination = self.open(&request).await?;

@@ -216,7 +216,7 @@ impl Exposure {
             |exposed_at: &mut ExposedAt| matches!(*exposed_at, ExposedAt::Address(IpAddr::V4(ip)) if pool.contains(ip));
         let moving = self.places.extract_if(.., is_moving);
         self.denied =
-            moving.map(|ip| format!("the external IP {ip}: it is one of the cluster's moving addresses")).collect();
+            moving.map(|ip| format!("the external IP {ip}: it is one of the cluster's virtual IPs")).collect();
         if !self.uses_pool(pool) {
             return self;
         }

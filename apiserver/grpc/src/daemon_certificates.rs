@@ -79,7 +79,7 @@ pub(crate) async fn record_node_key(registry: &Registry, presented: &Certificate
         && registry.cache.node_identity(node).use_key(&presented.key_hash, presented.issued_us())
         && let Err(error) = update_node_identity(registry, node, presented, |_| Ok(())).await
     {
-        tracing::warn!(node, error = error.message(), "the key of the node's login is not recorded");
+        tracing::warn!(node, error = error.message(), "the key of the node's client certificate is not recorded");
     }
 }
 
@@ -113,5 +113,5 @@ async fn update_node_identity<T>(
         }
     }
 
-    Err(Status::unavailable(format!("the login of node {node} changes at this moment; try again")))
+    Err(Status::unavailable(format!("the client certificate of node {node} changes at this moment; try again")))
 }

@@ -158,7 +158,7 @@ impl Schedulers {
                 "no scheduler of the name {name:?} is connected to this API server: does one run, and was it told of this server?"
             ),
             _ => format!(
-                "{known} schedulers of the name {name:?} are connected, and none has answered within {seconds} s"
+                "{known} schedulers of the name {name:?} are connected, and none has responded within {seconds} s"
             ),
         }))
     }

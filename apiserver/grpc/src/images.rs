@@ -108,7 +108,7 @@ impl ImagesApi {
                 match tunnel.next().await? {
                     Some(Frame::Data(data)) => return Ok(data),
                     Some(_) => {}
-                    None => return Err(Status::unavailable("the stream has ended without an answer")),
+                    None => return Err(Status::unavailable("the stream has ended without a response")),
                 }
             }
         };
@@ -128,7 +128,7 @@ impl ImagesApi {
         let lists = nodes.into_iter().map(|node| async {
             let ask = async { read_response(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
             let listed = tokio::time::timeout(time_limit, ask).await.unwrap_or_else(|_| {
-                Err(Status::deadline_exceeded(format!("no answer within {} s", time_limit.as_secs())))
+                Err(Status::deadline_exceeded(format!("no response within {} s", time_limit.as_secs())))
             });
             let (images, error) = images_and_error(listed);
             image_list_summary::PerNode { node, images, error }
@@ -404,7 +404,7 @@ fn timed_out(_: Elapsed) -> Status {
 }
 
 fn ended_early(node: &str) -> Status {
-    Status::unavailable(format!("node {node} has ended the stream without an answer"))
+    Status::unavailable(format!("node {node} has ended the stream without a response"))
 }
 
 async fn read_response(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {

@@ -102,10 +102,10 @@ impl InspectionsApi {
             let tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
             let inspection_in = |frame| if let Frame::Inspection(found) = frame { Some(found) } else { None };
             let found = tunnel.last_response(inspection_in).await?;
-            found.ok_or_else(|| Status::unavailable("the stream has ended without an answer"))
+            found.ok_or_else(|| Status::unavailable("the stream has ended without a response"))
         };
         let late =
-            |_| Status::failed_precondition(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()));
+            |_| Status::failed_precondition(format!("node {node} did not respond within {} s", NODE_TIMEOUT.as_secs()));
         tokio::time::timeout(NODE_TIMEOUT, response).await.map_err(late)?.map(Response::new).map_err(unreachable)
     }
 }

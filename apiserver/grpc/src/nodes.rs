@@ -52,7 +52,7 @@ impl NodeAccessApi {
         let node = keys::object_key(Kind::Node, "", &request.node)?;
         let tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
         let late =
-            |_| Status::deadline_exceeded(format!("node {node} did not answer within {} s", ACCEPT_TIMEOUT.as_secs()));
+            |_| Status::deadline_exceeded(format!("node {node} did not respond within {} s", ACCEPT_TIMEOUT.as_secs()));
         tokio::time::timeout(ACCEPT_TIMEOUT, tunnel.last_response(|_| Some(()))).await.map_err(late)??;
         Ok(Response::new(AcceptNodeResponse {}))
     }

@@ -50,7 +50,7 @@ impl TimelinesApi {
                 Err(format!("the agent of node {node} is too old to record {records}"))
             }
             Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs())),
+            Err(_) => Err(format!("node {node} did not respond within {} s", NODE_TIMEOUT.as_secs())),
         }
     }
 }

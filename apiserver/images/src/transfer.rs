@@ -47,7 +47,7 @@ impl ImageReplicas {
         let response = async { self.tunnels.open(node, work.to_request(), "").await?.last_response(extract).await };
         with_timeout(time_limit, response)
             .await?
-            .ok_or_else(|| Status::internal(format!("node {node} has given no answer")))
+            .ok_or_else(|| Status::internal(format!("node {node} has given no response")))
     }
 
     /// Asks a node which of these blobs it lacks.
@@ -61,7 +61,7 @@ impl ImageReplicas {
                 Ok(BlobInventory { node: node.to_owned(), missing, room_bytes })
             }
             ImageWorkResponse::Described(_) => {
-                Err(Status::internal(format!("node {node} has given an unexpected answer")))
+                Err(Status::internal(format!("node {node} has given an unexpected response")))
             }
         }
     }

@@ -217,7 +217,7 @@ impl Ingress {
     /// Serves the Ingress only at the addresses of its class.
     pub fn make_internal(&mut self, class: &str, addresses: Vec<IpAddr>) {
         if addresses.is_empty() {
-            let message = format!("the IngressClass {class} has no valid address: mend its minipod.dev/addresses");
+            let message = format!("the IngressClass {class} has no valid address: fix its minipod.dev/addresses");
             self.notes.push(Note::fatal(Stage::Route, "InvalidClass", message));
         }
         self.route_bytes += text::json_bytes(&addresses);

@@ -56,7 +56,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
         Some(Kind::Deployment) => {}
         // The owner of such a workload would rely on a safeguard that does not exist.
         Some(Kind::StatefulSet | Kind::DaemonSet) if meta.annotations.contains_key(RELEASE) => {
-            return vec![Problem::forbidden(releases::path_of(RELEASE), "only Deployments have guarded releases")];
+            return vec![Problem::forbidden(releases::path_of(RELEASE), "only Deployments have guarded rollouts")];
         }
         _ => return Vec::new(),
     }

@@ -59,7 +59,7 @@ impl Strategy for SidecarStrategy {
         let bytes = serde_json::to_vec(template).map_or(0, |json| json.len());
         if bytes > MAX_TEMPLATE_BYTES {
             let advice = format!("want at most {MAX_TEMPLATE_BYTES}; put large files into the image or a ConfigMap");
-            return vec![Problem::new("spec", format!("the helper has {bytes} bytes with its files: {advice}"))];
+            return vec![Problem::new("spec", format!("the sidecar has {bytes} bytes with its files: {advice}"))];
         }
 
         let mut problems = problems_in_a_pod(template);
@@ -140,7 +140,7 @@ fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
 /// Rejects settings through which an injected sidecar would affect the app.
 fn check_container(template: &Template, problems: &mut Vec<Problem>) {
     let Container { restart_policy, restart_policy_rules, .. } = &template.container;
-    let always = "want none: a helper always starts again, and alone";
+    let always = "want none: a sidecar always starts again, and alone";
     if !matches!(restart_policy.as_str(), "" | "Always") {
         problems.push(Problem::found("spec.container.restartPolicy", restart_policy, always));
     }

@@ -55,7 +55,7 @@ fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
     let needed = quorum(voters.len());
     let Some(unreachable) = unreachable_if_too_few(&voters, needed) else { return Ok(voters) };
     Err(format!(
-        "the store cannot change now: {needed} of its {} members must answer, and {}; start what is missing, or restore a snapshot if its data \
+        "the datastore cannot change now: {needed} of its {} members must respond, and {}; start what is missing, or restore a snapshot if its data \
          is lost (docs/guides/restore.md#restore-the-store)",
         voters.len(),
         describe_unreachable(&unreachable)
@@ -77,7 +77,7 @@ pub fn check_removal(members: &[StoreMember], own: Option<u64>, wanted: &str) ->
 
     let member = match found[..] {
         [member] => member,
-        [] => return Err(format!("the store has no member {wanted:?}; it has {}", names(members))),
+        [] => return Err(format!("the datastore has no member {wanted:?}; it has {}", names(members))),
         _ => {
             let ids: Vec<String> = found.iter().map(|member| format!("{:x}", member.id)).collect();
             return Err(format!("several members are called {wanted}: give the id of one, {}", ids.join(" or ")));
@@ -99,13 +99,13 @@ pub fn check_removal(members: &[StoreMember], own: Option<u64>, wanted: &str) ->
 
     let remaining: Vec<&StoreMember> = voters.into_iter().filter(|other| other.id != member.id).collect();
     if remaining.is_empty() {
-        return Err(format!("{} is the only member that votes: without it there is no store", name(member)));
+        return Err(format!("{} is the only member that votes: without it there is no datastore", name(member)));
     }
 
     let needed = quorum(remaining.len());
     let Some(unreachable) = unreachable_if_too_few(&remaining, needed) else { return Ok(member.id) };
     Err(format!(
-        "without {} the store would lose its quorum: {needed} of the {} members that are left must answer, and {}; start {names} first, or remove \
+        "without {} the datastore would lose its quorum: {needed} of the {} members that are left must respond, and {}; start {names} first, or remove \
          {names} instead",
         name(member),
         remaining.len(),
@@ -162,7 +162,7 @@ pub fn check_addition(
         return Ok(urls);
     };
     Err(format!(
-        "with one more member {needed} of {} must answer, and {}: the store would stand still until the new one has started; start {names} first, \
+        "with one more member {needed} of {} must respond, and {}: the datastore would stand still until the new one has started; start {names} first, \
          or remove {names}",
         voters.len() + 1,
         describe_unreachable(&unreachable),
@@ -214,15 +214,15 @@ mod tests {
                 "a b -c",
                 "b",
                 Err(
-                    "without b the store would lose its quorum: 2 of the 2 members that are left must answer, and c does not",
+                    "without b the datastore would lose its quorum: 2 of the 2 members that are left must respond, and c does not",
                 ),
             ),
             ("a b -c", "b", Err("start c first, or remove c instead")),
             ("a b c d -e", "b", Ok(0xa1)),
             ("a b c", "a", Err("ask another API server (--server)")),
             ("a b +c", "c", Ok(0xa2)),
-            ("a -b", "b", Err("2 of its 2 members must answer, and b does not")),
-            ("a -b -c", "b", Err("2 of its 3 members must answer, and b and c do not")),
+            ("a -b", "b", Err("2 of its 2 members must respond, and b does not")),
+            ("a -b -c", "b", Err("2 of its 3 members must respond, and b and c do not")),
             ("a", "a", Err("a is the only member that votes")),
             ("b +a", "b", Err("ask another API server (--server)")),
             ("a b c", "d", Err("no member \"d\"; it has a, b and c")),
@@ -245,13 +245,13 @@ mod tests {
             ("a b", "http://c:1/", Some(&listed), Ok("http://c:1")),
             ("a b c", "c", Some(&listed), Err("c is a member already, at http://c:1")),
             ("a b", "d", Some(&listed), Err("\"d\" is not in --peers of the API servers, which has a, b, c")),
-            ("a -b", "c", Some(&listed), Err("2 of its 2 members must answer, and b does not")),
+            ("a -b", "c", Some(&listed), Err("2 of its 2 members must respond, and b does not")),
             ("a", "b", Some(&listed), Ok("http://b:1")),
             ("a", "http://b:1", Some(&alone), Err("token create --for=apiserver")),
             ("a b c", "http://d:1", None, Ok("http://d:1")),
             ("a b c", "d", None, Err("write it like http://10.0.0.4:2380")),
             ("a b c", "http://d", None, Err("write it like http://10.0.0.4:2380")),
-            ("a b -c", "http://d:1", None, Err("with one more member 3 of 4 must answer, and c does not")),
+            ("a b -c", "http://d:1", None, Err("with one more member 3 of 4 must respond, and c does not")),
         ] {
             match (check_addition(&members(existing), wanted, listed), outcome) {
                 (Err(message), Err(part)) => assert!(message.contains(part), "{existing}, {wanted}: {message}"),

@@ -66,7 +66,7 @@ pub enum MembershipError {
     },
     /// The peer port cannot be opened.
     #[error(
-        "listen on {address} for the other members of the store: {source}; name another address with --peer-listen"
+        "listen on {address} for the other members of the datastore: {source}; name another address with --peer-listen"
     )]
     Listen {
         /// The port's address.
@@ -75,14 +75,14 @@ pub enum MembershipError {
         source: io::Error,
     },
     /// The member's certificate cannot be generated.
-    #[error("make the certificate for the other members of the store: {0}")]
+    #[error("make the certificate for the other members of the datastore: {0}")]
     Certificate(String),
     /// The datastore has not recorded the member's address.
-    #[error("record this member's address in the store: {0}")]
+    #[error("record this member's address in the datastore: {0}")]
     Store(String),
     /// The data directory is incomplete.
     #[error(
-        "{} belongs to a member of a store, and has lost its {what}: make a token on another API server \
+        "{} belongs to a member of a datastore, and has lost its {what}: make a token on another API server \
          (minictl token create --for=apiserver), and run `minictl join TOKEN` here", dir.display()
     )]
     Lost {

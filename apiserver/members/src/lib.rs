@@ -146,11 +146,11 @@ impl Members {
     pub fn member_admission(&self) -> Result<&MemberAdmission, &'static str> {
         match &*self.0 {
             Backend::Embedded(embedded) => embedded.member_admission.as_ref().ok_or(
-                "the members of this cluster's store are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
+                "the members of this cluster's datastore are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
                  list and a place in it",
             ),
             Backend::Etcd(_) => Err(
-                "this cluster's store is an etcd; a new API server needs the same --store (MINIPOD_STORE) as the others",
+                "this cluster's datastore is an etcd; a new API server needs the same --store (MINIPOD_STORE) as the others",
             ),
         }
     }
@@ -427,7 +427,7 @@ mod tests {
         };
 
         let answers = |id| Ok((id, v1::StoreMemberStatus::default()));
-        let timed_out = || Err("no answer within 10 s".to_owned());
+        let timed_out = || Err("no response within 10 s".to_owned());
         let by_address = |address: &str| QueryTarget::Address(address.into());
         let replies = vec![
             (by_address("a:1"), answers(1)),
@@ -452,10 +452,10 @@ mod tests {
             actual,
             [
                 (1, "a", true, ""),
-                (2, "b", false, "no answer within 10 s"),
-                (3, "c", false, "no answer within 10 s"),
+                (2, "b", false, "no response within 10 s"),
+                (3, "c", false, "no response within 10 s"),
                 (4, "d", false, ""),
-                (0, "x:1", false, "no answer within 10 s"),
+                (0, "x:1", false, "no response within 10 s"),
                 (9, "", true, "no other member knows it"),
             ]
         );

@@ -35,13 +35,13 @@ async fn call_member<T, F: Future<Output = Result<T, String>>>(
     let mut last_error = "it has no address where other members reach it".to_owned();
     for url in urls {
         let response = async {
-            let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not answer: {why}"))?;
+            let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not respond: {why}"))?;
             call(StorePeersClient::new(channel), url.clone()).await
         };
         match tokio::time::timeout(time_limit, response).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(problem)) => last_error = problem,
-            Err(_) => last_error = format!("{url} has not answered within {} s", time_limit.as_secs()),
+            Err(_) => last_error = format!("{url} has not responded within {} s", time_limit.as_secs()),
         }
     }
 

@@ -115,11 +115,11 @@ impl DeletedPodLogs {
         let response = async {
             let list_in = |frame| if let Frame::GonePods(list) = frame { Some(list) } else { None };
             let list = self.open(tenant, &node, query).await?.last_response(list_in).await?;
-            list.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
+            list.ok_or_else(|| Status::unavailable("its stream has ended without a response"))
         };
         let response = match timeout_at(deadline.min(Instant::now() + NODE_TIMEOUT), Box::pin(response)).await {
             Ok(response) => response.map_err(|status| status.message().to_owned()),
-            Err(_) => Err("it did not answer in time".to_owned()),
+            Err(_) => Err("it did not respond in time".to_owned()),
         };
         (node, response)
     }

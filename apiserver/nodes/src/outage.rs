@@ -24,8 +24,9 @@ pub fn unreachable_seconds(node: &Node, now: Time) -> Option<i64> {
 /// nothing is recorded.
 pub fn record_reconnect(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
     if let Some(seconds) = seconds {
-        let message = format!("the node's agent is connected again, {seconds} s after the node was marked as silent");
-        tracing::info!(node = node.name, seconds, "the node was marked as silent and is connected again");
+        let message =
+            format!("the node's agent is connected again, {seconds} s after the node was marked as unreachable");
+        tracing::info!(node = node.name, seconds, "the node was marked as unreachable and is connected again");
         recorder.of_node(node, ("Normal", "NodeConnected", message));
     }
 }

@@ -97,7 +97,7 @@ impl Registrar {
         let (node, is_of_other_cluster) =
             self.create_or_refresh(&name, &request, source, cluster.as_deref(), cidr).await?;
         let node = Node::try_from(node)
-            .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
+            .map_err(|_| ApiError::Unavailable("the datastore holds no node under the node's key".into()))?;
 
         // A restored datastore may predate network encryption. A node's report must not advance the cluster's
         // encryption stage (the phase of its WireGuard rollout).

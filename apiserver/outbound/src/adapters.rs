@@ -95,7 +95,7 @@ impl Outbound {
             self.fetch_samples(&server, &path).await
         };
 
-        let late = |_| Err(format!("no answer within {} s", TIMEOUT.as_secs()));
+        let late = |_| Err(format!("no response within {} s", TIMEOUT.as_secs()));
         let samples = tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or_else(late);
         samples.map_err(|why| format!("unable to fetch metrics from {}: {why}", server.api_version))
     }
@@ -126,7 +126,7 @@ impl Outbound {
         }
 
         let response =
-            response.map_err(|error| format!("its answer is no list of metrics: {:.200}", error.to_string()))?;
+            response.map_err(|error| format!("its response is no list of metrics: {:.200}", error.to_string()))?;
         response.items.into_iter().flatten().map(Item::sample).collect()
     }
 }

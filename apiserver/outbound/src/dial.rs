@@ -60,9 +60,9 @@ pub enum CallError {
     Tls { host: String, reason: String },
     #[error("{target} answers with {status}")]
     Status { target: String, status: StatusCode },
-    #[error("read its answer: {0}")]
+    #[error("read its response: {0}")]
     Body(Box<dyn Error + Send + Sync>),
-    #[error("its answer is no JSON: {0}")]
+    #[error("its response is no JSON: {0}")]
     Json(#[from] serde_json::Error),
 }
 

@@ -18,7 +18,7 @@ impl Controllers {
         let Some(pod) = last_lines::failed_pod_of(entry.object.meta()) else { return };
         let kept = Box::pin(last_lines::save(&self.chain.registry, &self.usage.tunnels, entry.namespace(), &pod));
         if let Err(error) = kept.await {
-            tracing::debug!(deployment = key, %error, "cannot keep the last lines of a failed release");
+            tracing::debug!(deployment = key, %error, "cannot keep the last lines of a failed rollout");
         }
     }
 
@@ -36,7 +36,7 @@ impl Controllers {
         let registry = Arc::clone(&self.chain.registry);
         tokio::spawn(async move {
             if let Err(error) = last_lines::delete_unused(&registry).await {
-                tracing::debug!(%error, "cannot delete the last lines of a failed release");
+                tracing::debug!(%error, "cannot delete the last lines of a failed rollout");
             }
         });
     }

@@ -99,7 +99,7 @@ impl Controller for SetupController {
 /// Retries each step itself. The queue's back-off would be too slow, because all workloads wait for the setup.
 async fn set_up(chain: &WriteChain, started: Time) {
     let registry = &chain.registry;
-    retry("the controllers wait for the store", || record_legacy_dependents(registry, started)).await;
+    retry("the controllers wait for the datastore", || record_legacy_dependents(registry, started)).await;
     retry("the address of the Service kubernetes is not checked yet", || delete_outdated_api_service(chain)).await;
     let services = registry.settings.until(|_| true).await.services;
     let create = |object: Object| async move {
@@ -128,7 +128,7 @@ async fn retry_while_unavailable<F: Future<Output = Result<(), ApiError>>>(
             result => Ok(result),
         }
     };
-    if let Err(error) = retry("a built-in object waits for the store", attempt).await {
+    if let Err(error) = retry("a built-in object waits for the datastore", attempt).await {
         tracing::debug!(object, %error, "a built-in object is missing, or not up to date");
     }
 }
@@ -216,7 +216,7 @@ mod tests {
             (false, Duration::ZERO, [true, false, false]),
         ] {
             let mut queue = TaskQueue::new(QueueMetrics::default());
-            registry.catch_up().await.expect("the store answers");
+            registry.catch_up().await.expect("the datastore answers");
             for (kind, key) in objects {
                 let Some(last) = registry.cache.get(kind, key) else { continue };
                 let request = WriteRequest::by_server(Operation::Delete, kind);
@@ -230,12 +230,12 @@ mod tests {
             }
 
             let now = Instant::now() + later;
-            registry.catch_up().await.expect("the store answers");
+            registry.catch_up().await.expect("the datastore answers");
             while let Some((task, _)) = queue.start_next(now) {
                 controller.reconcile(&task, None).await.expect("a creation");
             }
 
-            registry.catch_up().await.expect("the store answers");
+            registry.catch_up().await.expect("the datastore answers");
             assert_eq!(objects.map(|(kind, key)| registry.cache.has(kind, key)), want, "{is_missed} {later:?}");
         }
     }

@@ -332,7 +332,7 @@ fn store(text: &str) -> Result<StoreArg, String> {
     }
 
     let wrong =
-        || format!("{text:?} is no store; write it like embedded, etcd://127.0.0.1:2379 or etcd://a:2379,b:2379");
+        || format!("{text:?} is no datastore; write it like embedded, etcd://127.0.0.1:2379 or etcd://a:2379,b:2379");
     let hosts = text.strip_prefix("etcd://").ok_or_else(wrong)?;
     let good = |host: &str| {
         host.rsplit_once(':')

@@ -52,7 +52,7 @@ pub enum StartError {
     #[error("--store-listen: {}", minipod_store::replica::run::with_causes(.0))]
     StoreTls(TlsError),
     /// The server cannot connect to its embedded datastore.
-    #[error("speak to the embedded store: {0}")]
+    #[error("speak to the embedded datastore: {0}")]
     Channel(#[from] etcd_client::Error),
     /// The reflection service, which describes the API, cannot be set up.
     #[error("set up the reflection service: {0}")]
@@ -63,7 +63,7 @@ pub enum StartError {
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The embedded datastore has stopped, so the server cannot store anything.
-    #[error("the embedded store has ended: {0}")]
+    #[error("the embedded datastore has ended: {0}")]
     Store(String),
     /// The listener for the API failed.
     #[error("serve: {0}")]

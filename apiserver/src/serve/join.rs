@@ -55,7 +55,7 @@ impl JoinFlags {
         let store_dir = if let StoreBackend::Embedded(dir) = &config.store { Some(dir) } else { None };
         let record = store_dir.map(|dir| MemberRecord::read(dir)).transpose()?.flatten();
         if let Some(dir) = store_dir.filter(|dir| record.is_none() && has_log(dir)) {
-            return Err(other_cluster(dir, "the store").into());
+            return Err(other_cluster(dir, "the datastore").into());
         }
 
         let token = daemon::at_servers(token, self.server.as_ref());

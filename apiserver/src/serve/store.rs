@@ -156,7 +156,7 @@ async fn open_embedded(
                 }
                 tracing::warn!(
                     address = %wanted.address,
-                    "--store-listen has no TLS: every user of this machine can read and write the store; give --store-cert-file"
+                    "--store-listen has no TLS: every user of this machine can read and write the datastore; give --store-cert-file"
                 );
             }
 
@@ -215,7 +215,7 @@ async fn open_replica(
 
 /// A client for the embedded datastore's status and members.
 async fn own_member(store: &Store) -> Result<MemberClient, StartError> {
-    Ok(MemberClient::with(store.client(None).await?, "the store of this process"))
+    Ok(MemberClient::with(store.client(None).await?, "the datastore of this process"))
 }
 
 /// Waits until the embedded datastore stops, and returns the reason. Never returns with an external etcd.

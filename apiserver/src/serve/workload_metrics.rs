@@ -45,9 +45,9 @@ fn rollout_gauges(object: &Object) -> Vec<Gauge> {
     let Some(Sidecar { status, .. }) = object.as_document().and_then(Sidecar::read) else { return Vec::new() };
     let has_failed = matches!(status.phase, Phase::RollingBack | Phase::RolledBack | Phase::Failed);
     vec![
-        ("minipod_sidecar_release_failed", "1 if the release of the newest revision has failed.", has_failed.into()),
+        ("minipod_sidecar_release_failed", "1 if the rollout of the newest revision has failed.", has_failed.into()),
         ("minipod_sidecar_waiting_pods", "Pods whose change waits, for example for a budget.", status.waiting_pods),
-        ("minipod_sidecar_skipped_pods", "Selected pods that cannot get the helper.", status.skipped_pods),
+        ("minipod_sidecar_skipped_pods", "Selected pods that cannot get the sidecar.", status.skipped_pods),
         ("minipod_sidecar_left_out_pods", "Selected pods that are too old for attach: NewPods.", status.left_out_pods),
     ]
 }

@@ -111,7 +111,7 @@ impl ApiServiceController {
                     ("True", "Passed", "all checks passed".to_owned())
                 }
                 Ok(Err(error)) => ("False", error.unavailable_reason(), error.to_string()),
-                Err(_) => ("False", "FailedDiscoveryCheck", format!("no answer within {} s", TIMEOUT.as_secs())),
+                Err(_) => ("False", "FailedDiscoveryCheck", format!("no response within {} s", TIMEOUT.as_secs())),
             },
         };
         let delay = if condition.0 == "False" { CHECK_INTERVAL_WHILE_DOWN } else { CHECK_INTERVAL };

@@ -118,7 +118,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
         };
 
         let late =
-            |_| ApiError::Unavailable(format!("node {node} has not answered within {} s", NODE_TIMEOUT.as_secs()));
+            |_| ApiError::Unavailable(format!("node {node} has not responded within {} s", NODE_TIMEOUT.as_secs()));
         tokio::time::timeout(NODE_TIMEOUT, removed).await.map_err(late)??;
     }
 

@@ -20,7 +20,7 @@ pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
     loop {
         match revision_to_keep(&storage, &cache).await {
             Ok(now) => revisions.push_back(now),
-            Err(error) => tracing::debug!(%error, "the store's past is not compacted"),
+            Err(error) => tracing::debug!(%error, "the datastore's past is not compacted"),
         }
 
         if revisions.len() > ROUNDS as usize
@@ -28,7 +28,7 @@ pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
         {
             match storage.compact(revision).await {
                 Ok(()) => compacted = revision,
-                Err(error) => tracing::warn!(%error, "the store's past is not compacted"),
+                Err(error) => tracing::warn!(%error, "the datastore's past is not compacted"),
             }
         }
         tokio::time::sleep(keep / ROUNDS).await;

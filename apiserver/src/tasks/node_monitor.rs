@@ -163,8 +163,8 @@ impl NodeMonitor {
 
             for gone in sessions.broadcast_servers() {
                 let own = &sessions.identity().secure;
-                let message = format!("the API server at {gone} has stopped or is silent, as seen from {own}");
-                tracing::warn!(server = gone, "another API server has stopped or is silent");
+                let message = format!("the API server at {gone} has stopped or is unreachable, as seen from {own}");
+                tracing::warn!(server = gone, "another API server has stopped or is unreachable");
                 self.recorder.of_cluster(("Warning", "APIServerGone", message));
             }
 
@@ -184,7 +184,7 @@ impl NodeMonitor {
             }
 
             if let Err(error) = self.mark_unreachable(&nodes).await {
-                tracing::warn!(%error, "a silent node cannot be marked yet");
+                tracing::warn!(%error, "an unreachable node cannot be marked yet");
             }
             if let Err(error) = remover.evict_from_lost_nodes().await {
                 tracing::warn!(%error, "a pod cannot be taken from its node yet");
@@ -277,7 +277,7 @@ impl NodeMonitor {
         match written.await {
             // If another API server has marked the node first, that server records the event.
             Ok(written) if is_marked => {
-                tracing::warn!(node = name, "the node is silent: not ready");
+                tracing::warn!(node = name, "the node is unreachable: not ready");
                 self.recorder.of_node(written.object.meta(), ("Warning", "NodeSilent", message.clone()));
             }
             Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
@@ -348,7 +348,7 @@ impl NodeMonitor {
                         return Ok(UpdateDecision::Keep);
                     }
                     let mut pod = pod.clone();
-                    let message = format!("node {node} is silent");
+                    let message = format!("node {node} is unreachable");
                     let changed = pod.set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
                     Ok(if changed { UpdateDecision::put(pod) } else { UpdateDecision::Keep })
                 },

@@ -41,5 +41,5 @@ where
 /// remove them.
 pub(super) async fn caught_up(registry: &Registry) {
     registry.cache.wait_past_revision(0).await;
-    retry("a table for the nodes waits for the store", || registry.catch_up()).await;
+    retry("a table for the nodes waits for the datastore", || registry.catch_up()).await;
 }

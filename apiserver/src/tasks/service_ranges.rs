@@ -111,7 +111,7 @@ mod tests {
             let yaml = format!("{{kind: {kind}, metadata: {{name: {name}{namespace}}}, {fields}}}");
             let object = Object::from_json(kind, manifest::parse_value(&yaml).expect(&yaml)).expect("an object");
             let created = chain.create(&WriteRequest::by_client(&admin, Operation::Create, kind), object).await;
-            registry.catch_up().await.expect("the store answers");
+            registry.catch_up().await.expect("the datastore answers");
             created.map(drop).map_err(|error| error.to_string())
         };
         let delete = async |kind: Kind, key: &str| {

@@ -23,9 +23,9 @@ const FULL_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Proposes the settings of this server's command line, `own`, and keeps `registry.settings` up to date.
 pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: ConfiguredSettings) {
     let task = SettingsTask { registry, sessions, recorder, own };
-    let waiting = "the cluster's settings and the secure port wait for the store";
+    let waiting = "the cluster's settings and the secure port wait for the datastore";
     while retry(waiting, || task.propose()).await == Proposal::StoreIsFull {
-        tracing::warn!("the cluster's settings are not stored yet, because the store is full");
+        tracing::warn!("the cluster's settings are not stored yet, because the datastore is full");
         tokio::time::sleep(FULL_STORE_RETRY_DELAY).await;
     }
     loop {
@@ -151,7 +151,7 @@ impl SettingsTask {
 
 fn decode(item: &Item) -> Option<ConfiguredSettings> {
     let decoded = ConfiguredSettings::decode(&item.value);
-    decoded.inspect_err(|error| tracing::error!(%error, "the cluster's settings in the store are damaged")).ok()
+    decoded.inspect_err(|error| tracing::error!(%error, "the cluster's settings in the datastore are damaged")).ok()
 }
 
 /// Reads the addresses from the datastore rather than the cache, which may need much longer to load all pods.

@@ -225,9 +225,9 @@ mod tests {
         for (kind, json) in objects {
             let stored = object(kind, json);
             let write = KeyWrite::Put(keys::object(kind, &stored.key()), stored.encode_inner());
-            registry.storage.txn(Vec::new(), vec![write]).await.expect("the store answers");
+            registry.storage.txn(Vec::new(), vec![write]).await.expect("the datastore answers");
         }
-        registry.catch_up().await.expect("the store answers");
+        registry.catch_up().await.expect("the datastore answers");
 
         expect_pause(&controller, "patient", 60).await;
         expect_pause(&controller, "due", 10).await;
@@ -237,7 +237,7 @@ mod tests {
         test.store.shutdown().await;
         until(|| registry.cache.unhealthy_reason().is_some()).await;
         expect_pause(&controller, "due", 1).await;
-        assert!(test.events.receiver.try_recv().is_err(), "no deletion is tried without the store");
+        assert!(test.events.receiver.try_recv().is_err(), "no deletion is tried without the datastore");
     }
 
     #[test]

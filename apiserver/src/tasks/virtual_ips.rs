@@ -154,7 +154,7 @@ fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_por
     }
 
     // Every API server derives the same key, which reveals nothing about the CA's key.
-    let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"moving addresses");
+    let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"virtual IPs");
     let authority = pki.authority.certificate().to_owned();
     MovingAddresses { api_port: api_port.into(), authority, key: key.as_ref().to_vec().into(), ..list }
 }

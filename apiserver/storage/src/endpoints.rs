@@ -198,7 +198,7 @@ impl Endpoints {
 
 /// The error for a request that timed out.
 pub fn timeout_error(operation: &'static str, request: Request) -> StoreError {
-    let detail = format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
+    let detail = format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
     match request {
         Request::Read => StoreError::Unavailable { operation, detail },
         Request::Write => StoreError::Uncertain { operation, detail },

@@ -112,7 +112,7 @@ pub enum ApiError {
     #[error("{0}")]
     Unavailable(String),
     /// An object in the datastore cannot be decoded.
-    #[error("{kind} {key} in the store cannot be decoded: {source}")]
+    #[error("{kind} {key} in the datastore cannot be decoded: {source}")]
     Corrupt {
         /// The object's kind.
         kind: &'static str,

@@ -77,7 +77,7 @@ impl SpaceMonitor {
             drop(seen);
             match self.unhealthy_reason() {
                 Some(reason) => tracing::warn!("{reason}"),
-                None => tracing::info!("the store has room"),
+                None => tracing::info!("the datastore has room"),
             }
         }
     }
@@ -87,11 +87,11 @@ impl SpaceMonitor {
         match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
             StoreSpace::Enough => None,
             StoreSpace::Scarce { advice, used_bytes, quota_bytes } => Some(format!(
-                "the store is nearly full ({} of {}), and what is left is kept for changes and deletions: {advice}",
+                "the datastore is nearly full ({} of {}), and what is left is kept for changes and deletions: {advice}",
                 amount(used_bytes),
                 amount(quota_bytes)
             )),
-            StoreSpace::None { advice } => Some(format!("the store is full, nothing can be written: {advice}")),
+            StoreSpace::None { advice } => Some(format!("the datastore is full, nothing can be written: {advice}")),
         }
     }
 

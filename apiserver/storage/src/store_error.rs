@@ -5,7 +5,7 @@ use std::error::Error;
 use tonic::{Code, ConnectError};
 
 /// Advice for when the embedded datastore (minipod's etcd replacement) is full.
-pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give the store more room \
+pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give the datastore more room \
      (--store-quota of the API server); `minictl store status` shows sizes and alarms";
 
 /// Advice for when etcd is full. Its quota applies to the whole database file, which only defragmentation shrinks.
@@ -18,7 +18,7 @@ pub const ETCD_ADVICE: &str = "wait until the API server has compacted the histo
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
     /// The datastore was not reached, or the request was a read. Nothing was written.
-    #[error("{operation}: the store cannot be reached: {detail}")]
+    #[error("{operation}: the datastore cannot be reached: {detail}")]
     Unavailable {
         /// The operation that failed.
         operation: &'static str,
@@ -26,7 +26,7 @@ pub enum StoreError {
         detail: String,
     },
     /// A write was sent, but no response arrived. It may or may not have been applied.
-    #[error("{operation}: the store did not answer, whether it happened is unknown: {detail}")]
+    #[error("{operation}: the datastore did not respond, whether it happened is unknown: {detail}")]
     Uncertain {
         /// The operation that failed.
         operation: &'static str,
@@ -40,7 +40,7 @@ pub enum StoreError {
         operation: &'static str,
     },
     /// The request or the response is too large.
-    #[error("{operation}: the store refuses the size: {detail}")]
+    #[error("{operation}: the datastore refuses the size: {detail}")]
     TooLarge {
         /// The operation that failed.
         operation: &'static str,
@@ -49,7 +49,7 @@ pub enum StoreError {
     },
     /// The datastore has exhausted its quota. Nothing was written, and all writes that add data fail until space is
     /// freed.
-    #[error("{operation}: the store is full, nothing was written: {advice}")]
+    #[error("{operation}: the datastore is full, nothing was written: {advice}")]
     Full {
         /// The operation that failed.
         operation: &'static str,
@@ -59,7 +59,7 @@ pub enum StoreError {
     /// The datastore holds a different cluster than when this server started. For example, a disk is not mounted, so
     /// the datastore has started empty.
     #[error(
-        "the store holds {}, and not cluster {known} as when this API server started: bring the former store back, or restart this API server to \
+        "the datastore holds {}, and not cluster {known} as when this API server started: bring the former datastore back, or restart this API server to \
          use this one", found.as_ref().map_or_else(|| "no cluster".to_owned(), |found| format!("cluster {found}"))
     )]
     Replaced {
@@ -76,7 +76,7 @@ pub enum StoreError {
     },
     /// Any other error: for example an API server bug, failed authentication, or a datastore that does not speak etcd's
     /// API.
-    #[error("{operation}: the store refuses: {detail}")]
+    #[error("{operation}: the datastore refuses: {detail}")]
     Refused {
         /// The operation that failed.
         operation: &'static str,

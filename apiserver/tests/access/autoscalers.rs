@@ -217,5 +217,5 @@ async fn a_hanging_adapter_fails_only_its_own_autoscalers() {
     let source = "metric: {name: rate}, describedObject: {apiVersion: v1, kind: Service, name: a}";
     secure.add(scaler("other", DEPLOYMENT, "Object", source)).await;
     admin.until_shown(WEB, r#""updatedReplicas":3"#).await;
-    admin.until_shown(&format!("{SCALERS}/waiting-0"), "no answer within 10 s").await;
+    admin.until_shown(&format!("{SCALERS}/waiting-0"), "no response within 10 s").await;
 }

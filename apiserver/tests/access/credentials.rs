@@ -188,7 +188,7 @@ async fn legacy_objects_get_no_credentials_until_they_are_written_again() {
     );
     let mut secret = token_secret("old", "cluster-admin", "");
     secret.meta_mut().expect("metadata").namespace = "default".into();
-    let mut store = etcd_client::Client::connect([secure.cluster.etcd.address()], None).await.expect("the store");
+    let mut store = etcd_client::Client::connect([secure.cluster.etcd.address()], None).await.expect("the datastore");
     for (kind, mut old) in [(Kind::CertificateSigningRequest, approved), (Kind::Secret, secret)] {
         old.meta_mut().expect("metadata").uid = kind.name().into();
         store.put(keys::object(kind, &old.key()), old.encode_inner(), None).await.expect("written");

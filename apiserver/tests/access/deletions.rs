@@ -90,5 +90,5 @@ async fn the_deletion_of_a_binding_with_a_finalizer_warns() {
     let request = "DELETE /apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings/kept";
     let response = user.send(request, "application/json", String::new()).await;
     let warning = response.headers()["warning"].to_str().expect("text");
-    assert!(warning.contains("default/kept grants its rights until its finalizers are removed"), "{warning}");
+    assert!(warning.contains("default/kept grants its permissions until its finalizers are removed"), "{warning}");
 }

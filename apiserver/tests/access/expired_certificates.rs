@@ -203,6 +203,10 @@ async fn an_unreachable_node_shows_its_last_authentication_failure() {
         })
         .await;
         assert!(message.starts_with("the node has not been heard from"), "{message}");
-        assert_eq!(message.matches("has refused its agent: the login has expired").count(), 1, "{message}");
+        assert_eq!(
+            message.matches("has refused its agent: the client certificate has expired").count(),
+            1,
+            "{message}"
+        );
     }
 }

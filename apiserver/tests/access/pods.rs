@@ -109,7 +109,7 @@ async fn only_namespaces_of_an_upgraded_cluster_get_no_service_environment_varia
     assert!(!has_links(&add(&secure, "name: b", "enableServiceLinks: false").await));
 
     // Simulate an earlier release, which wrote the namespace but not this key.
-    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
     storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::service_links_decided())]).await.expect("deleted");
     let upgraded = Server::start(config(&secure.cluster.etcd)).await;
     let create_namespace = async |server: &Server, name: &str| {

@@ -103,7 +103,7 @@ async fn problems_cost_no_write_and_are_listed_without_the_store() {
     // The server's own setup may still be writing. If listing problems caused writes, the revision would never stay the
     // same.
     let revision = async || admin.list::<Pod>(&Query::namespace("default")).await.expect("the pods").revision;
-    eventually("requests leave the store as it is", || async {
+    eventually("requests leave the datastore as it is", || async {
         let before = revision().await;
         for _ in 0..20 {
             team.problems("").await.expect("the problems");
@@ -118,7 +118,7 @@ async fn problems_cost_no_write_and_are_listed_without_the_store() {
         if list.doubts.is_empty() { Err(format!("{list:?}")) } else { Ok(list) }
     });
     let list = list.await;
-    assert!(list.problems.len() == 1 && list.doubts[0].contains("the store does not work"), "{list:?}");
+    assert!(list.problems.len() == 1 && list.doubts[0].contains("the datastore does not work"), "{list:?}");
 }
 
 #[tokio::test]

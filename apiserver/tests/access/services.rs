@@ -94,7 +94,7 @@ async fn an_upgraded_cluster_keeps_external_ips_for_all() {
     secure.add(binding("default", "eve", "edit")).await;
     let create =
         async || eve.create_object(service("a", "externalIPs: [203.0.113.1], ports: [{port: 80}]"), true).await;
-    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
     let role = keys::object(Kind::ClusterRole, "system:aggregate-to-edit");
     eventually("the default roles", || async { storage.get(role.clone()).await.expect("read").0.ok_or(String::new()) })
         .await;
@@ -152,7 +152,7 @@ async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
     secure.add(node_port("holder", 30_001)).await;
     secure.add(service("balancer", "type: LoadBalancer, ports: [{port: 30003, nodePort: 30004}]")).await;
 
-    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
+    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
     for (name, port) in [("gone", 30_001), ("taken", 30_001), ("free", 30_002), ("exposed", 30_003)] {
         let spec = format!("{LOCAL}, ports: [{{port: 80}}]");
         let stored = admin.create_object(service(name, &spec), true).await;

@@ -86,7 +86,7 @@ async fn a_backup_reads_only_new_layers_and_keeps_an_image_that_has_lost_its_cop
 
 #[tokio::test]
 async fn a_retry_adds_an_image_that_was_unavailable_or_invalid() {
-    for (given, reason) in [(None, "its keeper is silent"), (Some(content(3)), "has arrived damaged")] {
+    for (given, reason) in [(None, "its keeper is unreachable"), (Some(content(3)), "has arrived damaged")] {
         let world = World::new();
         world.add_plan("", NIGHTLY).await;
         load(&world, "web:1", &[0], true);

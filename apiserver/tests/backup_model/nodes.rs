@@ -235,7 +235,7 @@ impl BackupEnvironment for ModelEnvironment {
         let mut state = self.world.state();
         state.journal.push(blob.digest.clone());
         let content = state.blobs.get(&blob.digest).cloned().map(Into::into);
-        stream::iter([content.ok_or_else(|| tonic::Status::unavailable("its keeper is silent"))]).boxed()
+        stream::iter([content.ok_or_else(|| tonic::Status::unavailable("its keeper is unreachable"))]).boxed()
     }
 
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, JobResult<Manifest>> {

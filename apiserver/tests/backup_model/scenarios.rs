@@ -47,8 +47,8 @@ async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
     world.kill_node_of("shop/db");
     world.advance_days(3).await;
     assert_eq!(shown(&world, "shop").await, ["0106 db files", "0109! files"]);
-    assert_eq!(world.plan("").status.message, "namespace shop: claim db: its node is silent");
-    assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "its node is silent");
+    assert_eq!(world.plan("").status.message, "namespace shop: claim db: its node is unreachable");
+    assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "its node is unreachable");
 
     journal(&world);
     world.pass(HOUR).await;

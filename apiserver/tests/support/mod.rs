@@ -248,7 +248,7 @@ impl Cluster {
 
     /// All datastore changes so far, grouped by revision.
     pub async fn history(&self) -> Vec<(i64, Vec<RawEvent>)> {
-        let storage = Storage::connect(&[self.etcd.address()], &Default::default(), 128).expect("the store");
+        let storage = Storage::connect(&[self.etcd.address()], &Default::default(), 128).expect("the datastore");
         let last = storage.revision().await.expect("its revision");
         let mut feed = storage.watch_from(1).await.expect("its history");
         let mut history: Vec<(i64, Vec<RawEvent>)> = Vec::new();

@@ -70,7 +70,7 @@ impl Tunnels {
                 Ok(Ok(usage)) => return NodeUsage { node, problem: String::new(), ..usage },
                 Ok(Err(status)) if status.code() == Code::Unimplemented => "its agent is too old to measure".to_owned(),
                 Ok(Err(status)) => status.message().to_owned(),
-                Err(_) => format!("it did not answer within {} s", TIMEOUT.as_secs()),
+                Err(_) => format!("it did not respond within {} s", TIMEOUT.as_secs()),
             };
             NodeUsage { node, problem, ..NodeUsage::default() }
         });
@@ -83,6 +83,6 @@ impl Tunnels {
         tunnel
             .last_response(usage_in)
             .await?
-            .ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
+            .ok_or_else(|| Status::unavailable("its stream has ended without a response"))
     }
 }

@@ -72,7 +72,7 @@ impl InactiveFeature {
             Kind::CertificateSigningRequest
                 if ParsedContent::<CertificateSigningRequest>::of(object).awaits_built_in_signer() =>
             {
-                ("gets no certificate", "Read its names first. You need the right to approve it")
+                ("gets no certificate", "Read its names first. You need permission to approve it")
             }
             Kind::HorizontalPodAutoscaler if uses_opt_in_features(&HorizontalPodAutoscaler::of(object).spec) => {
                 ("ignores its custom workload, metrics or tolerance", "It may then lower the replicas")

@@ -156,7 +156,7 @@ mod tests {
         });
 
         let (trigger, shutdown) = Shutdown::manual();
-        let checks = Checks { health, ready: Arc::new(|| Err("the store is full".to_owned())) };
+        let checks = Checks { health, ready: Arc::new(|| Err("the datastore is full".to_owned())) };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let address = serve_checks(any, metrics, checks, shutdown).await.expect("listen");
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -164,7 +164,7 @@ mod tests {
         assert!(send_request(address, &get("/healthz")).await.starts_with("HTTP/1.1 200"));
 
         let unready = send_request(address, &get("/readyz")).await;
-        assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("the store is full\n"), "{unready}");
+        assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("the datastore is full\n"), "{unready}");
         healthy.store(false, Ordering::Relaxed);
         let sick = send_request(address, &get("/healthz?verbose")).await;
         assert!(sick.starts_with("HTTP/1.1 503") && sick.ends_with("etcd cannot be reached\n"), "{sick}");

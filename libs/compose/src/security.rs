@@ -110,7 +110,7 @@ fn security_option(
                 return diagnostics.refuse(
                     &option.location,
                     key,
-                    "a privileged container may always gain rights: remove one of the two",
+                    "a privileged container may always gain privileges: remove one of the two",
                 );
             }
 

@@ -62,7 +62,7 @@ pub(crate) const SERVICE_KEYS: &[(&str, KeySupport)] = &[
     ("oom_kill_disable oom_score_adj", WithoutEffect("use `mem_reservation` to protect a service")),
     (
         "post_start.environment post_start.privileged pre_stop.environment pre_stop.privileged",
-        Refused("a hook has the container's variables and rights, so remove it, or use a one-off service"),
+        Refused("a hook has the container's variables and permissions, so remove it, or use a one-off service"),
     ),
     ("pull_refresh_after", WithoutEffect("use `pull_policy: always`, or change the tag")),
     ("runtime", Refused("nodes have only the runtimes runc and nvidia, so remove it")),
@@ -89,7 +89,7 @@ pub(crate) const PROJECT_KEYS: &[(&str, KeySupport)] = &[
 pub(crate) const LABELS: &str = "the tools that read Docker's labels do not see pods";
 pub(crate) const NO_DOCKER: &str = "the nodes run no Docker, and a runtime's socket would give the service the \
     whole node. Remove it. For a proxy such as Traefik, give each service `x-minipod: {host: NAME}` instead";
-const GUARDED: &str = "a guarded release watches the new pods, and goes back if one fails";
+const GUARDED: &str = "a guarded rollout watches the new pods, and rolls back if one fails";
 
 pub(crate) fn key_support(table: &[(&str, KeySupport)], key: &str) -> Option<KeySupport> {
     table.iter().find(|(keys, _)| keys.split(' ').any(|known| known == key)).map(|(_, support)| *support)

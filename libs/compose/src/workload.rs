@@ -127,7 +127,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
     if leader.extension.rollback.unwrap_or(asks_for_rollback) {
         annotations.insert(BACK_WITH_CLAIMS, "true".to_owned());
     } else if leader.extension.rollback.is_some() && pod.claims.is_empty() {
-        let reason = "a service without volumes always goes back";
+        let reason = "a service without volumes always rolls back";
         draft.diagnostics.without_effect(&service.location, leader.key("x-minipod.rollback"), reason);
     }
 

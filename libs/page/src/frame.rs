@@ -32,7 +32,7 @@ pub fn shell() -> String {
             body {
                 a.skip href="#main" { "Skip to the content" }
                 div.banner id="notice-ended" role="alert" hidden {
-                    (state(Health::Warning, "minictl ui does not answer, so this page shows old data."))
+                    (state(Health::Warning, "minictl ui does not respond, so this page shows old data."))
                     p { "Start " code { "minictl ui" } " again, and open the address that it prints." }
                 }
                 div.door id="notice-key" role="alert" hidden {
@@ -115,9 +115,7 @@ pub fn notice_view(frame: &PageFrame, notice: &PageNotice) -> String {
     let (title, message, helpful) = match notice {
         PageNotice::Loading => ("Loading", String::new(), ""),
         PageNotice::NotFound(object) => ("Not found", format!("The cluster has no {object}."), ""),
-        PageNotice::NotAllowed(object) => {
-            ("Not allowed", format!("Your login may not read {object}."), "minictl auth whoami")
-        }
+        PageNotice::NotAllowed(object) => ("Not allowed", format!("You may not read {object}."), "minictl auth whoami"),
         PageNotice::Failed(reason) => ("The view could not be read", reason.clone(), ""),
         PageNotice::WrongAddress => ("No such view", "This address names no app and no pod.".to_owned(), ""),
     };

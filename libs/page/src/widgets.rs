@@ -85,7 +85,7 @@ pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T
     match part {
         ViewPart::Shown(value) => content(value),
         ViewPart::Loading => html! { p.absent data-loading { "Loading " (subject) "…" } },
-        ViewPart::NotAllowed => html! { p.absent.locked { "Your login may not read " (subject) "." } },
+        ViewPart::NotAllowed => html! { p.absent.locked { "You may not read " (subject) "." } },
         ViewPart::Failed(reason) => html! {
             p.absent { (state(Health::Warning, &format!("minictl could not read {subject}: {reason}"))) }
         },

@@ -67,7 +67,7 @@ pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Optio
             error if error.kind() == io::ErrorKind::NotFound => Ok(None),
             error => Err(error),
         },
-        other => Err(io::Error::other(format!("unexpected answer of sock_diag: {other:?}"))),
+        other => Err(io::Error::other(format!("unexpected response of sock_diag: {other:?}"))),
     }
 }
 

@@ -66,7 +66,7 @@ impl Invariant {
     pub fn words(self) -> (char, &'static str) {
         match self {
             Self::Single => ('S', "no pod that may move runs twice"),
-            Self::Durable => ('D', "the store's members and the API servers have the same data"),
+            Self::Durable => ('D', "the datastore's members and the API servers have the same data"),
             Self::Converged => ('C', "all nodes are ready, and no work on a pod hangs"),
             Self::Orphans => ('O', "no process, cgroup, mount, directory or address outlives its pod"),
             Self::InitOrder => ('I', "init containers run in their order"),

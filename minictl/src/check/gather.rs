@@ -153,7 +153,7 @@ async fn listed(server: &Client) -> Result<ListedRevisions, SourceError> {
 async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspection, SourceError>) {
     let not_asked = |reason: &str| Err(SourceError { reason: reason.to_owned(), is_transient: false });
     let response = if is_marked_silent(node) {
-        not_asked("it is silent")
+        not_asked("it is unreachable")
     } else if !node.declares(features::INSPECTION) {
         not_asked("its agent is too old to tell what the kernel has")
     } else {

@@ -97,7 +97,7 @@ fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
     }
 
     match pool.addresses.len() {
-        0 if table.is_empty() => print_stderr!("the cluster has no moving addresses: see minictl address set --help"),
+        0 if table.is_empty() => print_stderr!("the cluster has no virtual IPs: see minictl address set --help"),
         0 => {}
         all => print_stderr!("{} of the pool's {all} addresses are free", pool.count_free()),
     }

@@ -298,7 +298,9 @@ async fn warn_of_unreachable_nodes(connection: &Connection, terminating: &[(Kind
         let Ok(node) = connection.client.get::<Node>("", name).await else { continue };
         if minipod_proto::node_loss::is_marked_silent(&node) {
             let name = text::line(name);
-            print_stderr!("node {name} is silent: its pods go when it is back, or with --force, and may run on there");
+            print_stderr!(
+                "node {name} is unreachable: its pods go when it is back, or with --force, and may run on there"
+            );
         }
     }
 }

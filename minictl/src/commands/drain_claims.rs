@@ -264,7 +264,7 @@ impl<'a> VolumeMoves<'a> {
             return Ok(Some("the node is deleted".to_owned()));
         };
         if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
-            return Ok(Some("the node does not answer".to_owned()));
+            return Ok(Some("the node does not respond".to_owned()));
         }
         let can_send = node.declares(features::CLAIM_WORK);
         Ok((!can_send).then(|| "the node's agent is too old to move data".to_owned()))

@@ -86,7 +86,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     let client = start_server(&mut server_options, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     Service::Scheduler.start().inspect_err(|_| remind_of_encryption())?;
     print(&format!(
-        "the API server runs at {}; its administrator's login is {}\n",
+        "the API server runs at {}; its administrator's kubeconfig is {}\n",
         client.servers(),
         kubeconfig_path.display()
     ))?;
@@ -125,7 +125,7 @@ async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
         network::warn_if_unencrypted(client).await;
     } else if let EncryptOutcome::Unencrypted(why) = network::turn_on(client).await? {
         print_warning!("the network between the nodes is not encrypted: {why}");
-        print_stderr!("when that is mended: minictl network encrypt");
+        print_stderr!("when that is fixed: minictl network encrypt");
     }
     new_cluster::clear_encryption_pending()
 }

@@ -77,7 +77,7 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
             let kubeconfig_path = dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf");
             DaemonLogin::join(&kubeconfig_path, token, &name).await?;
             print(&format!(
-                "node {name:?} has its login in {}; now start its agent: minipod-nodeagent\n",
+                "node {name:?} has its credentials in {}; now start its agent: minipod-nodeagent\n",
                 kubeconfig_path.display()
             ))
         }

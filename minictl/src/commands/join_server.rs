@@ -73,7 +73,7 @@ pub async fn join_as_server(
     if own_ca.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
         let message = "this machine has the API server of another cluster";
         let hint = format!(
-            "if you do not need that cluster, delete its store, which has no volumes: systemctl stop \
+            "if you do not need that cluster, delete its datastore, which has no volumes: systemctl stop \
              minipod-apiserver; rm -r {}",
             dir.0.display()
         );
@@ -114,16 +114,18 @@ pub async fn join_as_server(
         voters.retain(|member| !member.is_learner);
         match own_member(&voters, dir.member(), &name) {
             Some(member) => Ok((own, member.name.clone(), voters)),
-            None if is_embedded => Err(format!("member {name} of the store does not vote yet")),
+            None if is_embedded => Err(format!("member {name} of the datastore does not vote yet")),
             None => Ok((own, name.clone(), voters)),
         }
     };
     let (client, member_name, voters) = Service::ApiServer.wait(voters_with_own).await?;
     Service::Scheduler.start()?;
     if member_name != name && dir.member().is_some() {
-        print_warning!("this machine's member of the store keeps the name {member_name}, with which it first joined");
+        print_warning!(
+            "this machine's member of the datastore keeps the name {member_name}, with which it first joined"
+        );
     }
-    print(&format!("API server {name} has joined; its store has {} members\n", voters.len()))?;
+    print(&format!("API server {name} has joined; its datastore has {} members\n", voters.len()))?;
     if is_embedded {
         members::warn_if_two_voters(&voters);
     }

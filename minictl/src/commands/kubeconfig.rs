@@ -24,7 +24,7 @@ pub struct KubeconfigArgs {
 
 /// Prints or writes the kubeconfig.
 pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<(), CliError> {
-    let missing = || format!("minictl has no login for {}", connection.client.servers());
+    let missing = || format!("minictl has no credentials for {}", connection.client.servers());
     let mut context = connection
         .context()
         .ok_or_else(|| CliError::usage(missing(), "name the administrator's admin.conf with --kubeconfig"))?;

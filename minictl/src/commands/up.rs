@@ -111,7 +111,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
 
     print_stderr!(
         "starting: {}, {} API server(s), {} scheduler(s), {}",
-        if options.store == Store::Etcd { "etcd" } else { "embedded store" },
+        if options.store == Store::Etcd { "etcd" } else { "embedded datastore" },
         options.apiservers,
         options.schedulers,
         if options.no_nodes { "no nodes".to_owned() } else { format!("nodes {}", nodes.join(" ")) }

@@ -49,7 +49,7 @@ fn check_is_minipod(anonymous: &ResolvedContext, timeout: Duration) -> Result<()
             Ok(Ok(version)) => Err(format!("the server there is not minipod, but has the version {version:.40?}")),
             Ok(Err(ClientError::Unreachable { reason, .. })) => Err(reason),
             Ok(Err(error)) => Err(format!("the server there does not say that it is minipod ({error})")),
-            Err(_) => Err(format!("no answer within {} s", timeout.as_secs())),
+            Err(_) => Err(format!("no response within {} s", timeout.as_secs())),
         }
     };
 

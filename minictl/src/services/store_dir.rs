@@ -106,7 +106,7 @@ impl StoreDir {
             fs::rename(&path, former.join(name)).map_err(CliError::file("move", &path))?;
         }
 
-        print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
+        print_stderr!("this machine's former datastore is in {}; delete it when the cluster works", former.display());
         Ok(())
     }
 

@@ -97,7 +97,7 @@ fn role(role: Role) -> &'static str {
 pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
     claim.data().is_newer(spare).then(|| {
         format!(
-            "newer data on node {} in {}, which no pod gets since the restore of the store. Copy the files that you \
+            "newer data on node {} in {}, which no pod gets since the restore of the datastore. Copy the files that you \
              need, and then: minictl volume discard {} -n {}",
             spare.node,
             spare.path,
@@ -173,7 +173,7 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
     let location = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
         (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
-        (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not answer"),
+        (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not respond"),
         (Some(node), NodeState::Reachable) => {
             format!("its data is on node {node}, in {}", why_placement::directory(claim))
         }

@@ -63,10 +63,10 @@ pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
     let (first, reason) = list.silent_nodes.first_key_value()?;
     let names: Vec<&str> = list.silent_nodes.keys().take(NAMED_NODES).map(String::as_str).collect();
     Some(match list.silent_nodes.len() {
-        1 => format!("the gone pods of node {first} are missing: {reason}"),
+        1 => format!("the deleted pods of node {first} are missing: {reason}"),
         count => {
             let more = if count > NAMED_NODES { format!(" and {} more", count - NAMED_NODES) } else { String::new() };
-            format!("the gone pods of the nodes {}{more} are missing; {first}: {reason}", names.join(", "))
+            format!("the deleted pods of the nodes {}{more} are missing; {first}: {reason}", names.join(", "))
         }
     })
 }
@@ -75,14 +75,14 @@ pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
 /// `scope` describes the target and the namespace.
 pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -> (String, String) {
     let (kept, hint) = if others.is_empty() {
-        (format!("logs of gone pods{scope}"), limits(list))
+        (format!("logs of deleted pods{scope}"), limits(list))
     } else if others.iter().any(|pod| pod.uid.starts_with(uid)) {
         let hint = "earlier pods match; leave out --since and --since-time to find them";
         (format!("logs of pods{scope} that have ended since then"), hint.to_owned())
     } else {
         let uids: Vec<String> = others.iter().take(NAMED_UIDS).map(short_uid).collect();
         let more = if others.len() > NAMED_UIDS { " and more; --list without --uid shows them" } else { "" };
-        let hint = format!("the gone pods have the uids {}{more}", uids.join(", "));
+        let hint = format!("the deleted pods have the uids {}{more}", uids.join(", "));
         (format!("logs of a pod with the uid {uid:?}{scope}"), hint)
     };
 
@@ -96,7 +96,7 @@ pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str
         count => {
             let again = "try again when all nodes answer; `minictl get nodes` shows their state";
             let hint = if others.is_empty() { again.to_owned() } else { format!("{hint}; or {again}") };
-            (format!("{unknown}: {count} of the nodes did not answer"), hint)
+            (format!("{unknown}: {count} of the nodes did not respond"), hint)
         }
     }
 }
@@ -119,8 +119,8 @@ mod tests {
     fn a_search_without_a_result_says_only_what_is_known() {
         let pods = ["5b1f9c02-long", "77aa"].map(|uid| GonePod { uid: uid.into(), ..GonePod::default() });
         for (is_silent, omitted, others, uid, sentence, hint) in [
-            (false, 0, &[][..], "", "no node keeps logs of gone pods for a", "a healthy pod without any output"),
-            (true, 0, &[], "", "unknown whether a node keeps logs of gone pods for a: 1 of the nodes", "try again"),
+            (false, 0, &[][..], "", "no node keeps logs of deleted pods for a", "a healthy pod without any output"),
+            (true, 0, &[], "", "unknown whether a node keeps logs of deleted pods for a: 1 of the nodes", "try again"),
             (false, 0, &pods, "9", "no node keeps logs of a pod with the uid \"9\" for a", "uids 5b1f9c02, 77aa"),
             (true, 0, &pods, "9", "unknown whether a node keeps logs of a pod with the uid", "77aa; or try again"),
             (false, 3, &pods, "9", "for a: 3 older pods are left out", "name the pod"),

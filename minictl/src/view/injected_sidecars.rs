@@ -21,7 +21,7 @@ pub fn origin(sidecar: &PodHelper) -> String {
 
 /// A version's display name for messages.
 pub fn title(sidecar: &PodHelper) -> String {
-    format!("helper {} ({})", sidecar.name(), origin(sidecar))
+    format!("sidecar {} ({})", sidecar.name(), origin(sidecar))
 }
 
 /// The command that explains a sidecar's rollout.
@@ -119,7 +119,7 @@ pub(crate) mod tests {
         let mut pod = pod_with_overlapping_sidecars();
         let text = |pod: &Pod| why::why(pod, None, &[], Time::from_unix(60, 0));
         let expected = r"pod shop/web: Running, on a
-helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
+sidecar proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
   more: minictl why sidecar/mesh -n shop
 ";
         assert_eq!(text(&pod), expected);
@@ -135,7 +135,7 @@ helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
         let mut pod = pod_with_overlapping_sidecars();
         pod.status_mut().init_container_statuses[0].ready = false;
         pod.status_mut().container_statuses[0].ready = false;
-        for (required, culprit) in [(false, "container app"), (true, "helper proxy (sidecar/mesh, revision 1)")] {
+        for (required, culprit) in [(false, "container app"), (true, "sidecar proxy (sidecar/mesh, revision 1)")] {
             pod.spec_mut().helpers[0].required = required;
             assert_eq!(why::first_problem(&pod), Some(format!("is not ready: {culprit}: runs, not ready")));
         }
@@ -146,8 +146,8 @@ helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
         let mut pod = pod_with_overlapping_sidecars();
         let expected = r"
 Hand-over:
-  helper proxy (sidecar/mesh, revision 1) ends when revision 2 is ready; state: ready
-  helper proxy (sidecar/mesh, revision 2) replaces revision 1; state: ErrImagePull: no\nimage
+  sidecar proxy (sidecar/mesh, revision 1) ends when revision 2 is ready; state: ready
+  sidecar proxy (sidecar/mesh, revision 2) replaces revision 1; state: ErrImagePull: no\nimage
 Init containers:
   proxy:
     From:          sidecar/mesh, revision 1 (not required)

@@ -75,7 +75,7 @@ pub fn of(workload: &Object) -> UpdateProgress {
     let to_update = wanted - facts.partition.min(wanted);
 
     if workload.kind_of() == Some(Kind::Deployment) && guarded_rollout::awaits_changes(workload) {
-        UpdateProgress::InProgress("the release waits a moment for further changes".to_owned())
+        UpdateProgress::InProgress("the rollout waits a moment for further changes".to_owned())
     } else if facts.observed_generation < workload.meta().generation {
         UpdateProgress::InProgress("the controller has not seen the last change yet".to_owned())
     } else if let Some(failure) = guarded_rollout::failure(workload) {

@@ -109,7 +109,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
         && !minipod_proto::node_loss::is_shut_down(node)
     {
         // A node that was not ready before it became unreachable keeps its reason.
-        line(&mut out, 1, "that is what it said last: it is silent now");
+        line(&mut out, 1, "that is what it said last: it is unreachable now");
     }
 
     for problem in network_problems(name, node, now) {
@@ -350,7 +350,8 @@ mod tests {
         both.status_mut().set_condition("Ready", "False", "DNSFailed", "no names", then);
         minipod_proto::node_loss::set_unreachable(&mut both, now);
         assert!(
-            node_problems("a", Some(&both), now).ends_with("no names\n  that is what it said last: it is silent now\n")
+            node_problems("a", Some(&both), now)
+                .ends_with("no names\n  that is what it said last: it is unreachable now\n")
         );
 
         let cut_off = problems_with(&[well, ("NetworkUnavailable", "True", "no way to b")]);

@@ -140,7 +140,7 @@ mod tests {
         let responses = [
             ("a", PodUse { clients: vec![pool], more_clients: 4, visits: vec!["exec".into()], ..PodUse::default() }),
             ("b", PodUse { is_watched: true, unused_ms: Some(7_000), ..PodUse::default() }),
-            ("c", PodUse { node_problem: "its node is silent".into(), ..PodUse::default() }),
+            ("c", PodUse { node_problem: "its node is unreachable".into(), ..PodUse::default() }),
         ];
 
         let expected = "\
@@ -149,7 +149,7 @@ pod a is kept awake by:
   the pod web at port 5432, 2 open connections
   and 4 more
 pod b has had no use for 7s
-the clients of pod c are unknown: its node is silent
+the clients of pod c are unknown: its node is unreachable
 the annotations minipod.dev/sleep-ignore-ports and minipod.dev/sleep-ignore-clients leave a port or a client out";
         assert_eq!(describe_active_clients(&responses, "shop").join("\n"), expected);
     }

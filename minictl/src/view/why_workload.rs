@@ -58,7 +58,8 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
     let is_failure = |condition: &StatusCondition| condition.r#type == "Failed" && condition.status == "True";
     if kind == Kind::Job && troubled.is_empty() && fields::conditions(object).iter().any(is_failure) {
         let meta = object.meta();
-        lines.push(format!("the logs of its gone pods: minictl logs job/{} --gone -n {}", meta.name, meta.namespace));
+        lines
+            .push(format!("the logs of its deleted pods: minictl logs job/{} --gone -n {}", meta.name, meta.namespace));
     }
 
     lines

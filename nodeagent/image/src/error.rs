@@ -89,7 +89,7 @@ pub enum ImageError {
     #[error("image {0:?} is in use")]
     InUse(String),
     /// No pod uses the image now, but the cluster still needs it.
-    #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's release to go back")]
+    #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's rollout to roll back")]
     Needed(String),
     /// The node does not have this blob of a cluster image (one uploaded with `minictl image load`).
     #[error("blob {0} is not on this node")]

@@ -42,7 +42,7 @@ pub enum NetError {
     #[error("forward ports of the node (hostPort) with nft")]
     Ports(#[source] io::Error),
     /// The firewall rules cannot be created.
-    #[error("make packet rules with nft")]
+    #[error("create firewall rules with nft")]
     Rules(#[source] io::Error),
     /// The agent cannot probe whether the other nodes are reachable.
     #[error("ask other nodes for an answer (ICMP)")]

@@ -154,7 +154,7 @@ fn route_localnet(bridge: &str, is_needed: bool) {
     }
 
     match fs::write(&file, value) {
-        Err(error) if is_needed => tracing::warn!(file, %error, "hostPorts do not answer on 127.0.0.1"),
+        Err(error) if is_needed => tracing::warn!(file, %error, "hostPorts do not respond on 127.0.0.1"),
         Err(error) => tracing::warn!(file, %error, "a packet rule alone keeps pods from the node's 127.0.0.1"),
         Ok(()) => {}
     }
@@ -166,7 +166,7 @@ pub(super) fn disable(bridge: &str) {
     let tables = ["", SERVICES, POLICIES, SLEEP].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
     if let Err(error) = removed.and(host_firewall::remove(host_firewall::for_pods(bridge, DNS_PORT))) {
-        tracing::debug!(%error, "packet rules are not removed");
+        tracing::debug!(%error, "firewall rules are not removed");
     }
 }
 

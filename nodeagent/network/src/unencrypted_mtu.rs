@@ -97,7 +97,7 @@ mod tests {
         };
 
         mtus.set_paths(via(7), &AgentRoutes::new());
-        assert!(!round(&mut mtus, false, 0), "the node does not answer");
+        assert!(!round(&mut mtus, false, 0), "the node does not respond");
         assert!(round(&mut mtus, true, 0), "a new path");
 
         mtus.set_paths(via(7), &AgentRoutes::new());

@@ -80,7 +80,7 @@ impl Membership {
                 tracing::error!(
                     cluster = registration.cluster,
                     own,
-                    "the API server's store is of another cluster than this node's pods: they run on"
+                    "the API server's datastore is of another cluster than this node's pods: they run on"
                 );
             }
 
@@ -89,7 +89,7 @@ impl Membership {
         }
 
         if state.other.take().is_some() {
-            tracing::info!(cluster = registration.cluster, "the API server's store is the one of this node's pods");
+            tracing::info!(cluster = registration.cluster, "the API server's datastore is the one of this node's pods");
         }
 
         // API servers of version 0.1.0 send no cluster id. In that case the node keeps the id that it has.

@@ -32,7 +32,7 @@ pub enum DialError {
     #[error("connect to the API server")]
     Connect(#[source] tonic::transport::Error),
     /// The node's credentials cannot be used.
-    #[error("use the node's login")]
+    #[error("use the node's credentials")]
     Credentials(#[source] TlsError),
 }
 

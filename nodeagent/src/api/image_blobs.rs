@@ -61,7 +61,7 @@ impl BlobClient {
     pub async fn report_loss(&self) -> Result<(), Status> {
         let mut client = self.client().await?;
         let response = timeout(REPORT_TIMEOUT, client.report_loss(BlobLossReport { node: self.node.clone() })).await;
-        response.map_err(|_| Status::deadline_exceeded("the API server does not answer"))?.map(drop)
+        response.map_err(|_| Status::deadline_exceeded("the API server does not respond"))?.map(drop)
     }
 }
 

@@ -60,14 +60,14 @@ pub enum SessionError {
         status: Box<tonic::Status>,
     },
     /// The API server has sent nothing for too long.
-    #[error("the API server was silent for {0} ms")]
+    #[error("the API server was unreachable for {0} ms")]
     Timeout(u128),
     /// The API server is not renewing leases, the time-limited permissions to run that pods with failover need (see
     /// `leases.rs`).
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
     /// The API server's datastore does not have this node's pods. Another API server may have the right datastore.
-    #[error("the API server's store is of another cluster than this node's pods")]
+    #[error("the API server's datastore is of another cluster than this node's pods")]
     OtherCluster,
     /// The API server is too old to store this node's WireGuard key, so the other nodes would drop its packets.
     #[error("the API server is too old for the cluster's encrypted network: upgrade it")]

@@ -179,7 +179,7 @@ impl Tokens {
 }
 
 fn no_server() -> Status {
-    Status::unavailable("no API server answers")
+    Status::unavailable("no API server responds")
 }
 
 fn renewal_age_ms(lifetime_s: i64, max_age_ms: u64) -> u64 {

@@ -28,7 +28,7 @@ pub enum CallError {
     #[error("{0} of the device plugin failed: {1:?}")]
     Failed(&'static str, String),
     /// The plugin did not respond in time.
-    #[error("the device plugin has not answered {0} within {1:?}")]
+    #[error("the device plugin has not responded {0} within {1:?}")]
     Timeout(&'static str, Duration),
 }
 
@@ -87,7 +87,7 @@ impl Plugin {
     pub(super) async fn allocate(&self, ids: Vec<String>) -> Result<ContainerResponse, CallError> {
         let request = DevicesOfContainers { containers: vec![DeviceIds { ids }] };
         let response: AllocateResponse = self.call("Allocate", request).await?;
-        let empty = || CallError::Failed("Allocate", "the answer has no container".to_owned());
+        let empty = || CallError::Failed("Allocate", "the response has no container".to_owned());
         response.containers.into_iter().next().ok_or_else(empty)
     }
 

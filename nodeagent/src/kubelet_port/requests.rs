@@ -30,7 +30,7 @@ impl Handler {
     async fn page(&self, head: &Parts, certificates: Vec<Bytes>) -> Result<HttpResponse, Status> {
         let authorization = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
         if authorization.is_empty() && certificates.is_empty() {
-            return Err(Status::unauthenticated("a login is needed: a client certificate or a token"));
+            return Err(Status::unauthenticated("credentials are needed: a client certificate or a token"));
         }
 
         let page = Page::at(head.uri.path()).map_err(Status::not_found)?;

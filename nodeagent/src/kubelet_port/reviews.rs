@@ -65,7 +65,7 @@ impl Permissions {
             Ok(review) => review,
             Err(_) if self.0.contains_key(&key) => return Ok(()),
             Err(status) => {
-                let need = "the node needs an API server of its own version to check the login";
+                let need = "the node needs an API server of its own version to check the credentials";
                 return Err(Status::unavailable(format!("{need}: {}", status.message())));
             }
         };

@@ -42,7 +42,7 @@ impl Subsystem {
         match self {
             Self::Kernel => ("KernelUnusable", "containers cannot start"),
             Self::Cgroups => ("CgroupsUnusable", "pods cannot get cgroups"),
-            Self::Firewall => ("PacketRulesFailed", "the pod network lacks its packet rules"),
+            Self::Firewall => ("PacketRulesFailed", "the pod network lacks its firewall rules"),
             Self::Encryption => ("EncryptionFailed", "packets to other nodes cannot be encrypted"),
             Self::Services => ("ServiceRulesFailed", "Services do not work"),
             Self::Policies => ("PolicyRulesFailed", "NetworkPolicies are not enforced"),

@@ -21,7 +21,11 @@ pub(super) fn add(page: &mut Exposition, pages: &KubeletPages) {
     ]);
     page.gauge("kubernetes_build_info", "The agent's version, in the labels.").sample(&build, 1_u64);
     if let Some(left) = remaining_certificate_lifetime(&pages.kubeconfig_path) {
-        page.gauge("kubelet_certificate_manager_client_ttl_seconds", "Time until the node's login ends.").only(left);
+        page.gauge(
+            "kubelet_certificate_manager_client_ttl_seconds",
+            "Time until the node's client certificate expires.",
+        )
+        .only(left);
     }
 
     page.gauge("process_start_time_seconds", "The time of the agent's start, since 1970.")

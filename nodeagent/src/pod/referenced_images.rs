@@ -119,7 +119,7 @@ pub(crate) fn without(all: &[GcCandidate], protected: &HashSet<Digest>) -> Vec<G
 }
 
 async fn query(images: &Images, loaded: &[ImageRecord], present: &[ImageRecord]) -> Result<v1::NamedImages, Status> {
-    let unavailable = || Status::unavailable("no API server of this node's cluster answers");
+    let unavailable = || Status::unavailable("no API server of this node's cluster responds");
     let channel = images.session.borrow().clone().filter(|_| !images.node.is_connected_to_other_cluster());
     let mut client = NodeImagesClient::new(channel.ok_or_else(unavailable)?);
     let [references, present] =

@@ -25,7 +25,7 @@ pub(super) async fn send(tunnel: &Tunnel, pages: &Arc<KubeletPages>, request: &N
 pub(super) async fn query_gateway(tunnel: &Tunnel, paths: Paths, request: Bytes) -> Result<(), Status> {
     let response = blocking(move || gateway::send_query(&paths, &request)).await?;
     let response =
-        response.map_err(|error| Status::unavailable(format!("the node's gateway does not answer: {error}")))?;
+        response.map_err(|error| Status::unavailable(format!("the node's gateway does not respond: {error}")))?;
     send_content(tunnel, &response).await
 }
 

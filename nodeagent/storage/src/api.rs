@@ -61,5 +61,5 @@ async fn await_response<T>(call: impl Future<Output = Result<Response<T>, Status
 }
 
 fn no_server() -> MountError {
-    MountError::Api("no API server answers".to_owned())
+    MountError::Api("no API server responds".to_owned())
 }

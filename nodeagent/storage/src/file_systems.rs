@@ -63,7 +63,7 @@ pub(crate) async fn mount(source: Source, volume: &VolumeDescription, target: &P
     let problem = match tokio::time::timeout(MOUNT_TIMEOUT, run(command)).await {
         Ok(Ok(_)) if is_mounted(target)? => return Ok(()),
         Ok(output) => stderr_line(&output?),
-        Err(_) => format!("no answer within {} s", MOUNT_TIMEOUT.as_secs()),
+        Err(_) => format!("no response within {} s", MOUNT_TIMEOUT.as_secs()),
     };
 
     let has_nfs = ["/sbin/mount.nfs", "/usr/sbin/mount.nfs"].iter().any(|path| Path::new(path).exists());

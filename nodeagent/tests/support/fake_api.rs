@@ -73,7 +73,7 @@ impl Tunnel {
 
     pub async fn next(&mut self) -> Option<Frame> {
         let message =
-            tokio::time::timeout(super::WAIT_TIMEOUT, self.incoming.message()).await.expect("tunnel is silent");
+            tokio::time::timeout(super::WAIT_TIMEOUT, self.incoming.message()).await.expect("tunnel is unreachable");
         message.inspect_err(|status| eprintln!("a tunnel broke: {status:?}")).ok()??.frame
     }
 }

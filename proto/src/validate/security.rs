@@ -107,7 +107,11 @@ pub(super) fn pod(validator: &mut Validator, spec: &PodSpec) {
 fn own_users(validator: &mut Validator, spec: &PodSpec) {
     for (field, node) in [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)] {
         if node {
-            validator.invalid(field, true, "want false with hostUsers: false, the pod's users have no rights there");
+            validator.invalid(
+                field,
+                true,
+                "want false with hostUsers: false, the pod's users have no permissions there",
+            );
         }
     }
 

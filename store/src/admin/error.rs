@@ -20,13 +20,13 @@ pub enum AdminError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The directory does not contain a datastore.
-    #[error("{} has no store: there is no log in {}", dir.display(), wal_dir(dir).display())]
+    #[error("{} has no datastore: there is no log in {}", dir.display(), wal_dir(dir).display())]
     Empty {
         /// The directory.
         dir: PathBuf,
     },
     /// The directory already contains a datastore.
-    #[error("{} has a store already: name an empty directory", dir.display())]
+    #[error("{} has a datastore already: name an empty directory", dir.display())]
     NotEmpty {
         /// The directory.
         dir: PathBuf,
@@ -41,7 +41,7 @@ pub enum AdminError {
         source: io::Error,
     },
     /// The file is corrupt or is not a snapshot.
-    #[error("{} is no snapshot of etcd or of this store", file.display())]
+    #[error("{} is no snapshot of etcd or of this datastore", file.display())]
     InvalidSnapshot {
         /// The file.
         file: PathBuf,

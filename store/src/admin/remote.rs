@@ -35,7 +35,7 @@ pub enum RemoteError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The address is unreachable, or the server there uses another protocol.
-    #[error("{operation}: {endpoint} does not answer")]
+    #[error("{operation}: {endpoint} does not respond")]
     Connect {
         /// The failed operation.
         operation: &'static str,
@@ -57,7 +57,7 @@ pub enum RemoteError {
         source: Box<etcd_client::Error>,
     },
     /// The member did not respond in time.
-    #[error("{operation} at {endpoint}: no answer within {seconds} s")]
+    #[error("{operation} at {endpoint}: no response within {seconds} s")]
     Timeout {
         /// The failed operation.
         operation: &'static str,

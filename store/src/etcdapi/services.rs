@@ -377,6 +377,6 @@ impl<R: Replicator> EtcdApi<R> {
     }
 
     async fn downgrade(&self, _: Request<PbDowngradeRequest>) -> RpcResult<PbDowngradeResponse> {
-        Err(Status::unimplemented("there is no older version to go back to"))
+        Err(Status::unimplemented("there is no older version to roll back to"))
     }
 }

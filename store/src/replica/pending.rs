@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(reads.begin_round(), Some(3));
 
         reads.confirm(1, 10);
-        assert_eq!(reads.applied(99), [], "the answer of a round that began before b and c");
+        assert_eq!(reads.applied(99), [], "the response of a round that began before b and c");
         reads.confirm(2, 11);
         assert_eq!(reads.applied(99), [("b", 99)], "a late answer counts for the reads before its round");
         assert_eq!(reads.tick(5, 2), Vec::<&str>::new());

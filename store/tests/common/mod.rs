@@ -166,7 +166,7 @@ impl Etcd {
         let start = Instant::now();
         let request = PbRangeRequest { key: b"a".to_vec(), ..Default::default() };
         while let Err(status) = etcd.client.range(&request).await {
-            assert!(start.elapsed() < TEST_TIMEOUT, "etcd does not answer: {status}");
+            assert!(start.elapsed() < TEST_TIMEOUT, "etcd does not respond: {status}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
 

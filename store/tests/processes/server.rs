@@ -141,7 +141,7 @@ impl Server {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
 
-        panic!("{} does not answer: {last}; its log: {}", self.name, self.log());
+        panic!("{} does not respond: {last}; its log: {}", self.name, self.log());
     }
 
     /// The completed snapshot files, oldest first.

@@ -146,7 +146,7 @@ async fn exchange(stream: &mut impl Stream, request: &str, buffer: &mut [u8], bo
         }
     };
     if !buffer.starts_with(b"HTTP/1.1 200 ") {
-        return Err(io::Error::other(format!("the answer is {:?}", String::from_utf8_lossy(&buffer[..head_bytes]))));
+        return Err(io::Error::other(format!("the response is {:?}", String::from_utf8_lossy(&buffer[..head_bytes]))));
     }
     while bytes < head_bytes + body_bytes {
         bytes += read(buffer).await?;

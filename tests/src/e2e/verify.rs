@@ -31,7 +31,7 @@ pub async fn check(client: &Client, trackers: &[&PodTracker]) -> Result<(), Stri
             let seen = tracker.node(index).map(node_name);
             let stored = bound.get(name.as_str()).copied().flatten();
             if stored.is_none() || stored != seen.as_deref() {
-                return Err(format!("pod {name} is bound to {stored:?} in the store, but was brought to {seen:?}"));
+                return Err(format!("pod {name} is bound to {stored:?} in the datastore, but was brought to {seen:?}"));
             }
         }
     }

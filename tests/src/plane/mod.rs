@@ -133,7 +133,7 @@ impl ControlPlane {
     /// When the API server has no secure port, or the kubeconfig file cannot be written.
     pub fn login(&self, user: &str, group: &str) -> Result<Target, String> {
         let file = self.dir.join(format!("{user}.conf"));
-        let local_pki = self.local_pki.as_ref().ok_or("the plain port has no logins")?;
+        let local_pki = self.local_pki.as_ref().ok_or("the unencrypted port has no logins")?;
         local_pki.write(&file, user, group).map_err(|error| error.to_string())?;
         Target::read(&file)
     }

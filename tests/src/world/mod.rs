@@ -92,7 +92,7 @@ impl WanCluster {
             fs::remove_dir_all(local.names().node_data_dir(site as usize)).expect("the node's data");
         }
 
-        fs::remove_dir_all(local.names().data().join("store")).expect("the store");
+        fs::remove_dir_all(local.names().data().join("store")).expect("the datastore");
         let world = WanCluster { cluster: Cluster { local }, members: Vec::new(), runtime, failures: Vec::new() };
         world.internet().create();
 

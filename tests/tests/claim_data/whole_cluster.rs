@@ -93,7 +93,7 @@ async fn a_newer_standby_copy_wins(cluster: &mut Cluster) {
     until_standby_has(cluster, "copied", now_ms()).await;
     admin.ok("delete pod copied");
     cluster.local.power_off("doomed").expect("switched off");
-    admin.refused("backup restore latest --cluster", "node doomed is silent");
+    admin.refused("backup restore latest --cluster", "node doomed is unreachable");
     admin.ok("delete node doomed");
 
     let output = admin.ok("backup restore latest --cluster");
@@ -108,7 +108,7 @@ fn commands_of_the_manual(section: &str) -> impl Iterator<Item = &'static str> {
 
 /// Starts the API server on the restored datastore, without nodes or a scheduler.
 async fn start_on_store(cluster: &mut Cluster, store: &Path) {
-    assert_eq!(cluster.local.options().store, Store::Embedded, "`store restore` makes an embedded store");
+    assert_eq!(cluster.local.options().store, Store::Embedded, "`store restore` makes an embedded datastore");
     let admin = User::admin(cluster);
     let names = cluster.local.names();
     let node_data = names.node_data_dir(0);

@@ -48,7 +48,7 @@ fn machines_on_different_networks_form_one_encrypted_cluster() {
         assert_encrypted_during(world, "a boot", |world| world.reboot(Site::Home));
         assert_encrypted_during(world, "a join", join_the_cabin);
         assert_encrypted_during(world, "a node's removal", remove_the_cabin);
-        assert_encrypted_during(world, "the loss of all packet rules", |world| {
+        assert_encrypted_during(world, "the loss of all firewall rules", |world| {
             on_all_machines(world, "nft flush ruleset");
         });
         assert_encrypted_during(world, "the loss of all devices", delete_devices);

@@ -44,7 +44,7 @@ async fn encryption_is_enabled_and_disabled_under_load() {
     node_b.run(CLOSE_PORT);
     let refusal = admin.run("network encrypt --timeout 6s");
     assert!(!refusal.status.success(), "{}", both(&refusal));
-    assert_has(&both(&refusal), &["node-b", "UDP port 7657", "the network stays plain"]);
+    assert_has(&both(&refusal), &["node-b", "UDP port 7657", "the network stays unencrypted"]);
     assert_has(&admin.ok("network status"), &["encryption: Off"]);
     assert!(listen(&cluster, &load).has(MARKER), "the capture must see the marker in a plain cluster");
     open.iter_mut().for_each(|connection| connection.assert_alive("the refusal"));

@@ -53,7 +53,7 @@ fn request(proxy: SocketAddr) -> io::Result<String> {
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut answer)?;
     let parts = answer.strip_prefix("HTTP/1.1 200 ").and_then(|rest| rest.rsplit_once('\n'));
-    parts.map(|(_, body)| body.to_owned()).ok_or_else(|| io::Error::other(format!("the answer is {answer:?}")))
+    parts.map(|(_, body)| body.to_owned()).ok_or_else(|| io::Error::other(format!("the response is {answer:?}")))
 }
 
 /// Sends requests from the network namespace of the process `pid`, as long as `running` has an owner.
@@ -116,7 +116,7 @@ async fn overlap_loses_none_of_100_000_requests() {
 
     let all = so_far();
     println!("{all:#?}");
-    assert_eq!(all.len(), version, "each request gets the answer of one of the versions");
+    assert_eq!(all.len(), version, "each request gets the response of one of the versions");
     assert_eq!(apps(&cluster).await, before);
     cluster.local.stop().expect("taken down");
 }

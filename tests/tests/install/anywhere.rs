@@ -51,7 +51,7 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
     two.run(&format!("kill {mistaken}"));
     for command in [format!("{join} --address 192.0.2.2"), join] {
         let output = two.run(&command);
-        assert!(output.contains("its store has 2 members") && output.contains("node two is ready"), "{output}");
+        assert!(output.contains("its datastore has 2 members") && output.contains("node two is ready"), "{output}");
     }
     one.until("minictl store member list | grep ' two  *yes  *https://192.0.2.2:7660'");
     one.run("minictl get nodes -o wide | grep -c '^one .* 192.0.2.1 \\|^two .* 192.0.2.2 ' | grep -x 2");

@@ -28,7 +28,7 @@ pub fn run(page: &Page, network: &Network) {
     restore_and_move(page, &a, &b);
 
     let refusal = a.try_run("minictl uninstall --yes").expect_err("a knows only the former address of b");
-    assert!(refusal.contains("no API server answers"), "{refusal}");
+    assert!(refusal.contains("no API server responds"), "{refusal}");
     page.run(&a, "uninstall --yes --force");
     a.until_clean();
     assert_eq!(a.run(local_files), without_minipod);
@@ -42,7 +42,7 @@ fn join(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
     let token = page.run(a, "--for=apiserver");
     for (machine, words, members) in [(b, format!("--archive {token}"), 2), (c, token.clone(), 3)] {
         let output = page.run_with(machine, "release/install.sh TOKEN", &[("TOKEN", &words)]);
-        assert!(output.contains(&format!("its store has {members} members")), "{output}");
+        assert!(output.contains(&format!("its datastore has {members} members")), "{output}");
     }
     assert_eq!(page.run(c, "store member list").matches(" yes ").count(), 3);
     assert_eq!(c.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
@@ -95,7 +95,7 @@ fn move_one_of_three(page: &Page, a: &Machine, c: &Machine) {
         "journalctl -u minipod-apiserver | grep 'known as https://10.0.0.6:7660, but its machine now has 10.0.0.16'",
     );
     let output = page.run_with(c, "minictl join TOKEN", &[("TOKEN", &a.until(SERVER_TOKEN))]);
-    assert!(output.contains("member c is removed") && output.contains("its store has 3 members"), "{output}");
+    assert!(output.contains("member c is removed") && output.contains("its datastore has 3 members"), "{output}");
     a.until("minictl store member list | grep ' c  *yes  *https://10.0.0.16:7660'");
     c.run("test -d /var/lib/minipod/store/former-*/wal");
 }

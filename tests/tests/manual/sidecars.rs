@@ -38,11 +38,11 @@ async fn the_documented_sidecar_commands_work() {
             }
             "version 1" | "version 2" => {
                 // A sidecar without a probe is ready before its script has written anything.
-                wait::until_true("the helper's output", || !shell.output_of(line).is_empty()).await;
+                wait::until_true("the sidecar's output", || !shell.output_of(line).is_empty()).await;
                 assert_eq!(shell.output_of(line).lines().next(), Some(promise), "{line}");
             }
             "the sidecar stops, and the app keeps running" => {
-                wait::until_true("the helper to end", || containers().keys().eq(["app"])).await;
+                wait::until_true("the sidecar to end", || containers().keys().eq(["app"])).await;
             }
             _ => panic!("the test does not check the comment of {line:?}"),
         }

@@ -302,7 +302,7 @@ async fn strangers_get_nothing(browser: &Browser, page: &mut ServedPage) {
         assert_eq!(tab.run(&format!("fetch('{url}', {options}).then(() => 'read', () => 'refused')")).await, expected);
     }
     tab.run(&format!("location = '{}'", page.url("/"))).await;
-    tab.until_text("body", &["Another site cannot open this page"]).await;
+    tab.until_text("body", &["Another site cannot open this dashboard"]).await;
     tab.go(&format!("http://rebound.example:{}/", page.tunnel.port())).await;
     tab.until_text("body", &["only at 127.0.0.1"]).await;
     tab.close().await;
@@ -334,7 +334,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
     assert_eq!(tab.run(r"/hostile|\bnotes|wiki/.test(document.body.innerHTML)").await, false);
     save_all_looks(&tab, "team").await;
     ending.process.kill().await.expect("ended");
-    tab.until_text("body", &["minictl ui does not answer", "4 of 4 ready"]).await;
+    tab.until_text("body", &["minictl ui does not respond", "4 of 4 ready"]).await;
     assert_eq!(tab.run(IS_ALL_WELL).await, false);
     save(&tab, "ended").await;
 
@@ -344,7 +344,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
     tab.go(&page.url("/")).await;
     tab.until(IS_ALL_WELL).await;
     run(cluster, "delete serviceaccount anna -n shop");
-    tab.until_text("#view", &["the login is not valid any more"]).await;
+    tab.until_text("#view", &["the credentials are no longer valid"]).await;
     assert_eq!(tab.run(IS_ALL_WELL).await, false);
     save(&tab, "expired").await;
     tab.close().await;

@@ -53,7 +53,7 @@ async fn bad_rollouts_roll_back_and_old_pods_keep_their_configuration() {
 
     wait::until("the check to name the release that went back", || async {
         let warnings = minictl::check::run(cluster.client()).await.expect("a report").warnings().join("\n");
-        let line = "deployment default/no-probe: the release has failed, and has gone back";
+        let line = "deployment default/no-probe: the rollout has failed, and has rolled back";
         if warnings.contains(line) { Ok(()) } else { Err(warnings) }
     })
     .await;

@@ -17,7 +17,7 @@ async fn a_running_pod_gets_and_loses_the_sidecar(team: TestNamespace) {
     team.assert_runs(&before, &[]).await;
 
     sidecar.change("attach: Running").await;
-    sidecar.until("the helper", |status| status.ready_pods == 1).await;
+    sidecar.until("the sidecar", |status| status.ready_pods == 1).await;
     team.assert_runs(&before, &["v1"]).await;
 
     team.patch(Kind::Pod, "a", "metadata: {labels: {alone: please}}").await;
@@ -44,7 +44,7 @@ async fn the_second_sidecar_waits_for_the_name(team: TestNamespace) {
     assert_eq!(team.processes().await.helpers(), before.helpers());
 
     first.delete().await;
-    second.until("the helper", |status| status.ready_pods == 1 && status.problems.is_empty()).await;
+    second.until("the sidecar", |status| status.ready_pods == 1 && status.problems.is_empty()).await;
     team.until_pods("with one helper", |pod| pod.spec().helpers.len() == 1).await;
     team.assert_runs(&before, &["other"]).await;
 }

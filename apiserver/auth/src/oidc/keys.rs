@@ -115,11 +115,11 @@ impl Keys {
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > LIMIT_BYTES {
-                return Err(format!("{url}: the answer has more than {LIMIT_BYTES} bytes"));
+                return Err(format!("{url}: the response has more than {LIMIT_BYTES} bytes"));
             }
         }
 
-        serde_json::from_slice(&body).map_err(|error| format!("{url}: the answer is no JSON: {error}"))
+        serde_json::from_slice(&body).map_err(|error| format!("{url}: the response is no JSON: {error}"))
     }
 }
 

@@ -76,7 +76,7 @@ struct Series {
 impl RequestMetrics {
     pub fn new(registry: Arc<Registry>) -> RequestMetrics {
         let [reading, mutating] = ["readOnly", "mutating"].map(|kind| {
-            let help = "Requests that wait for their answer, without watches and streams.";
+            let help = "Requests that wait for their response, without watches and streams.";
             registry.gauge("apiserver_current_inflight_requests", &[("request_kind", kind)], help)
         });
         let name = "apiserver_client_certificate_expiration_seconds";
@@ -117,7 +117,7 @@ impl RequestMetrics {
         Arc::clone(known.series.entry(key).or_insert_with_key(|(labels, code)| {
             let code = code.to_string();
             let pairs = labels.pairs(&[("code", &code), dry_run(labels)]);
-            let total = self.registry.counter("apiserver_request_total", &pairs, "Requests, by their answer's code.");
+            let total = self.registry.counter("apiserver_request_total", &pairs, "Requests, by their response's code.");
             Arc::new(Series { labels: labels.clone(), total, durations: OnceLock::new() })
         }))
     }
@@ -126,7 +126,7 @@ impl RequestMetrics {
         let whole = self.registry.histogram_with_bounds(
             "apiserver_request_duration_seconds",
             &labels.pairs(&[dry_run(labels)]),
-            "The time until the answer begins, without watches and streams.",
+            "The time until the response begins, without watches and streams.",
             DURATIONS_S,
         );
 
@@ -209,7 +209,7 @@ impl Drop for Observation<'_> {
         if let Some(series) = self.record(TERMINATED) {
             let code = TERMINATED.to_string();
             let pairs = series.labels.pairs(&[("code", &code)]);
-            let help = "Requests whose caller has given up before the answer.";
+            let help = "Requests whose caller has given up before the response.";
             self.metrics.registry.counter("apiserver_request_terminations_total", &pairs, help).increment();
         }
     }

@@ -25,7 +25,7 @@ pub(super) async fn change(acme: &AcmeSettings, host: &str, value: &str, change:
         Provider::Nameserver(address, key) => {
             let sent = tokio::time::timeout(REQUEST_TIMEOUT, update::send(address, key, &name, value, change)).await;
             let failure = |cause| AcmeError::transient(format!("acme-dns-server has not changed {name}: {cause}"));
-            sent.unwrap_or_else(|_| Err("it does not answer".into())).map_err(failure)
+            sent.unwrap_or_else(|_| Err("it does not respond".into())).map_err(failure)
         }
         Provider::Webhook(url, basic_auth) => {
             let ca_bundle = http::machine_roots_with(acme.ca_bundle.as_deref().unwrap_or_default());

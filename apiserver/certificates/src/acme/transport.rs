@@ -119,7 +119,9 @@ impl Transport {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(no_response)? {
             if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(AcmeError::permanent(format!("the CA's answer has more than {MAX_RESPONSE_BYTES} bytes")));
+                return Err(AcmeError::permanent(format!(
+                    "the CA's response has more than {MAX_RESPONSE_BYTES} bytes"
+                )));
             }
             body.extend_from_slice(&chunk);
         }
@@ -179,12 +181,12 @@ impl AcmeResponse {
 
     pub fn location(&self) -> Result<String, AcmeError> {
         let url = self.header("location").filter(|url| url.len() <= URL_BYTES);
-        url.ok_or_else(|| AcmeError::permanent("the CA's answer has no usable header Location"))
+        url.ok_or_else(|| AcmeError::permanent("the CA's response has no usable header Location"))
     }
 
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, AcmeError> {
         serde_json::from_slice(&self.body)
-            .map_err(|error| AcmeError::permanent(format!("the answer is not ACME: {error}")))
+            .map_err(|error| AcmeError::permanent(format!("the response is not ACME: {error}")))
     }
 
     /// The `Retry-After` header in seconds; 0 if it is missing or invalid.

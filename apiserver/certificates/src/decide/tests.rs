@@ -354,7 +354,7 @@ fn the_renewal_follows_the_renewal_info_of_the_ca() {
         |start, end| Ok(Some(RenewalWindow { start: NOW + start * DAY, end: NOW + end * DAY, retry_after: DAY }));
     for (name, response, due) in [
         ("no advice", Ok(None), 6 * DAY..=6 * DAY),
-        ("no answer", Err(AcmeError::transient("away")), 6 * DAY..=6 * DAY),
+        ("no response", Err(AcmeError::transient("away")), 6 * DAY..=6 * DAY),
         ("early", window(1, 2), DAY..=2 * DAY),
         ("late", window(7, 8), 7 * DAY..=8 * DAY),
         ("after the end", window(20, 21), 81 * DAY / 10..=81 * DAY / 10),

@@ -135,7 +135,8 @@ impl BackupEnvironment for BackupRun {
         }
 
         let allowed = self.cluster.chain.access.check(&self.author()?, &permissions);
-        allowed.map_err(|status| JobError::Fail(format!("the plan's author lacks a right: {}", status.message())))?;
+        allowed
+            .map_err(|status| JobError::Fail(format!("the plan's author lacks a permission: {}", status.message())))?;
         DestinationClient::check_use(&self.cluster, self.destination.name(), own)
     }
 

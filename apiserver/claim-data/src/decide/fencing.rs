@@ -81,7 +81,7 @@ fn pod_without_lease<'a>(node: &Node, group: &'a ClaimGroup) -> Option<&'a Pod> 
 /// The message for [`FencingProof::Missing`].
 pub fn why_missing(node: &str) -> String {
     format!(
-        "node {node} is silent, but its pods may still write to the data: turn the machine off, then delete the node \
+        "node {node} is unreachable, but its pods may still write to the data: turn the machine off, then delete the node \
          (minictl node remove {node})"
     )
 }

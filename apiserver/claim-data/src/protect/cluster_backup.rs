@@ -61,7 +61,7 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
     cluster_backup.running.detach_all();
     let failures = match cluster_backup.save_store().await {
         Ok(()) => cluster_backup.save_images().await.unwrap_or_else(|error| vec![error.context("the loaded images")]),
-        Err(error) => vec![error.context("the cluster's store")],
+        Err(error) => vec![error.context("the cluster's datastore")],
     };
     let mut outcome = AttemptOutcome { manifest: cluster_backup.stored, failures, ..AttemptOutcome::default() };
 

@@ -130,10 +130,10 @@ fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
 fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
     let PodHelperStatus { crash, reason, message, .. } = report;
     if !crash.is_empty() {
-        return Some(PodFinding::Broken(format!("the helper has crashed: {crash}")));
+        return Some(PodFinding::Broken(format!("the sidecar has crashed: {crash}")));
     }
     let lacks_image = LACKS_IMAGE.contains(&reason.as_str());
-    lacks_image.then(|| PodFinding::Broken(format!("the helper cannot get its image: {reason}: {message}")))
+    lacks_image.then(|| PodFinding::Broken(format!("the sidecar cannot get its image: {reason}: {message}")))
 }
 
 impl Observer<'_> {
@@ -237,7 +237,7 @@ impl Observer<'_> {
         let refusal = pod.condition("PodScheduled").filter(|it| it.reason == "Unschedulable")?;
         let proved = status.find(status.stable_revision).filter(|stable| stable.released);
         (needs(status.find(version.revision)) != needs(proved))
-            .then(|| format!("the pod fits no node with the helper: {}", refusal.message))
+            .then(|| format!("the pod fits no node with the sidecar: {}", refusal.message))
     }
 
     fn fault(

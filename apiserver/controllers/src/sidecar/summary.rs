@@ -103,8 +103,8 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
         }
         Phase::Progressing | Phase::Complete if status.selected_pods == 0 => "no pod matches the selector".to_owned(),
         Phase::Progressing | Phase::Complete => progress,
-        Phase::RollingBack | Phase::RolledBack if *stable_revision == 0 => failed("its helpers are removed"),
-        Phase::RollingBack => failed(&format!("the pods go back to revision {stable_revision}")),
+        Phase::RollingBack | Phase::RolledBack if *stable_revision == 0 => failed("its injected sidecars are removed"),
+        Phase::RollingBack => failed(&format!("the pods roll back to revision {stable_revision}")),
         Phase::RolledBack => failed(&format!("the pods are back at revision {stable_revision}")),
         Phase::Failed => failed("autoRollback is off"),
     };

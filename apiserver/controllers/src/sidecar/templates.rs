@@ -123,7 +123,7 @@ impl TemplateResults {
                         return template_checks.due.push(TemplateTrial { with, without, needs_quota, subject });
                     };
 
-                    let why = format!("the helper could not start in {}: {missing}", subject.name);
+                    let why = format!("the sidecar could not start in {}: {missing}", subject.name);
                     let deadline = since.plus_seconds(sidecar.spec.rollout.deadline_seconds);
                     if context.is_past(deadline) { Outcome::Failed(why) } else { Outcome::Waits { why, since } }
                 }

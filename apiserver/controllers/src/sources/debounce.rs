@@ -61,7 +61,7 @@ impl WantedSources {
         conditions.set(CONDITION, "False", "AwaitsFurtherChanges", &format!("{start}{until_ms}"));
         // kubectl and Helm would mistake the previous rollout's failure for the result of the fix.
         if conditions.reason("Progressing") == "ProgressDeadlineExceeded" {
-            conditions.renew("Progressing", "True", "ReplicaSetUpdated", "a new release is about to begin");
+            conditions.renew("Progressing", "True", "ReplicaSetUpdated", "a new rollout is about to begin");
         }
 
         status["conditions"] = conditions.into_json();

@@ -93,7 +93,7 @@ impl Injector {
     pub fn inject(&self, pod: &mut Pod, view: &dyn ClusterView, now: Time) -> Result<(), String> {
         let Some(injected) = self.helper.as_ref().filter(|_| self.selection.has(pod, view)) else { return Ok(()) };
         *pod = versions::new_pod_with(pod, PodHelper { since: Some(now), ..injected.clone() })
-            .map_err(|blocker| format!("the pod gets no helper from {}: {}", injected.source, blocker.message))?;
+            .map_err(|blocker| format!("the pod gets no sidecar from {}: {}", injected.source, blocker.message))?;
         Ok(())
     }
 }

@@ -46,7 +46,7 @@ pub fn rules(sidecar: &Sidecar) -> RolloutRules {
     let rollout = &sidecar.spec.rollout;
     let status = &sidecar.status;
     RolloutRules {
-        subject: "the helper",
+        subject: "the sidecar",
         pause_s: rollout.pause_seconds,
         deadline_s: rollout.deadline_seconds,
         has_predecessor: status.find(status.stable_revision).is_some_and(|stable| stable.released),

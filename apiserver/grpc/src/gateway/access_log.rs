@@ -66,7 +66,7 @@ pub(super) async fn collect(
             }
             let response = match timeout_at(deadline, query_node(&tunnels, &node.name, &query)).await {
                 Ok(response) => response.map_err(|status| status.message().to_owned()),
-                Err(_) => Err(format!("it did not answer within {} s", TIMEOUT.as_secs())),
+                Err(_) => Err(format!("it did not respond within {} s", TIMEOUT.as_secs())),
             };
             (node.name, response)
         });
@@ -86,7 +86,7 @@ pub(super) async fn collect(
     }
 
     for (node, count) in newest.left_out {
-        problems.insert(node, format!("{count} of its older requests do not fit into the answer"));
+        problems.insert(node, format!("{count} of its older requests do not fit into the response"));
     }
     Ok(AccessLogResponse { entries: newest.entries.into_values().collect(), cursors, problems })
 }
@@ -100,13 +100,13 @@ async fn query_node(tunnels: &Tunnels, node: &str, query: &GatewayQuery) -> Resu
             json.extend_from_slice(&data);
         }
         if json.len() > NODE_BYTES {
-            return Err(Status::resource_exhausted(format!("its answer has more than {NODE_BYTES} bytes")));
+            return Err(Status::resource_exhausted(format!("its response has more than {NODE_BYTES} bytes")));
         }
     }
 
     match serde_json::from_slice::<AccessLog>(&json) {
         Ok(log) if log.cursor.len() <= CURSOR_BYTES => Ok(log),
-        _ => Err(Status::internal("its answer is not an access log")),
+        _ => Err(Status::internal("its response is not an access log")),
     }
 }
 

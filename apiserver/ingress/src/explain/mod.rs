@@ -199,7 +199,7 @@ fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
         RouteMatch::Route(index) => Ok(&site.routes[index]),
         RouteMatch::None => Err(format!("the gateway answers 404: no route of {} fits the path {path}", url.host)),
         RouteMatch::Ambiguous => Err(format!(
-            "the gateway answers 400: some backends would read {path} as another path, and that path has a guard"
+            "the gateway answers 400: some backends would read {path} as another path, and that path has an access rule"
         )),
     }
 }

@@ -149,7 +149,7 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &
     }
 
     if *is_any_enough && !allowed.is_empty() {
-        steps.passes("guard", format!("clients in {} need no login", ranges(allowed)));
+        steps.passes("guard", format!("clients in {} need no credentials", ranges(allowed)));
     } else if !allowed.is_empty() {
         steps.passes("guard", format!("clients outside of {} get 403", ranges(allowed)));
     }

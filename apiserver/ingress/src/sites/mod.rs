@@ -156,7 +156,7 @@ fn add_ingress<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: 
         let options = &ingress.options;
         let has_guard = options.is_guarded() || options.passes_tls || !options.snippet_rules.is_empty();
         if options.closes_hosts || (has_guard && options.canary.is_none()) {
-            message += ". The Ingress has a guard, so the gateway answers 503 for all paths of its hosts";
+            message += ". The Ingress has an access rule, so the gateway answers 503 for all paths of its hosts";
             let aliases = ingress.aliases.keys().filter(|name| records.owner(name) == Some(&ingress.namespace));
             for host in hosts.iter().map(|(host, _)| *host).chain(aliases.map(String::as_str)) {
                 drafts.entry(host).or_default().closed_by = Some(ingress);

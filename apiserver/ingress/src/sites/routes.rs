@@ -75,8 +75,9 @@ pub(super) fn of_site(context: &mut SiteContext<'_>, host: &str, drafts: &SiteDr
         for (ingress, _) in draft.members.iter().filter(|(ingress, _)| ingress.key != closer.key) {
             let place = describe_host(host);
             let other = &closer.key;
-            let message =
-                format!("the gateway answers 503 for {place}, because it cannot hold a guard of Ingress {other}");
+            let message = format!(
+                "the gateway answers 503 for {place}, because it cannot hold an access rule of Ingress {other}"
+            );
             context.note(ingress, Note::fatal(Stage::Guard, "HostClosed", message).at_host(host));
         }
         return vec![refusal(closer, PathMatch::default())];
@@ -165,7 +166,7 @@ pub(super) fn passthrough(
     };
     let problem = match root {
         Some(root) if routes.iter().all(|route| is_held(route, root)) => return Some(Box::new(root.clone())),
-        Some(_) => "the gateway cannot check logins or paths inside of TLS: write backend-protocol: HTTPS instead",
+        Some(_) => "the gateway cannot check credentials or paths inside of TLS: write backend-protocol: HTTPS instead",
         None => "no rule leads the prefix / to a Service: for other paths, write backend-protocol: HTTPS instead",
     };
     let message = format!("the gateway closes the connections of ssl-passthrough, because {problem}");
@@ -230,7 +231,7 @@ fn join_canary(
     };
 
     if options.is_guarded() && options.guards != main.ingress.options.guards {
-        note_unused(context, host, canary, "its guards differ from those of the main Ingress");
+        note_unused(context, host, canary, "its access rules differ from those of the main Ingress");
         return None;
     }
 

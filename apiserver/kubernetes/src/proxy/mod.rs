@@ -76,7 +76,8 @@ impl KubernetesApi {
         let of_agent = Arc::clone(&connection.failure);
         let unreachable = |why: String| {
             let why = of_agent.get().unwrap_or(&why);
-            let message = format!("{kind} {key} does not answer: {why}; check that its program runs and has this port");
+            let message =
+                format!("{kind} {key} does not respond: {why}; check that its program runs and has this port");
             HttpError::new(503, "ServiceUnavailable", message)
         };
         let connection: Box<dyn Connection> = match scheme {
@@ -128,7 +129,7 @@ impl KubernetesApi {
         let path = request.uri().path().to_owned();
         let send = |request| async move {
             self.outbound.forward(&server, &user, request).await.map_err(|why| {
-                let message = format!("the server of {} does not answer: {why}", server.api_version);
+                let message = format!("the server of {} does not respond: {why}", server.api_version);
                 HttpError::new(503, "ServiceUnavailable", message)
             })
         };

@@ -78,7 +78,7 @@ impl KeyManager {
     async fn stored_ca(&self) -> Result<Option<[u8; 32]>, ApiError> {
         let (stored, _) = self.storage.get(keys::ca_certificate()).await?;
         let read = stored.map(|item| fingerprint(&String::from_utf8_lossy(&item.value))).transpose();
-        read.map_err(|error| ApiError::Precondition(format!("the CA in the store cannot be read: {error}")))
+        read.map_err(|error| ApiError::Precondition(format!("the CA in the datastore cannot be read: {error}")))
     }
 
     pub(super) fn missing_ca_error(&self) -> ApiError {

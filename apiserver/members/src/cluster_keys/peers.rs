@@ -71,7 +71,7 @@ impl KeyManager {
     {
         let called = async { call(self.dialer.connect(url).await.map_err(Status::unavailable)?).await };
         let response = tokio::time::timeout(CALL_TIMEOUT, called).await;
-        Ok(response.map_err(|_| Status::deadline_exceeded("it has not answered"))??.into_inner())
+        Ok(response.map_err(|_| Status::deadline_exceeded("it has not responded"))??.into_inner())
     }
 
     /// The shared files of all other servers that respond.

@@ -24,7 +24,7 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
 const CONCURRENT_WRITES: usize = 16;
 
 const NEW_AUTHORITY: &str =
-    "the cluster gets a new CA: take the new admin.conf, and let nodes and schedulers that had a login join again";
+    "the cluster gets a new CA: take the new admin.conf, and let nodes and schedulers that had credentials join again";
 const LOG_OF_ETCD: &str = "an etcd keeps former values in its write-ahead log (member/wal) until it has written five more files of 64 MB; \
     to remove them now, restore the etcd from a new snapshot";
 
@@ -198,7 +198,7 @@ fn check_absent(absent: &[String], is_encrypted: bool, discard_lost: bool) -> Re
         _ => return Ok(()),
     };
     Err(ApiError::Precondition(format!(
-        "member {member} does not answer, and may {doubt}: start it, or remove it with: minictl store member remove {member}"
+        "member {member} does not respond, and may {doubt}: start it, or remove it with: minictl store member remove {member}"
     )))
 }
 

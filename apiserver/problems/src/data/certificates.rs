@@ -51,7 +51,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     for node in nodes {
         let Some(warnings) = &node.status().warnings else { continue };
         let Some(end) = warnings.login_end else { continue };
-        let cause = format!("the agent has not renewed the node's login, which is valid until {end}");
+        let cause = format!("the agent has not renewed the node's client certificate, which is valid until {end}");
         let object = ProblemObject::of(Kind::Node, node.meta());
         let command = "journalctl -u minipod-nodeagent".to_owned();
 
@@ -117,7 +117,7 @@ fn notice_s(certificate: &CertificateFacts, validity: CertificateValidity) -> i6
 fn subject(role: &CertificateRole) -> String {
     match role {
         CertificateRole::ClusterCa => "the certificate of the cluster's CA".to_owned(),
-        CertificateRole::StorePeer(file) => format!("the certificate for the store's members in {file}"),
+        CertificateRole::StorePeer(file) => format!("the certificate for the datastore's members in {file}"),
         CertificateRole::OfUser(secret) => format!("the gateway's certificate in the Secret {secret}"),
         CertificateRole::OfSite { host, .. } if host.is_empty() => "the gateway's default certificate".to_owned(),
         CertificateRole::OfSite { host, .. } => format!("the certificate for {host}"),

@@ -55,7 +55,7 @@ impl StoreFacts {
         let limit = if self.fullness.is_some() { RECOVERED_PERCENT } else { NEARLY_FULL_PERCENT };
         let warning = (used_percent >= limit).then(|| {
             format!(
-                "the store uses {used_percent} % of its quota, and the API servers refuse new objects from 95 %: \
+                "the datastore uses {used_percent} % of its quota, and the API servers refuse new objects from 95 %: \
                  delete objects, or raise the quota"
             )
         });

@@ -40,7 +40,7 @@ impl OutageFile {
             _ => timeout(DISK_TIMEOUT, fs::write(path, serde_json::json!(alerts).to_string())).await,
         };
         if let Ok(Err(error)) = written {
-            tracing::debug!(path = %path.display(), %error, "the alarm about the store is only in memory");
+            tracing::debug!(path = %path.display(), %error, "the alert about the datastore is only in memory");
         }
     }
 }

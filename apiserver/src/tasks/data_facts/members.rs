@@ -50,11 +50,11 @@ mod tests {
         for (report, want) in [
             (vec![leader(), member(2, "b", Some(1), "")], ""),
             (vec![leader(), not_asked(), member(3, "c", None, OLD_VERSION_PROBLEM)], ""),
-            (vec![leader(), member(2, "b", None, "no answer")], "a; b: no answer since 5"),
+            (vec![leader(), member(2, "b", None, "no response")], "a; b: no response since 5"),
             (vec![leader(), member(2, "", Some(0), "")], "a; 2: it knows no leader since 5"),
             (vec![member(1, "a", Some(0), ""), member(2, "b", Some(0), "")], ""),
-            (vec![member(1, "a", Some(0), ""), member(2, "b", None, "no answer")], "a; b: no answer since 5"),
-            (vec![leader(), not_asked(), member(0, "x:1", None, "no answer")], "a; x:1: no answer since 5"),
+            (vec![member(1, "a", Some(0), ""), member(2, "b", None, "no response")], "a; b: no response since 5"),
+            (vec![leader(), not_asked(), member(0, "x:1", None, "no response")], "a; x:1: no response since 5"),
         ] {
             let first = facts(&report, &[], Time::from_unix(5, 0));
             let words = facts(&report, &first, Time::from_unix(9, 0)).into_iter().map(|member| match member.absence {

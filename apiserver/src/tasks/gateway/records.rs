@@ -28,7 +28,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Why the host records could not be stored.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoreHostsError {
-    #[error("the store has not answered within {} s", WRITE_TIMEOUT.as_secs())]
+    #[error("the datastore has not responded within {} s", WRITE_TIMEOUT.as_secs())]
     Timeout,
     #[error(transparent)]
     Refused(ApiError),

@@ -18,9 +18,9 @@ use crate::test_chain::TestChain;
 /// Writes directly to the datastore, as another API server would.
 async fn store(chain: &WriteChain, kind: Kind, key: &str, object: Object) -> Arc<CachedObject> {
     let write = KeyWrite::Put(keys::object(kind, key), object.encode_inner());
-    chain.registry.storage.txn(Vec::new(), vec![write]).await.expect("the store answers");
+    chain.registry.storage.txn(Vec::new(), vec![write]).await.expect("the datastore answers");
 
-    chain.registry.catch_up().await.expect("the store answers");
+    chain.registry.catch_up().await.expect("the datastore answers");
     chain.registry.cache.get(kind, key).expect("the cache has the object")
 }
 

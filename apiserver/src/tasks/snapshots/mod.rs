@@ -236,7 +236,7 @@ impl Snapshotter {
 
         // The keys are read after the content, so that they include a key that was created meanwhile.
         let keys = KeyFile::export(&self.key_manager, self.schedule.timing)?;
-        spawn_blocking(move || download.finish("the store")).await??;
+        spawn_blocking(move || download.finish("the datastore")).await??;
 
         let Schedule { timing, keep, .. } = self.schedule;
         let sequence = inventory.snapshots.last().map_or(0, Snapshot::sequence).saturating_add(1);

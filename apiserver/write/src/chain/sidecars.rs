@@ -145,7 +145,7 @@ impl WriteChain {
             .as_pod()
             .and_then(|pod| pod.spec().helper_from(&version.source, Role::Current))
             .cloned()
-            .ok_or_else(|| BlockerReason::Refused.because("admission has removed the helper"))
+            .ok_or_else(|| BlockerReason::Refused.because("admission has removed the sidecar"))
     }
 
     /// Runs the steps of a creation. Of their changes, only those to the injected sidecar from `source` count.

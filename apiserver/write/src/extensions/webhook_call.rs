@@ -44,7 +44,7 @@ impl Extensions {
         let Ok(reply) = tokio::time::timeout(timeout, self.sender.post(config, &url, review)).await else {
             let seconds = timeout.as_secs();
             return Err(format!(
-                "failed to call webhook: Post \"{url}?timeout={seconds}s\": context deadline exceeded: no answer within \
+                "failed to call webhook: Post \"{url}?timeout={seconds}s\": context deadline exceeded: no response within \
                  {seconds} s"
             ));
         };
@@ -54,7 +54,7 @@ impl Extensions {
         let is_ours =
             |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
         let response = reply.get_mut("response").map(Json::take).filter(is_ours);
-        response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
+        response.ok_or_else(|| "its response lacks a response with the uid of the request".to_owned())
     }
 }
 

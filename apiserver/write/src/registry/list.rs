@@ -132,7 +132,7 @@ impl Registry {
                 // lost. A watch on the current datastore would be silent until the datastore reaches that revision.
                 if now < revision {
                     return Err(ApiError::Expired(format!(
-                        "the store is at revision {now}, not at {revision}; list again"
+                        "the datastore is at revision {now}, not at {revision}; list again"
                     )));
                 }
             }

@@ -60,7 +60,7 @@ impl WriteBatcher {
     pub fn new(storage: Storage, metrics: &Metrics) -> Arc<WriteBatcher> {
         let transactions =
             metrics.counter("minipod_write_transactions_total", &[], "Transactions that writes of objects went in.");
-        let writes = metrics.counter("minipod_writes_total", &[], "Writes of objects that went to the store.");
+        let writes = metrics.counter("minipod_writes_total", &[], "Writes of objects that went to the datastore.");
 
         Arc::new(WriteBatcher { storage, queue: Mutex::default(), transactions, writes })
     }

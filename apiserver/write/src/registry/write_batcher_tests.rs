@@ -64,7 +64,7 @@ fn a_transaction_is_split_at_the_limits_of_the_store() {
     assert_eq!(planned(&["?a =a*2000000", "?b =b"], 128), [0]);
     assert_eq!(planned(&["?b =b", "?a =a*2000000", "?c =c"], 128), [0]);
     assert_eq!(planned(&["?a =a*400000", "?b =b*300000", "?c =c*200000"], 128), [0, 1]);
-    assert_eq!(planned(&["?a =a =b =c =d =e"], 4), [0], "it is the store's to refuse");
+    assert_eq!(planned(&["?a =a =b =c =d =e"], 4), [0], "it is the datastore's to refuse");
 }
 
 #[test]

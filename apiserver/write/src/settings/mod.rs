@@ -194,7 +194,7 @@ impl SettingsSlot {
         if let Some(settings) = known {
             return Ok(settings);
         }
-        let late = |_| ApiError::Unavailable("the store has not answered yet with the cluster's settings".into());
+        let late = |_| ApiError::Unavailable("the datastore has not responded yet with the cluster's settings".into());
         tokio::time::timeout(START_TIMEOUT, self.until(|_| true)).await.map_err(late)
     }
 

@@ -33,7 +33,10 @@ impl Kubeconfig {
 
         let resolved = direct.resolve(context, path, None)?;
         if resolved.impersonation.is_some() {
-            return Err(content(path, "this program does not support the field as: use a login without it".to_owned()));
+            return Err(content(
+                path,
+                "this program does not support the field as: use credentials without it".to_owned(),
+            ));
         }
         Ok(resolved.login)
     }

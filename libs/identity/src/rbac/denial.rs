@@ -90,7 +90,7 @@ impl Denial<'_> {
     fn sentence(&self, mut roles: Vec<&str>) -> String {
         let denied = format!("{} cannot {}", describe_user(self.user), self.action);
         if self.user.name == ANONYMOUS {
-            return format!("{denied}: the request has no login, send a client certificate or a bearer token");
+            return format!("{denied}: the request has no credentials, send a client certificate or a bearer token");
         }
         if self.user.node_name().is_some() {
             return format!("{denied}: a node may use its own objects, its pods, and what its pods refer to");

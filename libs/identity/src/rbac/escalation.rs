@@ -23,7 +23,7 @@ const MAX_RULES: usize = 10;
 pub enum EscalationError {
     /// The role has rules that the user does not have.
     #[error(
-        "{who} cannot grant rights that they do not have: {}; the verb {verb} on {resource} allows it",
+        "{who} cannot grant permissions that they do not have: {}; the verb {verb} on {resource} allows it",
         format_rules(.missing)
     )]
     Missing {
@@ -38,7 +38,7 @@ pub enum EscalationError {
     },
     /// The role has an aggregation rule, which can collect the rules of any other cluster role. So only a user with all
     /// permissions may write the role.
-    #[error("{who} cannot write a cluster role with an aggregationRule: this needs the rights of cluster-admin")]
+    #[error("{who} cannot write a cluster role with an aggregationRule: this needs the permissions of cluster-admin")]
     Aggregation {
         /// The user, formatted for the message.
         who: String,

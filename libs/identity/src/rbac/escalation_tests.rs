@@ -57,7 +57,9 @@ fn a_binding_needs_the_rules_of_its_role_or_the_verb_bind() {
             "eve",
             "web",
             RoleRef::role("node-reader"),
-            Err("user \"eve\" cannot grant rights that they do not have: get nodes; the verb bind on roles allows it"),
+            Err(
+                "user \"eve\" cannot grant permissions that they do not have: get nodes; the verb bind on roles allows it",
+            ),
         ),
         ("eve", "web", RoleRef::role("absent"), Err("there is no Role \"absent\" to bind; create it first")),
         ("eve", "other", RoleRef::role("reader"), Err("there is no Role \"reader\" to bind; create it first")),
@@ -65,7 +67,7 @@ fn a_binding_needs_the_rules_of_its_role_or_the_verb_bind() {
             "eve",
             "",
             RoleRef::cluster_role("system:node-bootstrapper"),
-            Err("user \"eve\" cannot grant rights that they do not have: create,get,list,watch \
+            Err("user \"eve\" cannot grant permissions that they do not have: create,get,list,watch \
                  certificatesigningrequests.certificates.k8s.io; the verb bind on clusterroles allows it"),
         ),
         ("rob", "web", RoleRef::cluster_role("view"), Ok(())),
@@ -73,7 +75,9 @@ fn a_binding_needs_the_rules_of_its_role_or_the_verb_bind() {
             "rob",
             "web",
             RoleRef::role("reader"),
-            Err("user \"rob\" cannot grant rights that they do not have: get pods; the verb bind on roles allows it"),
+            Err(
+                "user \"rob\" cannot grant permissions that they do not have: get pods; the verb bind on roles allows it",
+            ),
         ),
         ("ann", "", RoleRef::cluster_role("absent"), Ok(())),
     ];
@@ -98,7 +102,7 @@ fn a_role_needs_its_rules_or_the_verb_escalate() {
 
     let mut released = nodes.clone();
     released.metadata.finalizers = vec!["example.com/a".into()];
-    assert!(!refused("eve", Some(&nodes), &released), "the clean-up of objects needs no rights");
+    assert!(!refused("eve", Some(&nodes), &released), "the clean-up of objects needs no permissions");
     released.metadata.labels = [("a".to_owned(), "b".to_owned())].into();
     assert!(refused("eve", Some(&nodes), &released));
 }

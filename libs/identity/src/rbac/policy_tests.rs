@@ -182,7 +182,7 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         ),
         (
             request(&User::anonymous(), "list", "pods", "web"),
-            "user \"system:anonymous\" cannot list pods in the namespace \"web\": the request has no login, send a \
+            "user \"system:anonymous\" cannot list pods in the namespace \"web\": the request has no credentials, send a \
              client certificate or a bearer token",
         ),
         (

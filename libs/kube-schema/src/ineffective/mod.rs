@@ -135,7 +135,7 @@ const WARNING_RULES: &[WarningRule] = &[
         kind: Kind::Sidecar,
         paths: &["spec.container.resources.limits.ephemeral-storage", "spec.volumes.emptyDir.sizeLimit"],
         warn_if: |_, parent| parent["medium"] != "Memory",
-        reason: "nodes do not limit a helper's use of the disk, because an eviction would end the app",
+        reason: "nodes do not limit a sidecar's use of the disk, because an eviction would end the app",
         advice: "use an emptyDir with the medium Memory",
     },
     WarningRule {

@@ -185,7 +185,7 @@ fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &Probl
         }
         @if elsewhere > 0 { p.note { a href="/" { "The cluster has " (counted(elsewhere, "other problem")) } } }
         @if report.lacks_alarm_target && is_whole {
-            p.note { "The cluster sends no alarms yet. " (command("minictl alarms add NAME URL")) }
+            p.note { "The cluster sends no alerts yet. " (command("minictl alerts add NAME URL")) }
         }
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
         }
         @if !rest.is_empty() { (remaining_nodes(rest)) }
         @if matches!(view.nodes, ViewPart::NotAllowed) {
-            p.note.absent.locked { "Your login may not read the nodes, so the boxes show only your pods." }
+            p.note.absent.locked { "You may not read the nodes, so the boxes show only your pods." }
         }
         @if !filtered.pods.is_empty() {
             p.note.legend {

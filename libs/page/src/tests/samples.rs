@@ -35,7 +35,7 @@ impl Samples {
     }
 
     pub fn frame(&self) -> PageFrame {
-        let footnotes = Vec::from_iter((!self.0.is_empty()).then(|| self.text("Your login may not read ingresses.")));
+        let footnotes = Vec::from_iter((!self.0.is_empty()).then(|| self.text("You may not read ingresses.")));
         PageFrame { cluster: self.text("home"), user: self.text("admin"), footnotes, ..PageFrame::default() }
     }
 
@@ -392,10 +392,10 @@ impl Samples {
         team.only_namespaces = vec![self.text("shop")];
         let outage = DataOutage { age: self.text("3m"), reason: self.text("192.0.2.1:6443 refuses the connection.") };
         let stale = PageFrame { outage: Some(outage), ..self.frame() };
-        let caveats = vec![self.text("the store has no majority")];
+        let caveats = vec![self.text("the datastore has no quorum")];
         let unsure = ClusterView {
             problems: Shown(ProblemReport { caveats, ..ProblemReport::default() }),
-            nodes: ViewPart::Failed(self.text("no answer within 10s")),
+            nodes: ViewPart::Failed(self.text("no response within 10s")),
             apps: ViewPart::Loading,
             ..self.healthy()
         };
@@ -415,7 +415,7 @@ impl Samples {
             ("gone", pod_view(&frame, &PodView { deleted_uid: Some(self.text("5b1f")), ..self.pod(0) })),
             ("missing", notice_view(&frame, &PageNotice::NotFound(self.text("deployment shop/web")))),
             ("denied", notice_view(&frame, &PageNotice::NotAllowed(self.text("deployment shop/web")))),
-            ("failed", notice_view(&frame, &PageNotice::Failed(self.text("no answer within 10s")))),
+            ("failed", notice_view(&frame, &PageNotice::Failed(self.text("no response within 10s")))),
         ]
     }
 }

@@ -52,10 +52,10 @@ fn check_list(store: &StoreSnapshot, server: &str, listed: &ListedRevisions, out
 
     for (id @ (kind, key), revision) in &stored {
         match listed.get(id) {
-            None => found(format!("does not list {kind} {key}, which the store has from revision {revision}")),
+            None => found(format!("does not list {kind} {key}, which the datastore has from revision {revision}")),
             Some(shown) if shown != revision && *shown <= store.revision => {
                 found(format!(
-                    "lists {kind} {key} from revision {shown}, and the store has it from revision {revision}"
+                    "lists {kind} {key} from revision {shown}, and the datastore has it from revision {revision}"
                 ));
             }
             Some(_) => {}
@@ -65,26 +65,26 @@ fn check_list(store: &StoreSnapshot, server: &str, listed: &ListedRevisions, out
     for ((kind, key), shown) in
         listed.iter().filter(|(id, shown)| **shown <= store.revision && !stored.contains_key(id))
     {
-        found(format!("lists {kind} {key} from revision {shown}, which the store does not have"));
+        found(format!("lists {kind} {key} from revision {shown}, which the datastore does not have"));
     }
 }
 
 fn check_hashes(members: &MembersInspection, revision: i64, out: &mut Evaluation) {
     let (hashes, missing): (Vec<_>, Vec<_>) = members.hashes.iter().partition(|hash| hash.problem.is_empty());
     for hash in missing {
-        out.gaps.push(gap(Source::Members, format!("member {} of the store: {}", hash.member, hash.problem), true));
+        out.gaps.push(gap(Source::Members, format!("member {} of the datastore: {}", hash.member, hash.problem), true));
     }
     if members.hashes.len() < members.members.len() {
-        let text = "the API server does not have the address of every member of the store".to_owned();
+        let text = "the API server does not have the address of every member of the datastore".to_owned();
         out.gaps.push(gap(Source::Members, text, false));
     }
 
     if hashes.windows(2).any(|pair| pair[0].compacted != pair[1].compacted) {
-        let text = "the members of the store have compacted their history to different revisions".to_owned();
+        let text = "the members of the datastore have compacted their history to different revisions".to_owned();
         out.gaps.push(gap(Source::Members, text, true));
     } else if hashes.windows(2).any(|pair| pair[0].hash != pair[1].hash) {
         let each: Vec<String> = hashes.iter().map(|hash| format!("{} has {}", hash.member, hash.hash)).collect();
-        let finding = Finding::new(Durable, Twice, "the members of the store have different hashes".to_owned());
+        let finding = Finding::new(Durable, Twice, "the members of the datastore have different hashes".to_owned());
         out.findings
             .push(finding.with_details(&format!("at revision {revision}, {}", each.join(", "))).from(Source::Members));
     }
@@ -93,14 +93,14 @@ fn check_hashes(members: &MembersInspection, revision: i64, out: &mut Evaluation
 fn check_statuses(members: &MembersInspection, out: &mut Vec<Finding>) {
     let name_of = |id: u64| crate::members::name_of(&members.members, id);
     for member in members.members.iter().filter(|member| !member.problem.is_empty()) {
-        let text = format!("member {} of the store does not answer", name_of(member.id));
+        let text = format!("member {} of the datastore does not respond", name_of(member.id));
         out.push(Finding::new(Converged, Lasting, text).with_details(&member.problem).from(Source::Members));
     }
 
     let alarms = members.members.iter().flat_map(|member| &member.status).flat_map(|status| &status.alarms);
     for (id, kind) in alarms.map(|alarm| (alarm.member_id, alarm.kind.as_str())).collect::<BTreeSet<_>>() {
         let invariant = if kind == "NOSPACE" { Bounded } else { Durable };
-        let text = format!("member {} of the store has the alarm {kind}; see minictl store status", name_of(id));
+        let text = format!("member {} of the datastore has the alarm {kind}; see minictl store status", name_of(id));
         out.push(Finding::new(invariant, Once, text));
     }
 }

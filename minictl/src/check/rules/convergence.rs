@@ -29,7 +29,7 @@ fn check_node(node: &Node, out: &mut Vec<Finding>) {
     if is_marked_silent(node) {
         // Seeing the node unreachable in two passes is enough, because the API server has already waited for the node's
         // grace period.
-        out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
+        out.push(Finding::new(Converged, Twice, format!("node {name} is unreachable")));
         return;
     }
 

@@ -35,7 +35,7 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
 fn of_deployment(kind: Kind, object: &Object) -> Option<InactiveFeature> {
     let meta = object.meta();
     let is_dormant = kind == Kind::Deployment && releases::asks_for_guard(meta) && !releases::is_guarded(meta);
-    is_dormant.then(|| InactiveFeature { lack: "has no guarded releases".to_owned(), advice: "", patch: None })
+    is_dormant.then(|| InactiveFeature { lack: "has no guarded rollouts".to_owned(), advice: "", patch: None })
 }
 
 fn of_role(kind: Kind, object: &Object) -> Option<InactiveFeature> {
@@ -108,7 +108,7 @@ mod tests {
             };
             vec![deployment("stored", "a"), deployment("written", releases::ENFORCED)]
         });
-        assert!(matches!(&found[..], [only] if only.contains("stored has no guarded releases")), "{found:?}");
+        assert!(matches!(&found[..], [only] if only.contains("stored has no guarded rollouts")), "{found:?}");
     }
 
     #[test]

@@ -53,7 +53,7 @@ fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Findin
         (_, Some(pod)) if pod.is_terminal() && !statuses(pod).any(is_running) => "has ended",
         (_, Some(_)) => return None,
         (Some(_), None) => "is not bound to this node",
-        (None, None) => "is not in the store",
+        (None, None) => "is not in the datastore",
     };
 
     if is_here.is_none() {

@@ -18,7 +18,7 @@ use crate::error::CliError;
 use crate::operations::{self, find_system_secret};
 use crate::view::{age, table::Table, text};
 
-const HOW_TO_ADD: &str = "minictl alarms add NAME URL";
+const HOW_TO_ADD: &str = "minictl alerts add NAME URL";
 /// Annotation with the time of a failing target's last successful test. Changing it resets the API server's back-off.
 const TESTED_AT: &str = "minipod.dev/tested-at";
 
@@ -70,7 +70,7 @@ fn explain_old_server(error: ClientError) -> CliError {
     // An older API server rejects a list request for an unknown kind as invalid.
     match error {
         ClientError::Unsupported { .. } | ClientError::Invalid { .. } => {
-            CliError::failed("this API server is too old for alarms", "upgrade all API servers")
+            CliError::failed("this API server is too old for alerts", "upgrade all API servers")
         }
         other => other.into(),
     }
@@ -85,7 +85,7 @@ async fn targets(connection: &Connection) -> Result<Vec<AlarmTarget>, CliError> 
 pub(super) async fn warn_of_recovered_targets(connection: &Connection) {
     for AlarmTarget { metadata, .. } in targets(connection).await.unwrap_or_default() {
         let name = &metadata.name;
-        print_warning!("alarmtarget/{name} is in use again; if you only practise: minictl alarms remove {name}");
+        print_warning!("alarmtarget/{name} is in use again; if you only practise: minictl alerts remove {name}");
     }
 }
 
@@ -93,7 +93,7 @@ fn find<'a>(all: &'a [AlarmTarget], name: &str) -> Result<&'a AlarmTarget, CliEr
     add::check_name(name)?;
     all.iter().find(|target| target.metadata.name == name).ok_or_else(|| {
         let names: Vec<&str> = all.iter().map(|target| target.metadata.name.as_str()).collect();
-        CliError::unknown("alarm target", name, &names, HOW_TO_ADD)
+        CliError::unknown("alert target", name, &names, HOW_TO_ADD)
     })
 }
 
@@ -109,7 +109,7 @@ async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<()
     let Some((key, time)) = backoff_reset_annotation(target) else { return Ok(()) };
     let patch = serde_json::json!({"metadata": {"annotations": {key: time}}}).to_string();
     match connection.client.patch_object(Kind::AlarmTarget, "", name, &patch).await {
-        Ok(_) => return print("the API server repeats the failed delivery now; see: minictl alarms list\n"),
+        Ok(_) => return print("the API server repeats the failed delivery now; see: minictl alerts list\n"),
         Err(error) => print_warning!("the failed delivery waits for its next attempt: {error}"),
     }
 
@@ -144,9 +144,9 @@ fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
         table.row([name, format, scope(target), open.to_string(), state(target, now)]);
     }
 
-    print_table_or(&table, &format!("there are no alarm targets; add one: {HOW_TO_ADD}"))?;
+    print_table_or(&table, &format!("there are no alert targets; add one: {HOW_TO_ADD}"))?;
     for AlarmTarget { metadata, status, .. } in all.iter().filter(|target| target.status.failing_since.is_some()) {
-        print_warning!("{}: {}; try minictl alarms test {}", metadata.name, status.failure, metadata.name);
+        print_warning!("{}: {}; try minictl alerts test {}", metadata.name, status.failure, metadata.name);
     }
     Ok(())
 }

@@ -163,7 +163,7 @@ async fn save_schedule(
                 spec.keep.get_or_insert(DEFAULT_KEEP);
             }
             if let Some(hooks) = backups::hooks(&spec).filter(|_| spec != plan.spec) {
-                print_warning!("the plan's hooks get your rights with this change: {hooks}");
+                print_warning!("the plan's hooks get your permissions with this change: {hooks}");
             }
             if spec.suspend {
                 print_warning!("the plan stays suspended until: {}", backups::resume_command(&plan.metadata));

@@ -197,7 +197,7 @@ fn warn_of_incomplete(all: &[Manifest], taken: &Manifest) {
     if !is_complete(taken) {
         print_warning!("no complete backup can be read, so this one is not complete");
     } else if !names.is_empty() {
-        print_note!("newer backups are not complete; --backup takes their store: {names}");
+        print_note!("newer backups are not complete; --backup takes their datastore: {names}");
     }
 }
 

@@ -58,7 +58,7 @@ pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(),
         return print_escaped(&format!("{name} is not suspended\n"));
     }
     if let Some(hooks) = backups::hooks(&spec).filter(|_| !target.cluster && !options.run_hooks) {
-        let message = format!("{name} has hooks, which would run with your rights: {hooks}");
+        let message = format!("{name} has hooks, which would run with your permissions: {hooks}");
         return Err(CliError::failed(message, "add --run-hooks, or let the plan's team resume it"));
     }
 

@@ -167,7 +167,7 @@ impl GroupStage {
     pub fn text(&self) -> &str {
         match self {
             GroupStage::Due => "starts",
-            GroupStage::Healthy => "is ready, and is watched for faults",
+            GroupStage::Healthy => "is ready, and is observed for faults",
             GroupStage::Done(text) => text,
             GroupStage::Waiting(text)
             | GroupStage::Starting(text)
@@ -213,7 +213,7 @@ pub fn before_apply(
         _ if !open.is_empty() => GroupStage::Waiting(format!("waits for {}", open.join(", "))),
         Some(pod) => GroupStage::Waiting(format!("waits for the end of pod {}", pod.name())),
         None if project.is_becoming_rollback_target(group) => {
-            GroupStage::Waiting("waits for the end of its last release".to_owned())
+            GroupStage::Waiting("waits for the end of its last rollout".to_owned())
         }
         None => GroupStage::Due,
     }
@@ -281,7 +281,7 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     match progress {
         UpdateProgress::Done => GroupStage::Done("is ready"),
         UpdateProgress::Stuck(_) if phase == Some(ReleasePhase::GoingBack) => {
-            GroupStage::Starting("has failed, and goes back".to_owned())
+            GroupStage::Starting("has failed, and rolls back".to_owned())
         }
         UpdateProgress::Stuck(why) => GroupStage::Failed(why),
         UpdateProgress::InProgress(_) if can_skip_observation(object, pods) => GroupStage::Done("is ready"),

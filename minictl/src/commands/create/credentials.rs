@@ -140,6 +140,6 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
     let ca = ca_certificate(connection).await?;
     let name = &options.name;
     let end = issued.expires.unwrap_or_default();
-    print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
+    print_stderr!("the credentials expire at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
     Ok(Kubeconfig::with_token(&servers, &ca, name, issued.token, namespace).to_yaml())
 }

@@ -81,7 +81,10 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
             return Err(CliError::usage("an object is made of a manifest or without one", "leave out -f"));
         }
         Some(CreateCommand::Login(_)) if options.dry_run.is_on() => {
-            return Err(CliError::usage("a login has no dry run, because nothing is stored", "leave out --dry-run"));
+            return Err(CliError::usage(
+                "credentials have no dry run, because nothing is stored",
+                "leave out --dry-run",
+            ));
         }
         Some(CreateCommand::Login(new)) => return credentials::run(connection, new, options.output).await,
         Some(CreateCommand::Access(new)) => vec![roles::make(new, &connection.namespace)?],

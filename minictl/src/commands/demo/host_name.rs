@@ -64,10 +64,10 @@ async fn get(port: u16) -> Result<String, String> {
         let mut response = String::new();
         stream.read_to_string(&mut response).await.map(|_| response)
     };
-    let response = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.map_err(|_| "no answer")?;
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.map_err(|_| "no response")?;
     let response = response.map_err(|error| error.to_string())?;
     match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
-        _ => Err(format!("the answer {response:?}")),
+        _ => Err(format!("the response {response:?}")),
     }
 }

@@ -92,6 +92,6 @@ async fn until_rolled_out(runner: &DemoRunner, name: &str) -> Result<(), CliErro
         let is_complete = status.observed_generation == metadata.generation && status.phase == Phase::Complete;
         Ok(if is_complete { Ok(status.message) } else { Err(status.message) })
     };
-    runner.quote(&runner.until_some(&format!("the release of {name} is complete"), poll).await?);
+    runner.quote(&runner.until_some(&format!("the rollout of {name} is complete"), poll).await?);
     Ok(())
 }

@@ -184,7 +184,7 @@ fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
     let worst = lines.first().map(|(rank, _)| *rank);
     let verdict = match worst {
         Some(0) => "NOT served as before",
-        Some(1) => "not known with your rights. Ask the cluster: minictl apply --dry-run=server, or minictl why",
+        Some(1) => "not known with your permissions. Ask the cluster: minictl apply --dry-run=server, or minictl why",
         Some(2) => "served, with differences",
         Some(3) => "served as before, once its objects exist",
         _ => "served as before",

@@ -26,7 +26,7 @@ pub async fn run(
     let changes_table = options.sort_by.is_some() || options.show_labels || !options.label_columns.is_empty();
     if options.watch || options.watch_only || (is_table && changes_table) {
         let message = "minictl does not watch custom resources, and does not sort or extend their table";
-        return Err(CliError::usage(message, "use kubectl; `minictl kubeconfig` gives it your login"));
+        return Err(CliError::usage(message, "use kubectl; `minictl kubeconfig` gives it your credentials"));
     }
     if !names.is_empty() {
         options.check_names_only()?;

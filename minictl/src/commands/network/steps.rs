@@ -136,7 +136,7 @@ fn connectivity_losses(nodes: &[Node], network_reports: &NetworkReports<'_>) -> 
     let ipv6 = names(nodes, network::has_ipv6_address);
     for (lost, reason) in [(behind_nat, "behind NAT"), (ipv6, "at an IPv6 address")] {
         if !lost.is_empty() && nodes.len() > 1 {
-            lines.push(format!("a plain network cannot reach {} {reason}", listed(&lost)));
+            lines.push(format!("an unencrypted network cannot reach {} {reason}", listed(&lost)));
         }
     }
 
@@ -242,7 +242,7 @@ mod tests {
             ("", Prepared, "a Off no-wireguard; b Off", "wait Slow: the stage Prepared is not reached on node b"),
             ("", Prepared, "a Off no-wireguard; b Prepared !a", "retreat Lasting: node a cannot encrypt: install"),
             ("", Prepared, "a Prepared; b old", "retreat Lasting: the agent of node b is too old"),
-            ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has no answer yet from node b"),
+            ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has no response yet from node b"),
             ("", Prepared, "a Prepared; b Prepared !a", "wait Slow: node a has no working path to node b"),
             ("late", Prepared, "a Prepared; b Prepared !a", "retreat Slow: node a has no working path to node b"),
             ("", Prepared, "a Prepared b@c more=1; b Prepared a<1200; c Prepared", "set Sending"),
@@ -269,8 +269,13 @@ mod tests {
             ("", On, "", "set Off"),
             ("", On, "a On nat ipv6", "set Sending"),
             ("", On, "a On !b; b Off no-wireguard unready; c old", "set Sending"),
-            ("", On, "a On; b On nat", "fail Lasting: a plain network cannot reach node b behind NAT; the pods"),
-            ("ignore", On, "a On; b On ipv6 absent", "fail Lasting: a plain network cannot reach node b at an IPv6"),
+            ("", On, "a On; b On nat", "fail Lasting: an unencrypted network cannot reach node b behind NAT; the pods"),
+            (
+                "ignore",
+                On,
+                "a On; b On ipv6 absent",
+                "fail Lasting: an unencrypted network cannot reach node b at an IPv6",
+            ),
             ("", Sending, "a On b@c; b On; c On", "fail Lasting: node a reaches node b only through the relay c"),
             ("force", On, "a On b@c; b On nat; c On", "set Sending"),
             ("force", On, "a On; b On absent", "fail Lasting: the cluster has no contact with node b"),

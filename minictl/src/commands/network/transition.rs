@@ -76,7 +76,7 @@ fn conclude(request: EncryptionRequest, end: TransitionOutcome) -> Result<(), Cl
 fn failure(stage: EncryptionStage, blocker: &TransitionBlocker) -> CliError {
     let lines: Vec<_> = blocker.lines.iter().map(|line| text::line(line)).collect();
     let state = match stage {
-        EncryptionStage::Off => "the network stays plain".to_owned(),
+        EncryptionStage::Off => "the network stays unencrypted".to_owned(),
         EncryptionStage::On => "the network stays encrypted".to_owned(),
         between => format!("the cluster stays in the stage {}", between.name()),
     };

@@ -54,7 +54,7 @@ impl AmbiguousMembers<'_> {
 
         CliError::usage(
             format!(
-                "names and addresses do not show which member of the store is on {name}: {}",
+                "names and addresses do not show which member of the datastore is on {name}: {}",
                 candidates.join("; ")
             ),
             format!(

@@ -48,7 +48,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         found => found,
     };
     if let Some(member) = member {
-        let hint = "nothing was changed; start the silent API servers, or remove them first";
+        let hint = "nothing was changed; start the unreachable API servers, or remove them first";
         members::check_quorum_without(&all, member, MemberDeparture::Removed)
             .map_err(|why| CliError::usage(why, hint))?;
     }

@@ -102,7 +102,7 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
         let target = target.display();
         let dir = dir.display();
         print_warning!(
-            "{file} is missing, and Secrets and logins need the cluster's keys: copy that file to {target}, or \
+            "{file} is missing, and Secrets and credentials need the cluster's keys: copy that file to {target}, or \
             {FILES} into {dir}"
         );
     }

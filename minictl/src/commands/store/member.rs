@@ -48,7 +48,7 @@ pub async fn run(args: &ConnectionArgs, command: &MemberCommand) -> Result<(), C
             let members = client.remove_store_member(member).await?;
             print(&format!("member {} removed\n{}", text::line(member), table(&members)))?;
             print_stderr!(
-                "its store is of no more use. On its machine, `minictl join TOKEN` makes it a member again. With a \
+                "its datastore is of no more use. On its machine, `minictl join TOKEN` makes it a member again. With a \
                  fixed list of members, empty the API server's --data-dir ({DATA_DIR}/store, not {DATA_DIR}), and \
                  start it"
             );

@@ -11,7 +11,7 @@ use crate::view::table::Table;
 use crate::view::text;
 
 /// Advice for a full datastore.
-const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's --keep-history), or give the store more \
+const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's --keep-history), or give the datastore more \
      room (--store-quota of the API server, --quota-bytes of minipod-store)";
 
 /// Advice for a full etcd. A full etcd raises an alarm, and until the alarm is disarmed, not even a pod can be deleted.
@@ -220,13 +220,13 @@ mod tests {
             }
         }
 
-        report.add(StoreMember { problem: "http://c:1 does not answer: refused".into(), ..member(3, "c", None) });
+        report.add(StoreMember { problem: "http://c:1 does not respond: refused".into(), ..member(3, "c", None) });
         let table = report.table();
         let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["1", "a", "follower", "0", "0", "7", "64Mi", "3Mi", "2Gi", "3.5.13+minipod"]);
         assert_eq!(lines[2][..3], ["2", "b", "leader"]);
         assert_eq!(lines[3], ["3", "c", "unreachable", "-", "-", "-", "-", "-", "-", "-"]);
-        assert_eq!(table.lines().nth(4), Some("c: http://c:1 does not answer: refused"));
+        assert_eq!(table.lines().nth(4), Some("c: http://c:1 does not respond: refused"));
         assert!(report.result().is_ok());
 
         let parsed: Value = serde_json::from_str(&report.json()).expect("JSON");

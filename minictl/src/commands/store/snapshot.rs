@@ -49,7 +49,7 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
                 let Ok(remote) = MemberClient::new(LEGACY_ENDPOINT, tls.as_ref()).await else {
                     return Err(error.into());
                 };
-                print_warning!("{error}; this is a snapshot of the store at {LEGACY_ENDPOINT}");
+                print_warning!("{error}; this is a snapshot of the datastore at {LEGACY_ENDPOINT}");
                 (remote.save(file).await?, LEGACY_ENDPOINT.to_owned())
             }
             saved => saved?,
@@ -58,7 +58,7 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
     // Reads the whole file again, so that the user learns now, rather than at restore time, if it is unusable.
     let report = admin::verify_snapshot(file)?;
     if report.keys == 0 {
-        print_warning!("there is nothing in this store: is {from} that of the cluster?");
+        print_warning!("there is nothing in this datastore: is {from} that of the cluster?");
     }
     print(&format!(
         "saved {}: {} bytes, revision {}, {} keys, hash {}\n",

@@ -51,7 +51,7 @@ async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
         match status {
             Ok(status) => status.members.into_iter().for_each(|member| report.add(member)),
             Err(error) => {
-                let problem = format!("the API server at {address} does not answer: {error}");
+                let problem = format!("the API server at {address} does not respond: {error}");
                 report.add(StoreMember { problem, ..StoreMember::default() });
             }
         }

@@ -58,10 +58,10 @@ impl AccessError {
 
     pub fn text(self) -> &'static str {
         match self {
-            AccessError::User => "Only the user who has started this page may open it.\n",
-            AccessError::HostName => "This page answers only at 127.0.0.1 and localhost. From afar, use ssh -L.\n",
-            AccessError::Site => "Another site cannot open this page. Paste the address into a new tab.\n",
-            AccessError::Writing => "This page only reads, so it answers only GET.\n",
+            AccessError::User => "Only the user who has started this dashboard may open it.\n",
+            AccessError::HostName => "The dashboard answers only at 127.0.0.1 and localhost. From afar, use ssh -L.\n",
+            AccessError::Site => "Another site cannot open this dashboard. Paste the address into a new tab.\n",
+            AccessError::Writing => "The dashboard only reads, so it answers only GET.\n",
         }
     }
 }

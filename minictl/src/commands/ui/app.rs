@@ -144,7 +144,7 @@ async fn add_certificate(context: &ViewContext<'_>, connection: &Connection, add
     address.certificate = match context.part(response) {
         ViewPart::Shown(state) => StateText::clone(&state),
         ViewPart::Loading => StateText::default(),
-        ViewPart::NotAllowed => StateText::new(Health::Neutral, "your login may not read the certificate"),
+        ViewPart::NotAllowed => StateText::new(Health::Neutral, "you may not read the certificate"),
         ViewPart::Failed(reason) => StateText::new(Health::Warning, format!("the certificate is unknown: {reason}")),
     };
 }

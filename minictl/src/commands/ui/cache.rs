@@ -123,7 +123,7 @@ impl<T: 'static> ResponseCache<T> {
     ) -> CachedResponse<T> {
         let call = Box::pin(call);
         let task = move |response: watch::Sender<CachedResponse<T>>| async move {
-            let late = || CliError::FailedWithoutHint(format!("no answer within {} s", policy.limit.as_secs()));
+            let late = || CliError::FailedWithoutHint(format!("no response within {} s", policy.limit.as_secs()));
             match tokio::time::timeout(policy.limit, call).await.unwrap_or_else(|_| Err(late())) {
                 Ok(value) => drop(response.send_replace(CachedResponse::of(Some(value)))),
                 Err(error) => response.send_modify(|last| last.failure = Some(error.into())),
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn the_reason_of_a_failure_lacks_the_name_of_the_call() {
         let operation = minipod_client::Operation::new("get", "Pod shop/web");
-        let error = ClientError::Unavailable { operation, message: "the store: no majority".to_owned() };
-        assert_eq!(CallFailure::from(CliError::from(error)).reason, "the store: no majority");
+        let error = ClientError::Unavailable { operation, message: "the datastore: no majority".to_owned() };
+        assert_eq!(CallFailure::from(CliError::from(error)).reason, "the datastore: no majority");
         assert_eq!(CallFailure::from(CliError::FailedWithoutHint("a: b".to_owned())).reason, "a: b");
     }
 
@@ -266,7 +266,7 @@ mod tests {
             let meanwhile = cache.fetch("a".into(), policy, pending()).await;
             assert!(meanwhile.value == Some(Rc::new(1)) && meanwhile.failure.is_none());
             let late = cache.fetch("b".into(), RefreshPolicy { limit: Duration::ZERO, ..policy }, pending()).await;
-            assert_eq!(late.failure.expect("a failure").reason, "no answer within 0 s");
+            assert_eq!(late.failure.expect("a failure").reason, "no response within 0 s");
         };
         LocalSet::new().run_until(test).await;
     }

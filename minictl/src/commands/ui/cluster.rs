@@ -27,7 +27,7 @@ use crate::view::age;
 /// Above these counts the dashboard does not fetch usage, because it only shows a summary anyway.
 const MAX_MEASURED: [(Kind, usize); 2] = [(Kind::Node, 100), (Kind::Pod, 500)];
 
-const PARTIAL: &str = "your login may not see all problems";
+const PARTIAL: &str = "you may not see all problems";
 
 type ClaimsByName<'a> = BTreeMap<(&'a str, &'a str), &'a PersistentVolumeClaim>;
 

@@ -81,7 +81,7 @@ pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArg
     let print_address = || print(&format!("http://{address}/#key={}\n", server.keys.renew(boot_ms())?));
     print_stderr!("Open this address. It works once, within {} minutes:", keys::LIFETIME_MS / 60_000);
     print_address()?;
-    print_stderr!("Enter prints a new address. Ctrl-C ends the page.");
+    print_stderr!("Enter prints a new address. Ctrl-C stops the dashboard.");
 
     let mut enters = read_enters();
     let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);

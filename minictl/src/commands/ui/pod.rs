@@ -157,7 +157,7 @@ fn card(pod: &Pod, container: &Container, histories: &UsageHistories) -> Contain
     let status = status_of(pod, &container.name);
     let limits = NodeAmounts::from(resources::container_limits(container).unwrap_or_default());
     let role = match pod.spec().helper(&container.name) {
-        Some(sidecar) => format!("helper from {}", injected_sidecars::origin(sidecar)),
+        Some(sidecar) => format!("sidecar from {}", injected_sidecars::origin(sidecar)),
         None if container.is_sidecar() => "sidecar".to_owned(),
         None if pod.spec().init_containers.iter().any(|init| init.name == container.name) => "init".to_owned(),
         None => String::new(),

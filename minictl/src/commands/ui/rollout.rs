@@ -85,10 +85,10 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
 
 fn failure_words(phase: ReleasePhase) -> &'static str {
     match phase {
-        ReleasePhase::GoingBack => "failed, and goes back",
-        ReleasePhase::RolledBack => "failed, and has gone back",
+        ReleasePhase::GoingBack => "failed, and rolls back",
+        ReleasePhase::RolledBack => "failed, and has rolled back",
         ReleasePhase::Held => "failed, and stays because of its claims",
-        ReleasePhase::Waiting => "failed, and cannot go back yet",
+        ReleasePhase::Waiting => "failed, and cannot roll back yet",
         ReleasePhase::Failed | ReleasePhase::Watching | ReleasePhase::Released => "failed",
     }
 }
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn the_revision_that_serves_comes_before_one_that_is_new_or_has_failed() {
         let old = |pods| format!("Revision: 1, with {pods}; Image of web: web:1; ");
-        let failed = "Failed revision: 3; Its image of web: web:3; Guarded rollout: failed, and has gone back";
+        let failed = "Failed revision: 3; Its image of web: web:3; Guarded rollout: failed, and has rolled back";
         for (pods, verdict, expected) in [
             ([0, 0, 2], None, "Revision: 3; Image of web: web:3; Rollout: complete".to_owned()),
             ([1, 0, 1], None, old("1 pod") + "New revision: 3; Its image of web: web:3; Rollout: 1 of 2 pods"),

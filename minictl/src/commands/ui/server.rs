@@ -126,7 +126,7 @@ impl DashboardServer {
             ("/count", _) | (_, Some(_)) => {
                 response(StatusCode::UNAUTHORIZED, TEXT, "The token is missing or wrong.\n")
             }
-            _ => response(StatusCode::NOT_FOUND, TEXT, "The page has no such address.\n"),
+            _ => response(StatusCode::NOT_FOUND, TEXT, "The dashboard has no such address.\n"),
         }
     }
 

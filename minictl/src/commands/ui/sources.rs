@@ -177,7 +177,7 @@ impl DashboardSources {
             age: age::human(silence_s),
             reason: match failure.is_denied {
                 true => {
-                    format!("the login is not valid any more; start minictl ui with a new one ({})", failure.reason)
+                    format!("the credentials are no longer valid; start minictl ui with a new one ({})", failure.reason)
                 }
                 false => failure.reason,
             },
@@ -244,7 +244,7 @@ impl ViewContext<'_> {
     /// Records that some data is missing from the view. `subject` is, for example, `ingresses`.
     pub fn note_gap<T>(&self, subject: &str, part: &ViewPart<T>) {
         self.gaps.borrow_mut().extend(match part {
-            ViewPart::NotAllowed => Some(format!("Your login may not read {subject}.")),
+            ViewPart::NotAllowed => Some(format!("You may not read {subject}.")),
             // The outage warning already gives the reason.
             ViewPart::Failed(reason) if self.frame.outage.is_none() => {
                 Some(format!("minictl could not read {subject}: {reason}"))
@@ -314,7 +314,7 @@ impl ViewContext<'_> {
         let call = async move { client.find_gone_pods(request).await.map_err(CliError::from) };
         let found = self.part(self.caches.deleted_pods.fetch(key, RefreshPolicy::RARE, call).await);
         match found.shown().filter(|list| list.pods.is_empty()).and_then(|list| list.silent_nodes.first_key_value()) {
-            Some((node, reason)) => ViewPart::Failed(format!("node {node} has not answered: {reason}")),
+            Some((node, reason)) => ViewPart::Failed(format!("node {node} has not responded: {reason}")),
             None => found,
         }
     }

@@ -71,7 +71,7 @@ impl MemberRemoval {
             if urls.others.is_empty() {
                 return Ok(MemberRemoval::LastServer);
             }
-            let message = "no API server answers, so it is not known whether the cluster can do without this one";
+            let message = "no API server responds, so it is not known whether the cluster can do without this one";
             return Err(CliError::usage(message, REMEDY));
         };
 

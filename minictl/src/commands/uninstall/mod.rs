@@ -101,7 +101,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
             // The datastore and the cluster's keys are deleted even if they are on a separate disk.
             remove_dir(&store)?;
         } else if !store.starts_with(DATA_DIR) {
-            print_note!("the store in {} stays, because you chose that directory", store.display());
+            print_note!("the datastore in {} stays, because you chose that directory", store.display());
         }
 
         let snapshots = server_options.get("MINIPOD_SNAPSHOT_DIR");
@@ -121,7 +121,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
 /// Warns about the data that exists only on this machine.
 fn warn_of_losses(member_removal: &MemberRemoval, agent_options: &OptionsFile) {
     if matches!(member_removal, MemberRemoval::LastServer) {
-        print_warning!("this machine has the only API server, and its store is the whole cluster");
+        print_warning!("this machine has the only API server, and its datastore is the whole cluster");
     }
 
     let dir = agent_options.agent_data_dir().join("claims");
@@ -146,7 +146,7 @@ fn ask(options: &UninstallArgs, member_removal: &MemberRemoval) -> Result<(), Cl
         print_stderr!("It deletes {DATA_DIR} and {}, with the data of all volume claims here.", options::DIR);
     }
     if let MemberRemoval::Remove { member, .. } = member_removal {
-        print_stderr!("It removes the member {} from the cluster's store.", text::line(&member.name));
+        print_stderr!("It removes the member {} from the cluster's datastore.", text::line(&member.name));
     }
     if !std::io::stdin().is_terminal() {
         return Err(CliError::usage("nothing was removed, because minictl cannot ask you", "add --yes"));

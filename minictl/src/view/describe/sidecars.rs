@@ -65,7 +65,7 @@ fn release(page: &mut Page, status: &Status, now: Time) {
     page.field("Selected pods", &status.selected_pods.to_string());
     page.field("Progress", &counts(status));
     if let Some(end) = status.watch_until {
-        page.field("Watched until", &end.to_string());
+        page.field("Observed until", &end.to_string());
     }
 
     if !status.problems.is_empty() {

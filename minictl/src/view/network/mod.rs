@@ -157,7 +157,7 @@ impl<'a> NetworkReports<'a> {
     /// `names` are nodes for which [`needs_encryption`] holds.
     fn needs_of_encryption(&self, names: &[&str]) -> Option<NetworkFinding> {
         let text = format!(
-            "a plain network probably cannot reach {}, because of NAT or an IPv6 address: run `minictl network \
+            "an unencrypted network probably cannot reach {}, because of NAT or an IPv6 address: run `minictl network \
              encrypt`",
             listed(names)
         );

@@ -132,7 +132,7 @@ impl NetworkReports<'_> {
             let why = cause.map(|cause| self.advice(node, &others, shape, cause)).unwrap_or_default();
             let text = match shape {
                 PathAnomaly::Broken => format!("node {name} has no working path to {ends}: {why}"),
-                PathAnomaly::Undecided => format!("node {name} has no answer yet from {ends}; if none comes: {why}"),
+                PathAnomaly::Undecided => format!("node {name} has no response yet from {ends}; if none comes: {why}"),
                 PathAnomaly::Relayed(relay) => {
                     format!("node {name} reaches {ends} only through the relay {relay}: {why}")
                 }

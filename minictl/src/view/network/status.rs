@@ -12,9 +12,9 @@ use crate::view::{table::Table, text};
 pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
     let meaning = match stage {
         EncryptionStage::Unspecified => "the table has the stage of each node",
-        EncryptionStage::Off => "nodes send plain packets",
-        EncryptionStage::Prepared => "nodes send plain packets, and accept encrypted ones too",
-        EncryptionStage::Sending => "nodes send encrypted packets, and accept plain ones too",
+        EncryptionStage::Off => "nodes send unencrypted packets",
+        EncryptionStage::Prepared => "nodes send unencrypted packets, and accept encrypted ones too",
+        EncryptionStage::Sending => "nodes send encrypted packets, and accept unencrypted ones too",
         EncryptionStage::On => "nodes send and accept only encrypted packets",
     };
     let mut page = format!("encryption: {} ({meaning})\n", stage.name());

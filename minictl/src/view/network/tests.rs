@@ -26,7 +26,7 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
         (
             "a Off; b Off nat cut-off; c Off ipv6 cut-off",
             format!(
-                "Risk: a plain network probably cannot reach nodes b and c, because of NAT or an IPv6 address: run \
+                "Risk: an unencrypted network probably cannot reach nodes b and c, because of NAT or an IPv6 address: run \
                  `minictl network encrypt`\n{plain}"
             ),
         ),
@@ -56,7 +56,10 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
                 .to_owned(),
         ),
         ("a On !b; b On nat", format!("Fault: node b has no working path to node a: {closed} node a, {router}")),
-        ("a On ?b; b On", format!("Note: node a has no answer yet from node b; if none comes: {closed} nodes a and b")),
+        (
+            "a On ?b; b On",
+            format!("Note: node a has no response yet from node b; if none comes: {closed} nodes a and b"),
+        ),
         (
             "a On nat !b; b On nat",
             format!("Fault: node a has no working path to node b: both ends are behind NAT, {no_relay} {label}"),
@@ -93,7 +96,7 @@ fn a_node_with_only_local_state_does_not_blame_a_possibly_offline_peer() {
         ("a On", ""),
         ("a Off nat", ""),
         ("a On absent !b", ""),
-        ("a Off nat cut-off", "Risk: a plain network probably cannot reach node a,"),
+        ("a Off nat cut-off", "Risk: an unencrypted network probably cannot reach node a,"),
         ("a On !b", "Fault: node a has no working path to node b: unless the other end is off, a firewall"),
         ("a On nat !b", "Fault: node a has no working path to node b: unless the other end is off, it or a relay"),
         ("a On nat b@hub", "Note: node a reaches node b only through the relay hub: it is behind NAT"),

@@ -83,13 +83,13 @@ pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
         _ if updated_pods < selected_pods => {
             format!("{updated_pods} of {selected_pods} selected pods have this revision")
         }
-        _ if ready_pods < updated_pods => format!("{ready_pods} of {updated_pods} helpers are ready"),
+        _ if ready_pods < updated_pods => format!("{ready_pods} of {updated_pods} sidecars are ready"),
         _ if revision != stable_revision => "no pod has proved this revision yet".to_owned(),
         _ => return None,
     };
 
     let is_untried = updated_pods == 0 && sidecar.status.find(revision).is_some_and(|it| !it.released);
-    let fact = if is_untried { format!("{fact}, so the release is untried") } else { fact };
+    let fact = if is_untried { format!("{fact}, so the rollout is untried") } else { fact };
     Some(format!("{fact}; see: minictl why {}", argument(sidecar)))
 }
 

@@ -12,15 +12,15 @@ pub enum Effect {
 }
 
 const REASONS: [(&str, Effect, &str); 10] = [
-    ("NoRoom", Waits, "make room on the node or in the quota, or lower the helper's requests"),
+    ("NoRoom", Waits, "make room on the node or in the quota, or lower the sidecar's requests"),
     ("Delayed", Waits, "remove the cause; the controller tries again by itself"),
     ("DisruptionBudget", Waits, "add a replica, make the other pods ready, or loosen the budget: minictl get pdb"),
     ("NodeNotReady", Waits, "bring the node back: minictl get nodes"),
     ("NodeTooOld", Waits, "upgrade the node's agent: minictl version"),
     ("MissingVolume", Skipped, "add the volume to these pods, or leave them out of spec.selector"),
-    ("NameConflict", Skipped, "give the helper's container or volume another name"),
-    ("Invalid", Skipped, "change the helper, or leave these pods out of spec.selector"),
-    ("Refused", Skipped, "change the helper, or the rule that refuses it"),
+    ("NameConflict", Skipped, "give the sidecar's container or volume another name"),
+    ("Invalid", Skipped, "change the sidecar, or leave these pods out of spec.selector"),
+    ("Refused", Skipped, "change the sidecar, or the rule that refuses it"),
     ("LeftOut", LeftOut, "replace these pods, or set attach: Running"),
 ];
 

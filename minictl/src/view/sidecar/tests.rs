@@ -73,7 +73,7 @@ fn a_rollout_that_leaves_pods_out_has_a_note() {
     complete.status.stable_revision = 5;
     assert_eq!(shortfall(&complete), None);
     let unready = shortfall(&sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 1)));
-    assert!(unready.is_some_and(|note| note.starts_with("1 of 9 helpers are ready")));
+    assert!(unready.is_some_and(|note| note.starts_with("1 of 9 sidecars are ready")));
     let note = "3 of 9 selected pods have this revision; see: minictl why sidecar/logs -n shop";
     assert_eq!(shortfall(&sidecar(|_| {})).as_deref(), Some(note));
 }
@@ -92,7 +92,7 @@ fn a_complete_rollout_that_is_not_stable_is_untried() {
         }
     });
     assert_eq!(outcome(&first.status, &first.status.revisions[0]), "Untried");
-    assert!(shortfall(&first).is_some_and(|note| note.starts_with("no pod is selected, so the release is untried")));
+    assert!(shortfall(&first).is_some_and(|note| note.starts_with("no pod is selected, so the rollout is untried")));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn why_names_the_cause_and_the_next_step() {
         ),
         (|s| s.status.problems = vec![problem("LeftOut")], "next: replace these pods, or set attach: Running"),
         (|s| s.status.problems = vec![problem("DisruptionBudget")], "waiting (DisruptionBudget):"),
-        (|s| s.status.watch_until = Some(Time::from_unix(70, 0)), "watched at least until 1970-01-01T00:01:10Z"),
+        (|s| s.status.watch_until = Some(Time::from_unix(70, 0)), "observed at least until 1970-01-01T00:01:10Z"),
         (|s| s.status.problems = vec![problem("LeftOut")], "left out (LeftOut):\n    pod shop/p"),
         (|s| s.status.phase = Phase::Paused, "next: minictl rollout resume sidecar/logs -n shop"),
         (|s| s.metadata.generation = 6, "has not seen the last change"),
@@ -142,20 +142,20 @@ fn why_groups_the_pods_by_their_reasons() {
     }
 
     let expected = "\
-sidecar/logs: Progressing, 8 of 9 helpers are ready
+sidecar/logs: Progressing, 8 of 9 sidecars are ready
   the state
   not ready (ErrImagePull):
     pod shop/p3: why
     next: minictl why p3 -n shop
   skipped (NameConflict):
     pod shop/p1: why
-    next: give the helper's container or volume another name
+    next: give the sidecar's container or volume another name
   waiting (NoRoom):
     pod shop/p0: why
     pod shop/p2: why
     pod shop/p4: why
     and 1 more
-    next: make room on the node or in the quota, or lower the helper's requests
+    next: make room on the node or in the quota, or lower the sidecar's requests
   and 2 more waiting or skipped
 next: minictl rollout status sidecar/logs -n shop";
     assert_eq!(why::lines(&sidecar).join("\n"), expected);

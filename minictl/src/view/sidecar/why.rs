@@ -20,10 +20,10 @@ pub fn lines(sidecar: &Sidecar) -> Vec<String> {
     }
 
     let mut lines = vec![
-        format!("{name}: {:?}, {} of {} helpers are ready", status.phase, status.ready_pods, status.pods),
+        format!("{name}: {:?}, {} of {} sidecars are ready", status.phase, status.ready_pods, status.pods),
         format!("  {}", status.message),
     ];
-    lines.extend(status.watch_until.map(|end| format!("  this step is watched at least until {end}")));
+    lines.extend(status.watch_until.map(|end| format!("  this step is observed at least until {end}")));
     lines.extend(unreached(sidecar).map(|text| format!("  {text}")));
     lines.extend(log_hint(status, &sidecar.metadata.namespace));
     lines.extend(problems(status));
@@ -96,7 +96,7 @@ fn next_steps(sidecar: &Sidecar) -> Vec<String> {
             "next: correct the spec and apply it".to_owned(),
             format!("  or try the same spec again: minictl rollout restart {name}"),
             match undo_target(&sidecar.status).map(|revision| revision.number) {
-                None => format!("  or remove the helper: minictl delete {name}"),
+                None => format!("  or remove the sidecar: minictl delete {name}"),
                 Some(stable) => format!("  or write revision {stable} into the spec: minictl rollout undo {name}"),
             },
         ],

@@ -19,14 +19,14 @@ pub fn render(registry: &Registry, table: &Table, connections: usize, lost_lines
     let all: Vec<_> = all.filter(|(_, counters)| counters.requests > 0).collect();
     let mut page = Exposition::default();
 
-    let help = "Requests, by the class of the answer's status.";
+    let help = "Requests, by the class of the response's status.";
     let mut requests = page.counter("minipod_gateway_requests_total", help).always_shown();
     for (labels, counters) in &all {
         for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counters.by_class) {
             requests.sample(&labels.and(&[("code", class)]), count);
         }
     }
-    let help = "The time from the head of a request to the head of its answer.";
+    let help = "The time from the head of a request to the head of its response.";
     let mut durations = page.histogram("minipod_gateway_request_duration_seconds", help).always_shown();
     let seconds = |microseconds: u64| microseconds as f64 / 1e6;
     for (labels, counters) in &all {

@@ -94,7 +94,7 @@ impl Download {
         let since = *self.waiting_since.get_or_insert_with(Instant::now);
         let since = self.upload.as_ref().map_or(since, |upload| since.max(upload.phase().1));
         ready!(self.timer.poll(since + self.idle_timeout, cx));
-        Poll::Ready(Some(Err("the endpoint has been silent for too long".into())))
+        Poll::Ready(Some(Err("the endpoint has sent nothing for too long".into())))
     }
 }
 

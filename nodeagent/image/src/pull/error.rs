@@ -80,7 +80,7 @@ impl PullError {
 fn helper_hint(helper: Option<&str>) -> String {
     helper.map_or_else(String::new, |helper| {
         format!(
-            ". Docker's config.json leaves the login for it to docker-credential-{helper}, which minipod does not run: \
+            ". Docker's config.json leaves its credentials to docker-credential-{helper}, which minipod does not run: \
              write the user and the password into its auths"
         )
     })

@@ -53,13 +53,13 @@ pub enum RegistryError {
         of_bytes: u64,
     },
     /// The response is larger than the limit.
-    #[error("its answer has more than {limit} bytes")]
+    #[error("its response has more than {limit} bytes")]
     TooBig {
         /// The limit.
         limit: u64,
     },
     /// The response takes longer than this limit.
-    #[error("its answer is not complete after {} s", .0.as_secs())]
+    #[error("its response is not complete after {} s", .0.as_secs())]
     TimedOut(Duration),
     /// The registry redirects to a host that the agent must not contact.
     #[error("it sends us on to {to}: {why}")]
@@ -70,7 +70,7 @@ pub enum RegistryError {
         why: &'static str,
     },
     /// The response violates the protocol.
-    #[error("its answer is malformed: {0}")]
+    #[error("its response is malformed: {0}")]
     Malformed(&'static str),
 }
 
@@ -119,7 +119,7 @@ impl UntrustedCertError {
 /// TLS 1.3 the client learns of the refusal only after its handshake, or finds the connection closed before it could
 /// read the reason (RFC 8446, section 4.4.2.4).
 #[derive(Debug, thiserror::Error)]
-#[error("{host} gives no answer: where it wants to know who asks, {} wants a certificate that it accepts, and its key", certs_dir.display())]
+#[error("{host} gives no response: where it wants to know who asks, {} wants a certificate that it accepts, and its key", certs_dir.display())]
 pub struct ConnectionClosedError {
     /// `host[:port]` of the registry.
     pub host: String,

@@ -99,7 +99,7 @@ impl ViewFile {
             Ok(view) => Some(view),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                tracing::error!(file = %path.display(), %error, "pods may be cut off until an API server answers");
+                tracing::error!(file = %path.display(), %error, "pods may be cut off until an API server responds");
                 Some(ClusterView::lost())
             }
         };

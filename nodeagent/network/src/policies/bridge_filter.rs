@@ -34,7 +34,7 @@ pub(crate) fn group_of(address: Ipv4Addr) -> u32 {
 /// Removes the table.
 pub(crate) fn remove(bridge: &str) {
     if let Err(error) = firewall::nft(&changes(&table_name(bridge), None, None)) {
-        tracing::debug!(%error, "the packet rules of the bridge are not removed");
+        tracing::debug!(%error, "the firewall rules of the bridge are not removed");
     }
 }
 

@@ -246,7 +246,7 @@ fn the_next_pod_with_an_address_inherits_nothing() {
         };
         send(true, "from a peer");
         receiver.send_to(b"x", (ip(A), 1000)).expect("sent");
-        expect_packet(&sender, true, "the answer");
+        expect_packet(&sender, true, "the response");
         let groups = vec![Group { id: 1, added: Vec::new(), removed: vec![Member::at(ip(A)).pack()] }];
         node.apply_message(message(PolicyChanges {
             groups,

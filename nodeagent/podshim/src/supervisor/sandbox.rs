@@ -140,7 +140,7 @@ impl Supervisor {
             return Err(refusal("it cannot share its own and the node's processes at once"));
         }
         if spec.users.is_some() && (spec.host_network || spec.host_ipc || spec.host_pid) {
-            return Err(refusal("users of its own have no rights in the node's namespaces"));
+            return Err(refusal("users of its own have no permissions in the node's namespaces"));
         }
 
         if spec.has_deadline {

@@ -185,7 +185,8 @@ impl NodePolicies {
         if is_new {
             PolicyRules::forget_connections(&BTreeSet::from([address]));
         }
-        self.reconcile(network).map_err(|error| format!("load the packet rules of the pod's NetworkPolicies: {error}"))
+        self.reconcile(network)
+            .map_err(|error| format!("load the firewall rules of the pod's NetworkPolicies: {error}"))
     }
 
     /// Call this when the pod's sandbox is gone, before its address is freed.

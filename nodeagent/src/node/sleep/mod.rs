@@ -203,7 +203,7 @@ impl NodeSleep {
     pub async fn run_idle_detection(self: &Arc<Self>) {
         let this = Arc::clone(self);
         if let Ok(Err(error)) = spawn_blocking(move || lock(&this.rules).remove_old()).await {
-            tracing::warn!(%error, "the packet rules for the sleeping pods of the last agent stay");
+            tracing::warn!(%error, "the firewall rules for the sleeping pods of the last agent stay");
         }
 
         loop {

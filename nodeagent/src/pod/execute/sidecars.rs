@@ -104,7 +104,7 @@ async fn obtain_pinned_image(
         let revision = injected.revision;
         let source = injected.source.to_lowercase();
         return Err(StepError::Config(format!(
-            "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or release the new \
+            "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or roll out the new \
              one: minictl rollout restart {source}",
             image.id.as_str()
         )));

@@ -298,7 +298,7 @@ fn run_case(input: &str) -> String {
                 observed.containers.entry(words[1].into()).or_default().image = image;
             }
             "volume-image" => {
-                observed.volume_image = (words[1].into(), "the registry of a volume's image does not answer".into());
+                observed.volume_image = (words[1].into(), "the registry of a volume's image does not respond".into());
             }
             "now" => now_ms = millis(words[1]),
             other => panic!("unknown line {other}"),

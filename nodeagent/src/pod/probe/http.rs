@@ -228,7 +228,7 @@ mod tests {
         });
 
         drop(listener.accept().await.expect("a connection"));
-        let why = asked.await.expect("an answer").expect_err("no answer");
+        let why = asked.await.expect("an answer").expect_err("no response");
         assert!(why.starts_with(&format!("get {url}: ")), "{why}");
 
         drop(listener);

@@ -40,8 +40,10 @@ pub async fn probe(target: &Target, probe: &Probe) -> Outcome {
     match timeout(Duration::from_secs(seconds), act(target, probe)).await {
         Ok(outcome) => outcome,
         // Start with the kubelet's wording, which alerting rules match.
-        Err(_) if probe.exec.is_some() => Outcome::Failure(format!("command timed out: no answer within {seconds} s")),
-        Err(_) => Outcome::Failure(format!("context deadline exceeded: no answer within {seconds} s")),
+        Err(_) if probe.exec.is_some() => {
+            Outcome::Failure(format!("command timed out: no response within {seconds} s"))
+        }
+        Err(_) => Outcome::Failure(format!("context deadline exceeded: no response within {seconds} s")),
     }
 }
 
@@ -122,7 +124,7 @@ async fn http(target: &Target, action: &HttpGetAction) -> Outcome {
     match get(target, action).await {
         Ok(ProbeResponse { status, .. }) if status.is_success() => Outcome::Success(String::new()),
         Ok(ProbeResponse { status, body, .. }) if status.is_redirection() => Outcome::Success(format!(
-            "Probe terminated redirects, Response body: {body} (the answer redirects to another host and was not \
+            "Probe terminated redirects, Response body: {body} (the response redirects to another host and was not \
              followed)"
         )),
         Ok(ProbeResponse { status, .. }) => {

@@ -158,7 +158,7 @@ impl Shim {
                 Err(error) => error.to_string(),
             };
             if began.elapsed() > RESPONSE_TIMEOUT {
-                tracing::error!(dir = %paths.run.display(), error, "a pod's supervisor lives and does not answer");
+                tracing::error!(dir = %paths.run.display(), error, "a pod's supervisor lives and does not respond");
                 return FoundShim::Dead;
             }
 

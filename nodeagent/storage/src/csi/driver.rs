@@ -68,7 +68,7 @@ impl Driver {
         call: &'static str,
         pending: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, MountError> {
-        let late = |_| Err(Status::deadline_exceeded(format!("no answer within {} s", CALL_TIMEOUT.as_secs())));
+        let late = |_| Err(Status::deadline_exceeded(format!("no response within {} s", CALL_TIMEOUT.as_secs())));
         let response = tokio::time::timeout(CALL_TIMEOUT, pending).await.unwrap_or_else(late);
         response.map(Response::into_inner).map_err(|status| MountError::Driver {
             driver: self.name.clone(),

@@ -102,6 +102,6 @@ impl Mounter {
 async fn await_response<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(response) => response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned()),
-        Err(_) => Err(format!("no answer within {} s", CALL_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", CALL_TIMEOUT.as_secs())),
     }
 }

@@ -54,7 +54,7 @@ impl Method {
     /// Sends one request and returns the response.
     pub async fn call(&mut self, message: &[u8]) -> Result<Bytes, Error> {
         let mut stream = self.stream(message).await?;
-        let response = stream.message().await?.ok_or("the server ended a call without an answer")?;
+        let response = stream.message().await?.ok_or("the server ended a call without a response")?;
         // Read the stream to its end. Otherwise the client would reset the stream, and a server treats many resets as
         // an attack.
         while stream.message().await?.is_some() {}

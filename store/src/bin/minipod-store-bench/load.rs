@@ -234,7 +234,7 @@ impl Client {
 
     fn check(&self, response: &[u8]) -> Result<(), Error> {
         match self.workload {
-            Workload::Put if header(response, 3) == 0 => Err("a put's answer has no revision".into()),
+            Workload::Put if header(response, 3) == 0 => Err("a put's response has no revision".into()),
             Workload::Cas if Fields(response).number(2) != 1 => {
                 Err(format!("{} was changed by somebody else", self.own).into())
             }

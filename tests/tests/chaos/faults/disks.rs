@@ -52,9 +52,9 @@ pub async fn fill_store(run: &mut Run) -> (Vec<String>, String) {
             Ok(map) => names.push(map.name().to_owned()),
             Err(error) => break error.to_string(),
         }
-        assert!(names.len() < 100, "B: the store has taken 40 MB with a quota of 16Mi");
+        assert!(names.len() < 100, "B: the datastore has taken 40 MB with a quota of 16Mi");
     };
-    run.journal.note(format_args!("the store is full: {refusal}"));
+    run.journal.note(format_args!("the datastore is full: {refusal}"));
     (names, refusal)
 }
 

@@ -46,7 +46,7 @@ impl Rollout {
         }
 
         let wanted = if is_good { Phase::Complete } else { Phase::RolledBack };
-        assert_eq!(status.phase, wanted, "H: the release of {}: {}", self.version, status.message);
+        assert_eq!(status.phase, wanted, "H: the rollout of {}: {}", self.version, status.message);
         let shown = format!("{wanted:?}");
         wait::until("T: the release's end", async || user.reads("why sidecar/proxy", &[&shown]).await).await;
         if is_good { self.version } else { stable }

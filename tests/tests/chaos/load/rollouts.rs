@@ -49,7 +49,7 @@ pub(super) async fn run(load: Arc<Load>, mut rng: Rng) {
         let working = load.writers.read().await;
         let patch = json!({"spec": {"handover": handover, "container": {"args": [format!("version-{version}")]}}});
         if load.client.patch_object(Kind::Sidecar, "default", INJECTED_SIDECAR, &patch.to_string()).await.is_ok() {
-            load.journal.note(format_args!("the release of version {version} begins, with {handover:?}"));
+            load.journal.note(format_args!("the rollout of version {version} begins, with {handover:?}"));
         }
 
         drop(working);

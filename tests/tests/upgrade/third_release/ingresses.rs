@@ -30,7 +30,9 @@ pub fn store(user: &OldUser) {
 /// The upgrade blocks a path whose host has a host-wide access rule (a "guard") from another Ingress. All other
 /// annotations take effect only when their Ingress is next written.
 pub fn write_again(user: &OldUser) {
-    user.await_output("why ingress/beside", |steps| steps.contains("cannot hold a guard of Ingress default/clients"));
+    user.await_output("why ingress/beside", |steps| {
+        steps.contains("cannot hold an access rule of Ingress default/clients")
+    });
     assert!(!user.old("get ingressclass minipod -o json").contains("hsts"));
     let report = user.current("check -o json");
     for (name, effect) in [("limited", "more than 7 open requests"), ("snippet", "leads to")] {

@@ -26,16 +26,16 @@ impl GuardedRollout {
         let stable = &verdict.stable;
         let consequence = match verdict.phase {
             ReleasePhase::Watching if set == stable => return format!("the pods return to replica set {set}"),
-            ReleasePhase::Watching => return format!("the pods of replica set {set} are watched"),
+            ReleasePhase::Watching => return format!("the pods of replica set {set} are observed"),
             ReleasePhase::Released if set == stable => return format!("replica set {set} is released"),
-            ReleasePhase::Released => return format!("replica set {set} is watched when it gets pods"),
+            ReleasePhase::Released => return format!("replica set {set} is observed when it gets pods"),
             ReleasePhase::GoingBack => format!("The pods return to replica set {stable}"),
             ReleasePhase::RolledBack => format!("The pods have returned to replica set {stable}. {RETRY}"),
             ReleasePhase::Held => format!(
-                "It does not go back, because it may have changed the data in its claims. The annotation \
+                "It does not roll back, because it may have changed the data in its claims. The annotation \
                  {BACK_WITH_CLAIMS}=true allows that"
             ),
-            ReleasePhase::Failed => "There is no good revision to go back to, so its pods stay".to_owned(),
+            ReleasePhase::Failed => "There is no good revision to roll back to, so its pods stay".to_owned(),
             ReleasePhase::Waiting => {
                 format!("Replica set {stable} does not start either, and goes on trying: {}", progress.stable_cause)
             }

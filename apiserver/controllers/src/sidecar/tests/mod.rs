@@ -74,7 +74,7 @@ impl World {
             "status": {"phase": "Running"},
         });
         let mut pod = serde_json::from_value(pod).expect("a pod");
-        Injector::of(&self.sidecar).inject(&mut pod, &Objects::default(), self.now).expect("the helper fits");
+        Injector::of(&self.sidecar).inject(&mut pod, &Objects::default(), self.now).expect("the sidecar fits");
         pod
     }
 
@@ -156,7 +156,7 @@ impl World {
                 };
                 self.memory.failed_updates.insert(target.uid.clone(), failed_update);
             } else {
-                *pod = change.apply(pod, self.now).expect("the helper fits");
+                *pod = change.apply(pod, self.now).expect("the sidecar fits");
             }
         }
 

@@ -65,8 +65,8 @@ fn a_stale_or_missing_standby_copy_is_reported() {
         ("a", Some(("b", 900)), "", "the next copy is slow"),
         ("a", None, "no second node", "is missing: no second node"),
         ("", None, "", ""),
-        ("lost", Some(("b", 900)), "no answer", ""),
-        ("a", Some(("lost", 900)), "no answer", ""),
+        ("lost", Some(("b", 900)), "no response", ""),
+        ("a", Some(("lost", 900)), "no response", ""),
     ] {
         Fixture::new([with_standby(node, copy, problem)])
             .lists(want)
@@ -78,8 +78,8 @@ fn a_stale_or_missing_standby_copy_is_reported() {
         Fixture::new([with_standby("a", copy, "")]).lists("").pass(300).lists(want);
     }
 
-    let mut fixture = Fixture::new([with_standby("a", Some(("lost", 900)), "no answer")]);
-    fixture.lists("").put(with_standby("a", Some(("b", 900)), "no answer")).lists("").pass(180).lists("ClaimCopyOld");
+    let mut fixture = Fixture::new([with_standby("a", Some(("lost", 900)), "no response")]);
+    fixture.lists("").put(with_standby("a", Some(("b", 900)), "no response")).lists("").pass(180).lists("ClaimCopyOld");
     let moved = object(Kind::VolumeMove, "shop", "spec: {claim: data}, status: {phase: Succeeded, finishedAt: @10}");
     Fixture::new([with_standby("a", None, "busy"), moved]).lists("").pass(290).lists("is missing: busy");
 }

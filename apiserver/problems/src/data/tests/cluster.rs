@@ -39,7 +39,7 @@ fn the_store_problem_reports_how_many_member_failures_are_tolerated() {
         ("+l", 900, true, "StoreMemberDown*without a vote"),
         ("+-", 900, false, "critical StoreDown*needs 2 of the 2 members and reaches 1"),
         ("+--", 900, true, "StoreDown*members 1, 2 of*at own cannot use*2 of the 3 members and reaches 1"),
-        ("++-", 900, false, "StoreDown*the API server at own cannot use the store: REASON"),
+        ("++-", 900, false, "StoreDown*the API server at own cannot use the datastore: REASON"),
         ("", 60, false, "StoreDown"),
         ("", 59, false, ""),
     ] {
@@ -76,7 +76,7 @@ fn a_nearly_full_store_is_reported() {
         (79, None, 900, ""),
         (80, None, 59, ""),
         (80, None, 1, "warning StoreNearlyFull*uses 80 % of its quota"),
-        (96, Some("the store is full"), 0, "critical StoreNearlyFull*the store is full"),
+        (96, Some("the datastore is full"), 0, "critical StoreNearlyFull*the datastore is full"),
         (70, None, 900, "warning"),
         (69, None, 0, ""),
     ] {
@@ -167,7 +167,9 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
         fixture.lists("");
     }
 
-    for (name, want) in [("a", "CertificateExpiring/Node//a*has not renewed the node's login"), ("lost", "")] {
+    for (name, want) in
+        [("a", "CertificateExpiring/Node//a*has not renewed the node's client certificate"), ("lost", "")]
+    {
         let warnings = NodeWarnings { login_end: Some(ago(-7 * DAY_S)), ..NodeWarnings::default() };
         Fixture::new([node(name, warnings)]).lists(want).put(node(name, NodeWarnings::default())).lists("");
     }

@@ -26,13 +26,13 @@ pub(super) struct S3Response {
 }
 
 pub(super) async fn exchange(request: RequestBuilder, upload_bytes: u64) -> io::Result<S3Response> {
-    let timed_out = |_| io::Error::new(ErrorKind::TimedOut, "S3 did not answer in time");
+    let timed_out = |_| io::Error::new(ErrorKind::TimedOut, "S3 did not respond in time");
     let limit = IDLE_TIMEOUT + Duration::from_secs(upload_bytes / SLOWEST_UPLOAD_BYTES_PER_SECOND);
     let mut response = timeout(limit, request.send()).await.map_err(timed_out)?.map_err(unreachable)?;
     let mut body = Vec::new();
     while let Some(chunk) = timeout(IDLE_TIMEOUT, response.chunk()).await.map_err(timed_out)?.map_err(unreachable)? {
         if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-            return Err(io::Error::other(format!("the answer of S3 has more than {MAX_RESPONSE_BYTES} bytes")));
+            return Err(io::Error::other(format!("the response of S3 has more than {MAX_RESPONSE_BYTES} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
@@ -120,7 +120,7 @@ impl S3Response {
             (_, code) if matches!(code, "ObjectLocked" | "RetentionPolicyNotMet") || says(&["WORM", "object lock"]) => {
                 (PermissionDenied, "the bucket locks this file until its retention ends")
             }
-            (401 | 403, _) => (PermissionDenied, "the key needs the rights to list, read, write and delete there"),
+            (401 | 403, _) => (PermissionDenied, "the key needs the permissions to list, read, write and delete there"),
             _ => (Other, ""),
         };
         let response = format!("S3 answered {} {}", self.status, self.code());
@@ -133,7 +133,7 @@ impl S3Response {
         const ROOT: &str = "<ListBucketResult";
         let body = self.into_body()?;
         let text = String::from_utf8_lossy(&body);
-        let wrong = |why: &str| io::Error::other(format!("the answer is no list of S3: {why}"));
+        let wrong = |why: &str| io::Error::other(format!("the response is no list of S3: {why}"));
         let root = text.split_once(ROOT).and_then(|(_, rest)| rest.split_once('>'));
         let (_, content) = root.ok_or_else(|| wrong("check the endpoint, and whether it takes --host-style"))?;
         ListObjectsV2::parse_response(&format!("{ROOT} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{content}"))

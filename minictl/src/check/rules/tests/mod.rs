@@ -131,7 +131,7 @@ impl ClusterState {
     }
 
     fn kernel(&mut self, node: &str) -> &mut NodeInspection {
-        self.kernels.get_mut(node).and_then(|response| response.as_mut().ok()).expect("its answer")
+        self.kernels.get_mut(node).and_then(|response| response.as_mut().ok()).expect("its response")
     }
 
     fn remains(&mut self) -> &mut PodRemains {
@@ -143,7 +143,7 @@ impl ClusterState {
     }
 
     fn members(&mut self) -> &mut MembersInspection {
-        self.members.as_mut().and_then(|(_, response)| response.as_mut().ok()).expect("their answer")
+        self.members.as_mut().and_then(|(_, response)| response.as_mut().ok()).expect("their response")
     }
 
     fn alarm(&mut self, kind: &str) {
@@ -307,7 +307,7 @@ fn an_unresponsive_source_is_reported_as_a_gap() {
         (|f| drop(f.kernels.insert("a".into(), Err(unavailable_error()))), &["?SOIABR node a: away"]),
         (|f| drop(f.lists.insert("s".into(), Err(unavailable_error()))), &["?D API server s: away"]),
         (|f| f.members = Some((20, Err(unavailable_error()))), &["?D away"]),
-        (|f| f.members().hashes[1].problem = "away".into(), &["?D member n of the store: away"]),
+        (|f| f.members().hashes[1].problem = "away".into(), &["?D member n of the datastore: away"]),
         (|f| drop(f.members().hashes.pop()), &["?D the address of every member"]),
         (|f| (f.members().hashes[1].compacted, f.members().hashes[1].hash) = (3, 2), &["?D different revisions"]),
     ]);
@@ -333,10 +333,13 @@ fn pods_that_run_twice_and_lost_data_are_found() {
         (|f| f.copy_p("old"), &["O uid old"]),
         (|f| f.copy_p("uid-p"), &["R one pod runs on node a", "O is not bound to this node"]),
         (|f| f.members().hashes[1].hash = 2, &["D at revision 20, m has 1, n has 2"]),
-        (|f| f.alarm("CORRUPT"), &["D member n of the store has the alarm CORRUPT"]),
+        (|f| f.alarm("CORRUPT"), &["D member n of the datastore has the alarm CORRUPT"]),
         (|f| f.listed().retain(|key, _| *key != pod_key("p")), &["D does not list Pod ns/p"]),
         (|f| f.listed().extend([(pod_key("p"), 8)]), &["D lists Pod ns/p from revision 8"]),
-        (|f| f.listed().extend([(pod_key("gone"), 8)]), &["D ns/gone from revision 8, which the store does not have"]),
+        (
+            |f| f.listed().extend([(pod_key("gone"), 8)]),
+            &["D ns/gone from revision 8, which the datastore does not have"],
+        ),
         (|f| f.store.damaged.push((Kind::Pod, "ns/x".into(), "why".into())), &["D Pod ns/x cannot be decoded"]),
     ]);
 }
@@ -344,9 +347,9 @@ fn pods_that_run_twice_and_lost_data_are_found() {
 #[test]
 fn work_that_is_not_done_is_found() {
     check(&[
-        (|f| f.condition("Ready", "Unknown"), &["C node a is silent"]),
+        (|f| f.condition("Ready", "Unknown"), &["C node a is unreachable"]),
         (|f| f.condition("Ready", "False"), &["C node a is not ready: why"]),
-        (|f| f.members().members[1].problem = "away".into(), &["C member n of the store does not answer"]),
+        (|f| f.members().members[1].problem = "away".into(), &["C member n of the datastore does not respond"]),
         (ClusterState::unbind_p, &["C no scheduler has said why"]),
         (
             |f| {
@@ -381,7 +384,7 @@ fn orphans_and_missing_processes_are_found() {
     check(&[
         (
             |f| f.leave(|old| old.cgroups.push(cgroup("app.0", 99))),
-            &["O process 99 in app.0; its pod is not in the store"],
+            &["O process 99 in app.0; its pod is not in the datastore"],
         ),
         (|f| f.leave(|old| old.supervisors.push(Process::default())), &["O supervisor 0"]),
         (|f| f.leave(|old| old.has_cgroup = true), &["O a cgroup"]),

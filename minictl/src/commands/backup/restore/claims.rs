@@ -205,7 +205,7 @@ impl<'a> NamespaceClaims<'a> {
         };
         let Some(is_lost) = is_lost.or(claim.is_lost().then_some(true)) else {
             return Err(CliError::failed(
-                format!("claim {} is not restored: its node {node} is silent, or lacks the data", claim.key()),
+                format!("claim {} is not restored: its node {node} is unreachable, or lacks the data", claim.key()),
                 format!("if that machine is off for good, run `minictl node remove {node}`, and restore again"),
             ));
         };
@@ -288,7 +288,7 @@ impl<'a> NamespaceClaims<'a> {
         let name = claim.wanted.name;
         let own = ClaimSource::newest(self.all, name, true).map(|_| self.run.destination.to_owned());
         let hint = match own.or_else(|| self.other_destination(claim.existing.as_ref())) {
-            Some(_) if self.is_test_restore() => "another backup has it: rehearse with the backup latest".to_owned(),
+            Some(_) if self.is_test_restore() => "another backup has it: test with the backup latest".to_owned(),
             Some(destination) => format!(
                 "another backup has it: minictl backup restore latest --claim {name} --from {destination} -n {}",
                 self.from
@@ -311,7 +311,7 @@ impl<'a> NamespaceClaims<'a> {
         let spec = claim.spec.get_or_insert_default();
         if self.is_test_restore() && !has_data && !saved.is_directory() {
             test_restore::use_directory(spec);
-            print_stderr!("rehearsal: claim {key} gets an empty directory in place of its PersistentVolume");
+            print_stderr!("test restore: claim {key} gets an empty directory in place of its PersistentVolume");
         } else if step == ClaimStep::BindAgain {
             self.free_volume(saved).await?;
             saved.volume_name().clone_into(&mut spec.volume_name);

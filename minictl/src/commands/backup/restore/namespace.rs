@@ -192,7 +192,7 @@ impl RestoreRun<'_> {
             _ => match objects::create(self.connection, catalog, object).await {
                 Err(CliError::Client(ClientError::Denied { .. })) if is_limit && is_test_restore => {
                     let name = crate::objects::name(object);
-                    print_stderr!("rehearsal: {name} is left out, because you may not create it");
+                    print_stderr!("test restore: {name} is left out, because you may not create it");
                     Ok(())
                 }
                 created => created,

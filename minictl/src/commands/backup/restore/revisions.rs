@@ -27,7 +27,7 @@ pub fn with_last_good_revision(saved: &Object) -> Option<Object> {
     let name = objects::name(saved);
     match status.find(status.stable_revision).filter(|it| it.released && it.number != status.revision) {
         Some(stable) => {
-            print_note!("the release of {name} had not succeeded; a restore takes revision {}", stable.number);
+            print_note!("the rollout of {name} had not succeeded; a restore takes revision {}", stable.number);
             let mut spec = serde_json::json!(Spec { template: stable.template.clone(), ..spec });
             spec.as_object_mut()?.retain(|_, value| !value.is_null());
             Some(new_object(Kind::Sidecar, saved.meta(), &spec))
@@ -54,7 +54,7 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
             continue;
         }
 
-        print_note!("the release of {} had gone back; a restore takes its last good revision", objects::name(object));
+        print_note!("the rollout of {} had rolled back; a restore takes its last good revision", objects::name(object));
         let mut deployment = Deployment::of(object);
         deployment.spec.template = ReplicaSet::of(good).spec.template;
         if !deployment.spec.selector().match_labels.contains_key(HASH) {
@@ -76,7 +76,7 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
                 print_note!("{source} gets the content of that revision");
             }
             // The old password may be revoked, and other workloads may need the new one.
-            _ => print_warning!("{source} has the content of the failed release, which may fail again"),
+            _ => print_warning!("{source} has the content of the failed rollout, which may fail again"),
         }
     }
 }

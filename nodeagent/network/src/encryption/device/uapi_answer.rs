@@ -35,7 +35,7 @@ pub fn parse_response(text: &str) -> io::Result<UapiResponse> {
     let mut response = UapiResponse::default();
     // A last line without a newline may be truncated.
     for (index, line) in text.split_inclusive('\n').map_while(|line| line.strip_suffix('\n')).enumerate() {
-        let malformed = || io::Error::other(format!("line {} of the answer of wireguard-go is malformed", index + 1));
+        let malformed = || io::Error::other(format!("line {} of the response of wireguard-go is malformed", index + 1));
         match line.split_once('=').ok_or_else(malformed)? {
             ("errno", "0") => return Ok(response),
             ("errno", code) => {
@@ -46,7 +46,7 @@ pub fn parse_response(text: &str) -> io::Result<UapiResponse> {
         }
     }
 
-    Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the answer of wireguard-go is incomplete"))
+    Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the response of wireguard-go is incomplete"))
 }
 
 fn read_field(response: &mut UapiResponse, name: &str, value: &str) -> Option<()> {

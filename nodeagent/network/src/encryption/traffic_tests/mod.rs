@@ -238,7 +238,7 @@ fn echo_by_udp(clients: &[(&Netns, SocketAddrV4)], to: &Netns) {
         client.connect(target).and_then(|()| client.send(MARKER)).expect("sent");
         let (_, sender) = uninterrupted(|| server.recv_from(&mut [0; 64])).expect("the question");
         server.send_to(MARKER, sender).expect("sent");
-        uninterrupted(|| client.recv(&mut [0; 64])).unwrap_or_else(|error| panic!("the answer of {target}: {error}"));
+        uninterrupted(|| client.recv(&mut [0; 64])).unwrap_or_else(|error| panic!("the response of {target}: {error}"));
     }
 }
 

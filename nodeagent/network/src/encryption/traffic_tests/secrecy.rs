@@ -207,7 +207,7 @@ fn unencrypted_and_forged_packets_reach_no_pod() {
     let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     forge(b"plain");
-    (0..3).for_each(|_| assert_eq!(uninterrupted(|| socket.recv(&mut [0; 64])).expect("a plain packet"), 5));
+    (0..3).for_each(|_| assert_eq!(uninterrupted(|| socket.recv(&mut [0; 64])).expect("an unencrypted packet"), 5));
     push_nodes_to_all(Stage::On, &[&a, &b, &c]);
     assert!(!ip(&a.machine.netns, "link").contains(&format!("{BRIDGE}-t")), "the tunnel is gone");
     assert_dropped(&socket, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
@@ -226,7 +226,7 @@ fn unencrypted_and_forged_packets_reach_no_pod() {
     requester.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
     let (_, sender) = uninterrupted(|| socket.recv_from(&mut [0; 64])).expect("the question");
     socket.send_to(MARKER, sender).expect("sent");
-    uninterrupted(|| requester.recv(&mut [0; 64])).expect("the answer");
+    uninterrupted(|| requester.recv(&mut [0; 64])).expect("the response");
     assert!(!capture.leaks(&a).is_empty());
 }
 
@@ -240,7 +240,7 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
     relay.peer.is_relay = true;
     let all = [&relay, &cloud, &modern];
     for node in [&relay, &modern] {
-        let lost = node.try_push_nodes(Stage::Off, &all).expect_err("a plain network has no IPv6");
+        let lost = node.try_push_nodes(Stage::Off, &all).expect_err("an unencrypted network has no IPv6");
         assert!(lost.contains("a node with an IPv6 address needs an encrypted network"), "{lost}");
     }
     for rule in ["-P FORWARD DROP", "-P INPUT DROP", "-A INPUT -p udp --dport 7657 -j ACCEPT"] {

@@ -47,8 +47,8 @@ impl TestRestore<'_> {
 
         objects::ensure_namespace(connection, namespace).await?;
         self.isolate(connection).await?;
-        print_stderr!("rehearsal: namespace/{to} lacks the original's labels, apart from its pod security");
-        print_stderr!("rehearsal: networkpolicy/{POLICY} lets pods reach only namespace {to} and their own node");
+        print_stderr!("test restore: namespace/{to} lacks the original's labels, apart from its pod security");
+        print_stderr!("test restore: networkpolicy/{POLICY} lets pods reach only namespace {to} and their own node");
         let mut copies = Vec::new();
 
         for object in wanted {
@@ -56,11 +56,11 @@ impl TestRestore<'_> {
             match self.copy(object, &original) {
                 Ok((copy, changes)) => {
                     if !changes.is_empty() {
-                        print_stderr!("rehearsal: {name} {}", text::line(&changes.join(", ")));
+                        print_stderr!("test restore: {name} {}", text::line(&changes.join(", ")));
                     }
                     copies.push(copy);
                 }
-                Err(why) => print_stderr!("rehearsal: {name} is left out, because {}", text::line(&why.to_string())),
+                Err(why) => print_stderr!("test restore: {name} is left out, because {}", text::line(&why.to_string())),
             }
         }
 
@@ -80,7 +80,9 @@ impl TestRestore<'_> {
             Some(policy) if policy.meta().annotations.get(ORIGINAL).is_some_and(|from| from == self.from) => {
                 return Ok(());
             }
-            Some(policy) => return Err(self.isolation_error(policy, "belongs to the rehearsal of another namespace")),
+            Some(policy) => {
+                return Err(self.isolation_error(policy, "belongs to the test restore of another namespace"));
+            }
             None => {}
         }
 
