@@ -29,7 +29,7 @@ impl Client {
     /// `Denied` if the caller may not ask about another user, and the errors common to all calls.
     pub async fn can_i(&self, request: &CanIRequest) -> Result<CanIResponse, ClientError> {
         let call = |channel| async { IdentitiesClient::new(channel).can_i(request.clone()).await };
-        self.call(Operation::new("ask for", "rights"), Retry::Always, call).await
+        self.call(Operation::new("ask for", "permissions"), Retry::Always, call).await
     }
 
     /// Creates a token with which a service account authenticates.

@@ -137,7 +137,7 @@ pub enum StoreError {
         known: String,
     },
     /// No member of the cluster has responded.
-    #[error("join: none of {tried} answered; the last response was: {last}")]
+    #[error("join: none of {tried} responded; the last response was: {last}")]
     Join {
         /// The addresses.
         tried: String,

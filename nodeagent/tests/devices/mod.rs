@@ -137,7 +137,7 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
                 node.api.put(app(&uid, 2, SHOW)).await;
                 let message = match fault {
                     Fault::Fail => format!("{method} of the device plugin failed: \"broken\""),
-                    Fault::Hang => format!("has not responded {method} within 1s"),
+                    Fault::Hang => format!("has not responded to {method} within 1s"),
                     Fault::End => format!("{method} of the device plugin failed"),
                 };
                 wait_event_message(&node, &uid, &message).await;

@@ -76,7 +76,7 @@ impl Browser {
         loop {
             let mut bytes = Vec::new();
             let read = tokio::time::timeout(WAIT_TIMEOUT, pipe.messages.read_until(0, &mut bytes)).await;
-            assert!(matches!(read, Ok(Ok(1..))), "Chromium has not responded {method}: {read:?}");
+            assert!(matches!(read, Ok(Ok(1..))), "Chromium has not responded to {method}: {read:?}");
 
             let message: Value = serde_json::from_slice(&bytes[..bytes.len() - 1]).expect("JSON");
             if message["id"] == pipe.last_id {

@@ -164,7 +164,7 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &
         steps.passes("guard", format!("a client with more than {} open requests gets 429", connections.limit));
     }
     if basic.is_some() {
-        steps.passes("guard", "a client without a right name and password gets 401");
+        steps.passes("guard", "a client without a valid name and password gets 401");
     }
     if let Some(external) = external {
         steps.passes("guard", format!("{} must accept each request first", external.backend));

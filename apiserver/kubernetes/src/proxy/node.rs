@@ -74,7 +74,7 @@ fn check_port(node: &Node, port: &str) -> Result<(), HttpError> {
 
 async fn next_chunk(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
     let Ok(frame) = tokio::time::timeout(CHUNK_TIMEOUT, tunnel.next()).await else {
-        return Err(Status::deadline_exceeded(format!("its agent is unreachable for {} s", CHUNK_TIMEOUT.as_secs())));
+        return Err(Status::deadline_exceeded(format!("its agent has sent nothing for {} s", CHUNK_TIMEOUT.as_secs())));
     };
     match frame? {
         Some(Frame::Data(chunk)) => Ok(Some(chunk)),

@@ -54,7 +54,7 @@ impl Extensions {
         let is_ours =
             |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
         let response = reply.get_mut("response").map(Json::take).filter(is_ours);
-        response.ok_or_else(|| "its response lacks a response with the uid of the request".to_owned())
+        response.ok_or_else(|| "its AdmissionReview lacks a response with the uid of the request".to_owned())
     }
 }
 

@@ -191,7 +191,9 @@ pub struct ClientCertificates {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientCertificateError {
     /// The certificate has expired.
-    #[error("the client's certificate has expired; ask the cluster's administrator for new credentials or join token")]
+    #[error(
+        "the client's certificate has expired; ask the cluster's administrator for new credentials or a join token"
+    )]
     Expired,
     /// The certificate is not valid yet. One of the clocks is wrong.
     #[error("the client's certificate is not valid yet; compare the clocks of both machines, or get new credentials")]

@@ -26,7 +26,7 @@ pub async fn run(runner: &DemoRunner, images: &[String]) -> Result<(), CliError>
     let runner = &runner.in_namespace(NAMESPACE);
     let claim = "A Sidecar gives a log collector to all pods of a namespace.\n\
                  Helpers get new versions while a visitor asks. No app restarts, and no request fails.";
-    runner.chapter("release: new sidecars in running pods", claim).await;
+    runner.chapter("rollout: new sidecars in running pods", claim).await;
     runner.say(&format!("minictl create namespace {NAMESPACE}"));
     runner.client.create(Namespace { metadata: Some(operations::named("", NAMESPACE)), ..Default::default() }).await?;
     runner.apply("release-collector.yaml").await?;

@@ -177,7 +177,7 @@ impl DashboardSources {
             age: age::human(silence_s),
             reason: match failure.is_denied {
                 true => {
-                    format!("the credentials are no longer valid; start minictl ui with a new one ({})", failure.reason)
+                    format!("the credentials are no longer valid; start minictl ui with new ones ({})", failure.reason)
                 }
                 false => failure.reason,
             },

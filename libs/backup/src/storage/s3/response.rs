@@ -153,7 +153,7 @@ mod tests {
             (400, "AuthorizationQueryParametersError", "<Region>eu-west-1</Region>", false, Other, "region eu-west-1"),
             (301, "PermanentRedirect", "<Region>\x1b[2J</Region>", false, Other, "check the region"),
             (403, "AccessDenied", "<Message>Request has expired</Message>", false, PermissionDenied, "clock"),
-            (403, "AccessDenied", "", false, PermissionDenied, "rights"),
+            (403, "AccessDenied", "", false, PermissionDenied, "permissions"),
             (403, "RetentionPolicyNotMet", "", false, PermissionDenied, "locks this file"),
             (507, "XMinioStorageFull", "", false, StorageFull, "backup prune"),
             (403, "QuotaExceeded", "", false, StorageFull, "backup prune"),
