@@ -38,13 +38,22 @@ const NOT_IN_JSON: &[&str] = &[
     "NodeStatus.refusedPorts",
     "NodeStatus.gateway",
     "NodeStatus.movingAddresses",
+    "NodeStatus.unreachablePeers",
+    "NodeStatus.agentRejection",
     "NodeStatus.network",
     "NodeStatus.warnings",
+    "DaemonFailure.daemon",
+    "DaemonFailure.reason",
     "NodeNetwork.stage",
     "NodePath.state",
     "PodSpec.helpers",
     "PodSpec.additions",
     "PodStatus.helpers",
+    "ContainerStatus.probeFailure",
+    "ContainerStatus.backOffSeconds",
+    "ContainerStateTerminated.details",
+    "ProbeFailure.kind",
+    "ProbeFailure.outcome",
 ];
 
 /// Fields that hold a quantity, or a map from resource names to quantities.
@@ -192,6 +201,8 @@ const BOXED: &[&str] = &[
     "PodStatus.resources",
     "NodeStatus.gateway",
     "NodeStatus.movingAddresses",
+    "NodeStatus.unreachablePeers",
+    "NodeStatus.agentRejection",
     "NodeStatus.network",
     "NodeStatus.warnings",
 ];

@@ -226,7 +226,7 @@ async fn a_tls_registry_needs_a_trusted_certificate() {
         let error = pull(&puller, &image_name(host)).await.expect_err(host);
         let text = minipod_nodeagent::report::chain(&error);
         assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
-        assert_eq!(error.waiting_reason(), "ErrImagePull");
+        assert_eq!(error.waiting_reason().as_str(), "ErrImagePull");
     };
     let location = certs.path().join(&registry.host).display().to_string();
     let untrusted =
@@ -397,7 +397,7 @@ async fn invalid_registry_responses_are_reported_and_leave_no_data() {
         let error = outcome.expect_err(what);
         let text = minipod_nodeagent::report::chain(&error);
         assert!(text.contains(expected) && !text.contains("html"), "{what}: {text}");
-        assert_eq!(error.waiting_reason(), "ErrImagePull");
+        assert_eq!(error.waiting_reason().as_str(), "ErrImagePull");
     }
 
     let of_types = |config: &str, layer: &str| {

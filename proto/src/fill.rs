@@ -12,7 +12,7 @@ use crate::v1::ObjectMeta;
 pub const ANNOTATION: &str = "minipod.dev/fill-volumes";
 
 /// The containers' waiting reason until the upload arrives.
-pub const AWAITS_UPLOAD: &str = "AwaitingUpload";
+pub const AWAITS_UPLOAD: &str = crate::container_reasons::WaitingReason::AwaitingUpload.as_str();
 
 /// The origin of a volume's initial content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

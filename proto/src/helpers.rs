@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Resource,
+    container_reasons::WaitingReason,
     resources::{ResourceError, Resources, container_requests},
     v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
 };
@@ -19,11 +20,11 @@ use crate::{
 /// The pod annotation that lists its injected sidecars, as JSON.
 pub const ANNOTATION: &str = "minipod.dev/sidecars";
 /// The status reason of a version that is waiting for its turn to start.
-pub const POD_INITIALIZING: &str = "PodInitializing";
+pub const POD_INITIALIZING: &str = WaitingReason::PodInitializing.as_str();
 /// The reason of a version that the node is preparing or starting.
-pub const CREATING: &str = "ContainerCreating";
+pub const CREATING: &str = WaitingReason::ContainerCreating.as_str();
 /// The reason of a version that waits until an old one has terminated.
-pub const HANDING_OVER: &str = "HandingOver";
+pub const HANDING_OVER: &str = WaitingReason::HandingOver.as_str();
 
 /// The role of an injected sidecar's version during an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

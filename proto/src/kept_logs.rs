@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use crate::container_reasons::TerminationReason;
 use crate::v1::{FindGonePodsRequest, GoneContainer, GonePod, GonePodList, KeptRun};
 
 /// A list holds at most this many failed pods and as many others, so that healthy pods cannot crowd out a crash.
@@ -81,7 +82,9 @@ impl KeptRun {
     pub fn ending(&self) -> String {
         match (self.exit_code, self.reason.as_str()) {
             (None, _) => "exit code unknown".to_owned(),
-            (Some(code), "" | "Completed" | "Error") => format!("exit code {code}"),
+            (Some(code), reason) if reason.is_empty() || TerminationReason::of(reason).is_plain_exit() => {
+                format!("exit code {code}")
+            }
             (Some(code), reason) => format!("exit code {code} ({reason})"),
         }
     }

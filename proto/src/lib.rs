@@ -24,6 +24,7 @@
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] defines the stages of enabling WireGuard, and which nodes may relay traffic for others.
+//! - [`error_reason`] has the machine-readable reasons in gRPC errors.
 //! - [`kept_logs`] has the records of deleted pods with retained logs.
 //! - [`releases`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
 //!   failure.
@@ -49,6 +50,7 @@ pub mod claim_data;
 pub mod claim_work;
 pub mod claims;
 pub mod cluster_ip_sources;
+mod compat;
 pub mod conditions;
 pub mod container_id;
 pub mod container_reasons;
@@ -59,6 +61,7 @@ pub mod disruption;
 mod documents;
 pub mod duration;
 pub mod encryption;
+pub mod error_reason;
 pub mod event_sources;
 pub mod features;
 pub mod fill;

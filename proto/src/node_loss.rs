@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::{
     Kind, Resource, claims,
     scheduling::{NO_EXECUTE, covers},
-    v1::{Node, OwnerReference, Pod, PodStatus, Taint, Time},
+    v1::{AgentRejection, Node, OwnerReference, Pod, PodStatus, Taint, Time},
 };
 
 /// The annotation with which a pod opts in to being moved.
@@ -27,7 +27,7 @@ pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The entry in `status.declaredFeatures` by which a node promises to give every movable pod a deadline.
 pub const DEADLINES: &str = "PodDeadlines";
 /// The reason used in node and pod conditions, container states and events while a node shuts down.
-pub const SHUTDOWN: &str = "NodeShutdown";
+pub const SHUTDOWN: &str = crate::container_reasons::WaitingReason::NodeShutdown.as_str();
 /// The reason that the API server sets in a pod's Ready condition when its node is unreachable.
 pub const NODE_NOT_READY: &str = "NodeNotReady";
 
@@ -249,6 +249,29 @@ pub fn leaves_at_shutdown(pod: &Pod, node: &Node, now: Time) -> Result<bool, Sta
     let effect = NO_EXECUTE.to_owned();
     let taint = Taint { key, value: String::new(), effect, time_added: Some(now) };
     leaves_at(pod, node, &taint).map(|_| matches!(tolerance(pod, &taint), Some((0, _))))
+}
+
+/// Separates the Ready condition's own message from the reason why the node's agent was rejected.
+pub const REJECTION_SEPARATOR: &str = "; the API server has refused its agent: ";
+
+/// Why the API server last rejected the agent of an unreachable node.
+#[must_use]
+pub fn agent_rejection(node: &Node) -> Option<AgentRejection> {
+    node.status().agent_rejection.as_deref().cloned().or_else(|| {
+        let (ready_message, reason) = crate::compat::split_rejection(&node.condition("Ready")?.message)?;
+        Some(AgentRejection { reason: reason.to_owned(), ready_message: ready_message.to_owned() })
+    })
+}
+
+/// Records why the API server rejected a node's agent, and shows it in the Ready condition.
+pub fn set_agent_rejection(node: &mut Node, reason: &str) {
+    let earlier = agent_rejection(node);
+    let status = node.status_mut();
+    let Some(ready) = status.conditions.iter_mut().find(|condition| condition.r#type == "Ready") else { return };
+
+    let ready_message = earlier.map_or_else(|| ready.message.clone(), |earlier| earlier.ready_message);
+    ready.message = format!("{ready_message}{REJECTION_SEPARATOR}{reason}");
+    status.agent_rejection = Some(Box::new(AgentRejection { reason: reason.to_owned(), ready_message }));
 }
 
 #[cfg(test)]

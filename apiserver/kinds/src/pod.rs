@@ -87,8 +87,9 @@ impl Strategy for PodStrategy {
             // Validation rejects all changes except those to resources.
             Subresource::Resize => new.spec.clone_from(&write.sent.spec),
             _ => {
-                // Only the node reports the status of injected sidecars (`helpers`).
-                let sent = PodStatus { helpers: new.status().helpers.clone(), ..write.sent.status().clone() };
+                // Only the node reports the status of injected sidecars (`helpers`), and the diagnostics.
+                let mut sent = PodStatus { helpers: new.status().helpers.clone(), ..write.sent.status().clone() };
+                sent.copy_diagnostics(new.status());
                 new.status = Some(merge_status(new, sent));
             }
         }

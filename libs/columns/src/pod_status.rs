@@ -2,13 +2,14 @@
 //! pkg/printers/internalversion, printPod). minipod adds two cases: injected sidecars (`PodHelper`), and idle pods that
 //! are paused, which show as `Sleeping` (`Depth` is the sleep mode).
 
+use minipod_proto::container_reasons::{TerminationReason, WaitingReason};
 use minipod_proto::node_loss;
 use minipod_proto::sleep::Depth;
 use minipod_proto::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodHelper, Time};
 
 use super::age;
 
-const CRASH_LOOP: &str = "CrashLoopBackOff";
+const CRASH_LOOP: &str = WaitingReason::CrashLoopBackOff.as_str();
 
 /// The values of the three columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,7 +120,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
             (Some(ended), _) if ended.exit_code == 0 => {}
             _ if sidecar && status.started == Some(true) => summary.ready += usize::from(status.ready),
             (Some(ended), _) => word = Some(format!("Init:{}", termination_reason(&ended))),
-            (None, reason) if !reason.is_empty() && reason != "PodInitializing" => {
+            (None, reason) if !reason.is_empty() && reason != WaitingReason::PodInitializing.as_str() => {
                 word = Some(format!("Init:{reason}"))
             }
             _ => word = Some(format!("Init:{index}/{}", spec.init_containers.len())),
@@ -163,7 +164,7 @@ fn app_containers(pod: &Pod, summary: &mut Summary) {
     }
 
     // One container has completed. If another has failed or still runs, the pod must not show `Completed`.
-    if summary.status == "Completed" {
+    if summary.status == TerminationReason::Completed.as_str() {
         match failure {
             _ if running && pod.condition_true("Ready") => summary.status = "Running".to_owned(),
             Some(failure) => summary.status = failure,

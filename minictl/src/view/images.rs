@@ -5,14 +5,11 @@ use std::collections::BTreeSet;
 
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_hold_replicas};
 use minipod_proto::Resource;
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::v1::{Node, Pod};
 
 use super::table::Table;
 use super::text::size;
-use crate::container_states::waiting_state;
-
-/// The waiting reasons that indicate a failed image pull.
-const FAILED_PULL: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull"];
 
 /// Twelve hexadecimal digits are enough to tell images apart.
 pub fn short_digest(digest: &str) -> String {
@@ -74,8 +71,7 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
 /// The images that a pod's node has failed to pull, each with its pull policy.
 pub fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
-    let failed =
-        statuses.filter(|status| waiting_state(status).is_some_and(|state| FAILED_PULL.contains(&&*state.reason)));
+    let failed = statuses.filter(|status| status.waiting_reason().is_some_and(WaitingReason::awaits_image));
     let containers = failed.filter_map(|status| pod.spec().container(&status.name));
     containers.map(|container| (&*container.image, &*container.image_pull_policy)).collect()
 }

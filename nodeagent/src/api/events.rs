@@ -1,6 +1,7 @@
 //! Builds the Kubernetes Events that the node agent records for pods, with the kubelet's reasons.
 
 use minipod_proto::Resource;
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::v1::{Container, EventReport, Pod};
 
 use crate::image::pull::Fetched;
@@ -80,10 +81,10 @@ pub fn step_failure(reason: &str, why: String) -> String {
 
 /// The event message for a container with this waiting reason. It starts with the kubelet's wording.
 #[must_use]
-pub fn start_failure(waiting_reason: &str, image: &str, why: &str) -> String {
+pub fn start_failure(waiting_reason: WaitingReason, image: &str, why: &str) -> String {
     match waiting_reason {
-        "ErrImagePull" | "ImagePullBackOff" => format!("Failed to pull image {image:?}: Error: {why}"),
-        "ErrImageNeverPull" => {
+        reason if reason.is_failed_pull() => format!("Failed to pull image {image:?}: Error: {why}"),
+        WaitingReason::ErrImageNeverPull => {
             format!("Container image {image:?} is not present with pull policy of Never: Error: {why}")
         }
         _ => format!("Error: {why}"),
@@ -136,7 +137,7 @@ mod tests {
             ("ErrImageNeverPull", "Container image \"a:1\" is not present with pull policy of Never: Error: why"),
             ("CreateContainerConfigError", "Error: why"),
         ] {
-            assert_eq!(start_failure(reason, "a:1", "why"), expected);
+            assert_eq!(start_failure(WaitingReason::of(reason), "a:1", "why"), expected);
         }
         assert_eq!(step_failure("FailedCreatePodSandBox", "why".into()), "Failed to create pod sandbox: why");
         assert_eq!(step_failure("FailedMount", "why".into()), "why");

@@ -2,6 +2,8 @@
 //! (`GonePod` in the API) says how each container last exited and whether the pod failed. A *run* is one execution of a
 //! container.
 
+use minipod_diagnosis::RunOutcome;
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::disruption::DISRUPTION_TARGET;
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::{Container, GoneContainer, GonePod, KeptRun, Pod, Time};
@@ -99,11 +101,13 @@ fn failure_without_crash(pod: &Pod, record: &Record) -> Option<(&'static str, &'
     let loops = |app: &Container| {
         let policy = if app.restart_policy.is_empty() { &spec.restart_policy } else { &app.restart_policy };
         !matches!(policy.as_str(), "Never" | "OnFailure")
-            && end_of(app).is_some_and(|ended| ended.reason == "Completed" && !ended.is_stopped && !ended.is_unhealthy)
+            && end_of(app).is_some_and(|ended| {
+                ended.outcome() == RunOutcome::Finished && !ended.is_stopped && !ended.is_unhealthy
+            })
             && record.containers.get(&app.name).is_some_and(|app| app.backoff_ms > 0)
     };
     if spec.containers.iter().any(loops) {
-        return Some(("CrashLoopBackOff", "A container has exited again and again."));
+        return Some((WaitingReason::CrashLoopBackOff.as_str(), "A container has exited again and again."));
     }
 
     // The agent also stops the sidecars of a pod that has done its work.
@@ -150,7 +154,7 @@ fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (KeptRun, Option<Kep
 fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
     // After a reboot the exits come from the pod's status, which has only the reason.
     let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN;
-    let has_plain_reason = matches!(ended.reason.as_str(), "Completed" | "Error");
+    let has_plain_reason = ended.typed_reason().is_plain_exit();
     let reason = match ended.reason.as_str() {
         _ if has_plain_reason && ended.is_unhealthy => UNHEALTHY,
         _ if has_plain_reason && is_stopped => STOPPED,
@@ -235,9 +239,10 @@ mod tests {
             ("job", 200, "Unfinished"),
             ("job drained", 90, ""),
             ("job exited never", 150, ""),
-            ("exited never backs-off", 150, ""),
-            ("exited", 199, ""),
-            ("exited backs-off", 199, "CrashLoopBackOff"),
+            ("exited never backs-off short-run", 150, ""),
+            ("exited short-run", 199, ""),
+            ("exited backs-off short-run", 199, "CrashLoopBackOff"),
+            ("exited backs-off", 199, ""),
         ] {
             let has = |fact| case.contains(fact);
             let mut pod = Pod::default();
@@ -260,7 +265,7 @@ mod tests {
             pod.status.get_or_insert_default().conditions =
                 vec![condition("ContainersReady", false), condition(DISRUPTION_TARGET, has("drained"))];
 
-            let started_wall_ms = if has("long-pull") { 195_000 } else { 100_000 };
+            let started_wall_ms = if has("long-pull") || has("short-run") { 195_000 } else { 100_000 };
             let record = |is_stopped| {
                 let ended = Ended { reason: "Completed".into(), started_wall_ms, ..ended(0, is_stopped, 230_000) };
                 let run = Some(Run { attempt: 0, sandbox: 1, started_wall_ms, state: RunState::Ended(ended) });

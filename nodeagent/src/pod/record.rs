@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use minipod_proto::container_id::{IdForm, run_of, split_path};
+use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod, PodSpec};
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -314,18 +315,20 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             restart: false,
             is_stopped: false,
             is_unhealthy: false,
+            details: ended.details.map(Into::into),
         };
         let ended = match (&state.running, &state.terminated, &last.terminated) {
             (Some(running), _, _) => Ended {
                 exit_code: 137,
                 signal: 0,
-                reason: "ContainerStatusUnknown".to_owned(),
+                reason: TerminationReason::ContainerStatusUnknown.to_string(),
                 message: "the container's end was not seen: the node was restarted".to_owned(),
                 started_wall_ms: ms(running.started_at),
                 finished_wall_ms: now_wall_ms,
                 restart: false,
                 is_stopped: false,
                 is_unhealthy: false,
+                details: None,
             },
             (None, Some(terminated), _) | (None, None, Some(terminated)) => ended_of(terminated),
             (None, None, None) => continue,

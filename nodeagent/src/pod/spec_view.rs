@@ -247,7 +247,8 @@ mod tests {
         let now_ms = 1_000;
         let mut probes = Probes::of(&app, 0, now_ms, true).expect("a probe");
         assert_eq!(probes.due(Gate { post_started: true, ending: false }, now_ms), [ProbeKind::Liveness]);
-        let (effect, _) = probes.record_outcome(ProbeKind::Liveness, &Outcome::Failure(String::new()));
+        let (effect, _) = probes
+            .record_outcome(ProbeKind::Liveness, &Outcome::Failure(crate::pod::probe::Failure::other(String::new())));
         let Some(ProbeEffect::Kill { grace_ms: Some(grace_ms) }) = effect else { panic!("{effect:?}") };
         assert!(now_ms.checked_add(grace_ms).is_some(), "{grace_ms}");
 

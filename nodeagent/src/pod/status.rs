@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use minipod_proto::Resource;
 use minipod_proto::conditions::is_for_node;
 use minipod_proto::container_id::SCHEME;
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::helpers::{HANDING_OVER, POD_INITIALIZING, Role};
 use minipod_proto::resize;
 use minipod_proto::v1::{
@@ -211,6 +212,8 @@ fn container_status(pod: &Pod, view: &ContainerView, inputs: &PodStatusInputs<'_
     let specified =
         pod.spec().container(&view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
     let process = record.and_then(|record| record.process.as_deref());
+    let backs_off =
+        state.waiting.as_ref().is_some_and(|waiting| waiting.typed_reason() == WaitingReason::CrashLoopBackOff);
     let ran = view.last.is_some() || !matches!(view.state, StateView::Waiting { .. });
     ContainerStatus {
         name: view.name.clone(),
@@ -230,6 +233,8 @@ fn container_status(pod: &Pod, view: &ContainerView, inputs: &PodStatusInputs<'_
             Vec::new()
         },
         user: process.map(user),
+        probe_failure: view.probe_failure.map(Into::into),
+        back_off_seconds: if backs_off { i32::try_from(view.backoff_ms.div_ceil(1000)).unwrap_or(i32::MAX) } else { 0 },
         resources: specified
             .map(|specified| view.applied.map_or_else(|| specified.clone(), |in_force| in_force.within(specified))),
     }
@@ -278,6 +283,7 @@ fn terminated(pod: &Pod, ended: &Ended, container_id: String) -> ContainerState 
         started_at: time_if_known(ended.started_wall_ms),
         finished_at: time_if_known(ended.finished_wall_ms),
         container_id,
+        details: ended.details.map(Into::into),
     };
     ContainerState { terminated: Some(terminated), ..ContainerState::default() }
 }

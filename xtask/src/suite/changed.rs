@@ -42,6 +42,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("libs/columns/", "kubectl"),
     ("libs/component-base/", "shutdown tracing"),
     ("libs/compose-file/", "compose"),
+    ("libs/diagnosis/", "check compose page releases"),
     ("libs/fs/", "local_network recovery storage"),
     ("libs/identity/", "logins"),
     ("libs/api-types/", "workloads storage kubectl"),

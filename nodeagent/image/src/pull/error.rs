@@ -1,6 +1,7 @@
 //! Errors of an image pull, and the container `waiting` reasons that they map to.
 
 use minipod_component_base::report::chain;
+use minipod_proto::container_reasons::WaitingReason;
 
 use crate::ImageError;
 use crate::registry::RegistryError;
@@ -60,10 +61,10 @@ pub enum PullError {
 impl PullError {
     /// The reason for the container's `waiting` state, as in Kubernetes.
     #[must_use]
-    pub fn waiting_reason(&self) -> &'static str {
+    pub fn waiting_reason(&self) -> WaitingReason {
         match self {
-            Self::Reference(_) => "InvalidImageName",
-            _ => "ErrImagePull",
+            Self::Reference(_) => WaitingReason::InvalidImageName,
+            _ => WaitingReason::ErrImagePull,
         }
     }
 

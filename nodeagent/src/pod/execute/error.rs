@@ -13,6 +13,7 @@ use crate::pod::shim::ShimError;
 use crate::security::users::UsersError;
 use crate::volumes::VolumeError;
 use minipod_fs::FileError;
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::runtime::HANDLERS;
 
 /// The reason why a step failed.
@@ -140,14 +141,14 @@ pub enum StepError {
 impl StepError {
     /// Kubernetes' waiting reason, if the container's configuration or image is the problem.
     #[must_use]
-    pub fn waiting_reason(&self) -> Option<&'static str> {
+    pub fn waiting_reason(&self) -> Option<WaitingReason> {
         match self {
-            Self::Config(_) => Some("CreateContainerConfigError"),
-            Self::ImageAbsent { .. } | Self::ImageNeedsCredentials { .. } => Some("ErrImageNeverPull"),
+            Self::Config(_) => Some(WaitingReason::CreateContainerConfigError),
+            Self::ImageAbsent { .. } | Self::ImageNeedsCredentials { .. } => Some(WaitingReason::ErrImageNeverPull),
             Self::Pull { source, .. }
             | Self::Unconfirmed { source, .. }
             | Self::RegistryBeforeCluster { source, .. } => Some(source.waiting_reason()),
-            Self::Fetch { .. } => Some("ErrImagePull"),
+            Self::Fetch { .. } => Some(WaitingReason::ErrImagePull),
             _ => None,
         }
     }

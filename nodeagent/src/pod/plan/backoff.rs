@@ -5,6 +5,7 @@
 //! Image pulls have the same delays, except that the first retry already waits 10 s. Other failed pod operations
 //! (steps) have much shorter delays.
 
+use minipod_proto::container_reasons::WaitingReason;
 use serde::{Deserialize, Serialize};
 
 use super::model::{Ended, Image, ObservedContainer, REPLACED, Run, RunState};
@@ -130,9 +131,11 @@ pub fn step_delay_ms(failures: u32) -> u64 {
 /// Reason and message of a container that waits for its image, after this many consecutive failures. After the first
 /// failed pull the reason is `ErrImagePull`, and after later failures it is `ImagePullBackOff`.
 #[must_use]
-pub fn waiting_for_image(reason: &'static str, failures: u32, why: &str) -> (&'static str, String) {
+pub fn waiting_for_image(reason: WaitingReason, failures: u32, why: &str) -> (WaitingReason, String) {
     match (reason, failures) {
-        ("ErrImagePull", 2..) => ("ImagePullBackOff", format!("Back-off pulling image: {why}")),
+        (WaitingReason::ErrImagePull, 2..) => {
+            (WaitingReason::ImagePullBackOff, format!("Back-off pulling image: {why}"))
+        }
         _ => (reason, why.to_owned()),
     }
 }
@@ -145,10 +148,10 @@ mod tests {
     fn image_pull_retries_back_off() {
         let delays: Vec<u64> = [1, 2, 3, 5, 6, 7, u32::MAX].map(|failures| image_delay_ms(failures) / 1000).into();
         assert_eq!(delays, [10, 20, 40, 160, 300, 300, 300]);
-        let reasons = [1, 2].map(|failures| waiting_for_image("ErrImagePull", failures, "gone"));
-        assert_eq!(reasons[0], ("ErrImagePull", "gone".to_owned()));
-        assert_eq!(reasons[1], ("ImagePullBackOff", "Back-off pulling image: gone".to_owned()));
-        assert_eq!(waiting_for_image("ErrImageNeverPull", 2, "").0, "ErrImageNeverPull");
+        let reasons = [1, 2].map(|failures| waiting_for_image(WaitingReason::ErrImagePull, failures, "gone"));
+        assert_eq!(reasons[0], (WaitingReason::ErrImagePull, "gone".to_owned()));
+        assert_eq!(reasons[1], (WaitingReason::ImagePullBackOff, "Back-off pulling image: gone".to_owned()));
+        assert_eq!(waiting_for_image(WaitingReason::ErrImageNeverPull, 2, "").0, WaitingReason::ErrImageNeverPull);
     }
 
     #[test]

@@ -12,6 +12,8 @@
 //! "apps" are `containers`. The "sandbox" is the set of namespaces that they share. The "supervisor" (`Shim`) is the
 //! pod's own process that starts and watches them.
 
+use minipod_proto::container_reasons::TerminationReason;
+
 pub mod backoff;
 pub mod handover;
 pub mod model;
@@ -63,7 +65,7 @@ pub const REJECTED: &str = "Pod was rejected: ";
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
 /// The status reason for a container that was killed because the pod's lease had expired. A lease is the API server's
 /// time-limited permission to run. Only pods that fail over when their node is lost need one.
-pub const LEASE_EXPIRED: &str = "LeaseExpired";
+pub const LEASE_EXPIRED: &str = TerminationReason::LeaseExpired.as_str();
 /// Shortest time between the stop signal and SIGKILL, as in Kubernetes. Only a restart of all containers
 /// ([`sandbox_restart`]) kills them at once.
 pub const MINIMUM_GRACE_MS: u64 = 2_000;
@@ -118,7 +120,14 @@ static UNKNOWN_CONTAINER: ObservedContainer = ObservedContainer {
     backoff_ms: 0,
     backoff: backoff::Backoff::NONE,
     kill_at_ms: None,
-    health: model::Health { post_started: false, startup_passed: false, ready: false, listens: false },
+    health: model::Health {
+        post_started: false,
+        startup_passed: false,
+        ready: false,
+        listens: false,
+        failure: None,
+        killed_for: None,
+    },
     pre_stopped: false,
     pending_kill: None,
     applied: None,

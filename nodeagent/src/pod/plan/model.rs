@@ -10,6 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minipod_diagnosis::{Context, ExitDetails, FailedProbe, FinishedRun, RunOutcome};
+use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::helpers::Role;
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +110,7 @@ pub struct InjectedSidecarView {
 }
 
 /// The termination reason of a sidecar version that was stopped in favour of another version.
-pub const REPLACED: &str = "Replaced";
+pub const REPLACED: &str = TerminationReason::Replaced.as_str();
 
 /// The observed state that is specific to a version of an injected sidecar. Saved across restarts of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -221,6 +223,12 @@ pub struct Health {
     pub ready: bool,
     /// Whether [`Step::AwaitListener`] has succeeded.
     pub listens: bool,
+    /// Why the container is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<FailedProbe>,
+    /// The failure for which the run has a [`PendingKill`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub killed_for: Option<FailedProbe>,
 }
 
 /// A run that has to be killed because of a probe, its postStart hook, or a change that needs a restart.
@@ -315,6 +323,33 @@ pub struct Ended {
     /// Whether the agent has killed the run because a probe or the postStart hook has failed.
     #[serde(default)]
     pub is_unhealthy: bool,
+    /// What the pod's status says beyond the exit code. `None` if an older agent has killed the run or recorded its end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<ExitDetails>,
+}
+
+impl Ended {
+    /// The field `reason` as an enum.
+    #[must_use]
+    pub fn typed_reason(&self) -> TerminationReason {
+        TerminationReason::of(&self.reason)
+    }
+
+    /// The run as the diagnosis sees it.
+    #[must_use]
+    pub fn finished_run(&self) -> FinishedRun {
+        let duration_ms = match self.started_wall_ms {
+            0 => 0,
+            started_ms => i64::try_from(self.finished_wall_ms.saturating_sub(started_ms)).unwrap_or(i64::MAX),
+        };
+        FinishedRun { reason: self.typed_reason(), exit_code: self.exit_code, duration_ms, details: self.details }
+    }
+
+    /// What the end of the run says about its container.
+    #[must_use]
+    pub fn outcome(&self) -> RunOutcome {
+        self.finished_run().outcome(None, &Context::default())
+    }
 }
 
 /// The state of one run of a container.

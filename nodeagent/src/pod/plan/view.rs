@@ -3,6 +3,8 @@
 //! The "init list" is `initContainers`, with init containers and sidecars, and the "apps" are `containers`. A "run" is
 //! one start of a container. The "sandbox" is the set of namespaces that the containers share.
 
+use minipod_diagnosis::FailedProbe;
+use minipod_proto::container_reasons::{TerminationReason, WaitingReason};
 use minipod_proto::helpers::{CREATING, HANDING_OVER, POD_INITIALIZING};
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::v1::PodHelperStatus;
@@ -76,6 +78,10 @@ pub struct ContainerView {
     pub ready: bool,
     /// Whether its process is alive, and its postStart hook and startup probe have succeeded.
     pub started: bool,
+    /// Why the running container is not ready.
+    pub probe_failure: Option<FailedProbe>,
+    /// The length of the latest restart delay.
+    pub backoff_ms: u64,
     /// The container's restart count.
     pub restarts: u32,
     /// CPU and memory of the running process, if known.
@@ -239,7 +245,7 @@ fn apply_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed
 
 /// The waiting state of a container that does not start because the machine is shutting down.
 fn waiting_for_boot() -> StateView {
-    waiting(SHUTDOWN, "the node starts no container until it has booted")
+    waiting(WaitingReason::NodeShutdown, "the node starts no container until it has booted")
 }
 
 fn container_view(
@@ -254,10 +260,12 @@ fn container_view(
     let mut view = ContainerView {
         name: container.name.clone(),
         kind: container.kind,
-        state: waiting("ContainerCreating", ""),
+        state: waiting(WaitingReason::ContainerCreating, ""),
         last: state.previous.clone(),
         ready: false,
         started: false,
+        probe_failure: if running { state.health.failure } else { None },
+        backoff_ms: state.backoff_ms,
         restarts: state.run.as_ref().map_or(0, |run| run.attempt),
         applied: if running { state.applied } else { None },
         image: if running && !state.started_from.is_empty() { &state.started_from } else { &container.image }.clone(),
@@ -292,8 +300,8 @@ fn container_view(
     view
 }
 
-fn waiting(reason: &str, message: &str) -> StateView {
-    StateView::Waiting { reason: reason.to_owned(), message: message.to_owned() }
+fn waiting(reason: WaitingReason, message: &str) -> StateView {
+    StateView::Waiting { reason: reason.to_string(), message: message.to_owned() }
 }
 
 /// Whether the run belongs to an earlier sandbox.
@@ -310,19 +318,23 @@ fn state_before_first_run(
 ) -> StateView {
     let joins = container.injected.is_some() && has_app_container_run(spec, observed);
     if !joins && waits_for_init_list(spec, container, observed) {
-        return waiting("PodInitializing", "");
+        return waiting(WaitingReason::PodInitializing, "");
     }
 
     match (&state.image, &observed.volume_image) {
-        (Image::Failed { reason, message, .. }, _) => waiting(reason, message),
-        (_, (reason, message)) if !reason.is_empty() => waiting(reason, message),
+        (Image::Failed { reason, message, .. }, _) => {
+            StateView::Waiting { reason: reason.clone(), message: message.clone() }
+        }
+        (_, (reason, message)) if !reason.is_empty() => {
+            StateView::Waiting { reason: reason.clone(), message: message.clone() }
+        }
         _ if !joins
             && container.kind != Kind::Debug
             && spec.containers.iter().any(|other| other.kind.is_init_container()) =>
         {
-            waiting("PodInitializing", "")
+            waiting(WaitingReason::PodInitializing, "")
         }
-        _ => waiting("ContainerCreating", ""),
+        _ => waiting(WaitingReason::ContainerCreating, ""),
     }
 }
 
@@ -342,23 +354,23 @@ fn state_between_runs(
     }
 
     if let Image::Failed { reason, message, .. } = &state.image {
-        return Some(waiting(reason, message));
+        return Some(StateView::Waiting { reason: reason.clone(), message: message.clone() });
     }
 
     // The back-off stays visible while the agent looks for the image after the delay.
     if state.retry_ms > now_ms || (state.backoff_ms > 0 && !is_of_earlier_sandbox(run, observed)) {
-        if ended.reason == "StartError" {
-            return Some(waiting("RunContainerError", &ended.message));
+        if ended.typed_reason() == TerminationReason::StartError {
+            return Some(waiting(WaitingReason::RunContainerError, &ended.message));
         }
 
         let delay_s = state.backoff_ms.div_ceil(1000);
         let name = container.public_name();
         let pod = &spec.display_name;
         let message = format!("back-off {delay_s}s restarting failed container={name} pod={pod}");
-        return Some(waiting("CrashLoopBackOff", &message));
+        return Some(waiting(WaitingReason::CrashLoopBackOff, &message));
     }
 
-    is_of_earlier_sandbox(run, observed).then(|| waiting("PodInitializing", ""))
+    is_of_earlier_sandbox(run, observed).then(|| waiting(WaitingReason::PodInitializing, ""))
 }
 
 /// Whether an earlier container of the init list still has to succeed or start up in this sandbox.

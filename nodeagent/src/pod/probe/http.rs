@@ -11,12 +11,14 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
+use minipod_diagnosis::ProbeError;
 use minipod_nodeagent_gateway::Connectors;
 use reqwest::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderValue, LOCATION, USER_AGENT};
 use reqwest::{StatusCode, Url};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::Failure;
 use crate::security::unprivileged;
 
 /// How many redirects are followed, as in Kubernetes.
@@ -46,18 +48,18 @@ pub struct ProbeResponse {
 ///
 /// # Errors
 /// When there is no response. The message gives the reason.
-pub async fn get(url: &str, headers: &HeaderMap) -> Result<ProbeResponse, String> {
-    let mut url = Url::parse(url).map_err(|error| format!("{url}: {error}"))?;
+pub async fn get(url: &str, headers: &HeaderMap) -> Result<ProbeResponse, Failure> {
+    let mut url = Url::parse(url).map_err(|error| Failure::other(format!("{url}: {error}")))?;
     for _ in 0..=MAX_REDIRECTS {
         match send(&url, headers).await? {
             ProbeResponse { next: Some(next), .. } => url = next,
             response => return Ok(response),
         }
     }
-    Err(format!("{url}: too many redirects"))
+    Err(Failure::other(format!("{url}: too many redirects")))
 }
 
-async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
+async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, Failure> {
     let mut headers = headers.clone();
     for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
@@ -65,7 +67,8 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
 
     let host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or(80);
-    let failed = |error: &(dyn std::error::Error + 'static)| format!("get {url}: {}", crate::report::chain(error));
+    let describe = |error: &(dyn std::error::Error + 'static)| format!("get {url}: {}", crate::report::chain(error));
+    let failed = |error: &(dyn std::error::Error + 'static)| Failure::other(describe(error));
     let own = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
     if !headers.contains_key(HOST) {
         headers.insert(HOST, HeaderValue::from_str(&own).map_err(|error| failed(&error))?);
@@ -75,14 +78,18 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     let mut request = http::Request::get(path).body(String::new()).map_err(|error| failed(&error))?;
     *request.headers_mut() = headers;
     let host = host.trim_matches(['[', ']']);
-    let stream = unprivileged::connect(host, port).await.map_err(|error| failed(&error))?;
+    let stream =
+        unprivileged::connect(host, port).await.map_err(|cause| Failure::of_connect(&cause, describe(&cause)))?;
     let response = if url.scheme() == "http" {
         exchange(stream, url, request).await
     } else {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
-        exchange(tls()?.http1.connect(name, stream).await.map_err(|error| failed(&error))?, url, request).await
+        let handshake = tls().map_err(Failure::other)?.http1.connect(name, stream).await;
+        let stream =
+            handshake.map_err(|cause| Failure { error: ProbeError::TlsHandshake, message: describe(&cause) })?;
+        exchange(stream, url, request).await
     };
-    response.map_err(|error| failed(&error))
+    response.map_err(|cause| Failure { error: ProbeError::InvalidResponse, message: describe(&cause) })
 }
 
 /// This does not use reqwest, which fails if the response arrives before the request was sent. Simple servers, such as
@@ -229,11 +236,13 @@ mod tests {
 
         drop(listener.accept().await.expect("a connection"));
         let why = asked.await.expect("an answer").expect_err("no response");
-        assert!(why.starts_with(&format!("get {url}: ")), "{why}");
+        assert!(why.message.starts_with(&format!("get {url}: ")), "{why:?}");
+        assert_eq!(why.error, ProbeError::InvalidResponse);
 
         drop(listener);
         let why = get(&url, &HeaderMap::new()).await.expect_err("nobody listens");
-        assert!(why.contains("refused"), "{why}");
+        assert!(why.message.contains("refused"), "{why:?}");
+        assert_eq!(why.error, ProbeError::ConnectionRefused);
     }
 
     #[tokio::test]

@@ -2,10 +2,14 @@
 //! executes the probes. A "run" is one execution of a container, from start to exit, and each run has its own probe
 //! state.
 
+mod failure;
 mod http;
 pub mod perform;
 
+use minipod_diagnosis::ProbeKind;
 use minipod_proto::v1::{Container, Probe};
+
+pub use failure::{Failure, FailureDebounce};
 
 /// The purpose of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,13 +44,23 @@ impl Kind {
     }
 }
 
+impl From<Kind> for ProbeKind {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Startup => Self::Startup,
+            Kind::Liveness => Self::Liveness,
+            Kind::Readiness => Self::Readiness,
+        }
+    }
+}
+
 /// The result of a single probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The probe succeeded. The string is a warning, or empty.
     Success(String),
-    /// The probe failed. The string is the reason.
-    Failure(String),
+    /// The probe failed.
+    Failure(Failure),
     /// The probe could not run. This has no effect on the container.
     Unknown(String),
 }
@@ -97,6 +111,8 @@ struct ProbeState {
 pub struct Probes {
     /// The number of the run.
     pub attempt: u32,
+    /// Decides when the pod's status shows another failure.
+    pub debounce: FailureDebounce,
     probes: Vec<ProbeState>,
     startup_passed: bool,
     started_ms: u64,
@@ -149,6 +165,7 @@ impl Probes {
         let startup_passed = startup_passed || container.startup_probe.is_none();
         (!probes.is_empty()).then_some(Self {
             attempt,
+            debounce: FailureDebounce::default(),
             probes,
             startup_passed,
             started_ms,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use minipod_diagnosis::ProbeError;
 use minipod_proto::v1::int_or_string::Value as Port;
 use minipod_proto::v1::{
     Container, ExecAction, GrpcAction, HttpGetAction, IntOrString, LifecycleHandler, Probe, TcpSocketAction,
@@ -13,8 +14,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::Outcome;
 use super::http::ProbeResponse;
+use super::{Failure, Outcome};
 use crate::pod::shim::{ExecOutput, ExecStreams, Shim};
 use crate::security::unprivileged;
 
@@ -41,10 +42,14 @@ pub async fn probe(target: &Target, probe: &Probe) -> Outcome {
         Ok(outcome) => outcome,
         // Start with the kubelet's wording, which alerting rules match.
         Err(_) if probe.exec.is_some() => {
-            Outcome::Failure(format!("command timed out: no response within {seconds} s"))
+            failed(ProbeError::Timeout, format!("command timed out: no response within {seconds} s"))
         }
-        Err(_) => Outcome::Failure(format!("context deadline exceeded: no response within {seconds} s")),
+        Err(_) => failed(ProbeError::Timeout, format!("context deadline exceeded: no response within {seconds} s")),
     }
+}
+
+fn failed(error: ProbeError, message: String) -> Outcome {
+    Outcome::Failure(Failure { error, message })
 }
 
 async fn act(target: &Target, probe: &Probe) -> Outcome {
@@ -69,13 +74,13 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
     if let Some(action) = &handler.exec {
         return match exec(target, action, false).await {
             Outcome::Success(_) => Ok(()),
-            Outcome::Failure(why) | Outcome::Unknown(why) => Err(why),
+            Outcome::Failure(Failure { message, .. }) | Outcome::Unknown(message) => Err(message),
         };
     }
 
     if let Some(action) = &handler.http_get {
         // As in Kubernetes, a response with any status is a success.
-        return get(target, action).await.map(drop);
+        return get(target, action).await.map(drop).map_err(|failure| failure.message);
     }
     if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
@@ -113,7 +118,7 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
             Some(ExecOutput::Exited(0)) => return Outcome::Success(String::new()),
             Some(ExecOutput::Exited(code)) => {
                 let text = String::from_utf8_lossy(&output);
-                return Outcome::Failure(format!("exit code {code}: {}", text.trim_end()));
+                return failed(ProbeError::ExitCode { code }, format!("exit code {code}: {}", text.trim_end()));
             }
             None => return Outcome::Unknown("the pod's supervisor ended".to_owned()),
         }
@@ -127,15 +132,17 @@ async fn http(target: &Target, action: &HttpGetAction) -> Outcome {
             "Probe terminated redirects, Response body: {body} (the response redirects to another host and was not \
              followed)"
         )),
-        Ok(ProbeResponse { status, .. }) => {
-            Outcome::Failure(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
-        }
+        Ok(ProbeResponse { status, .. }) => failed(
+            ProbeError::HttpStatus { code: status.as_u16().into() },
+            format!("HTTP probe failed with statuscode: {}", status.as_u16()),
+        ),
         Err(why) => Outcome::Failure(why),
     }
 }
 
-async fn get(target: &Target, action: &HttpGetAction) -> Result<ProbeResponse, String> {
-    let port = port_number(&target.container, action.port.as_ref())?;
+async fn get(target: &Target, action: &HttpGetAction) -> Result<ProbeResponse, Failure> {
+    let port = port_number(&target.container, action.port.as_ref())
+        .map_err(|message| Failure { error: ProbeError::UnknownPort, message })?;
     let host = bracketed(if action.host.is_empty() { &target.address } else { &action.host });
     let scheme = if action.scheme.eq_ignore_ascii_case("https") { "https" } else { "http" };
     let slash = if action.path.starts_with('/') { "" } else { "/" };
@@ -143,7 +150,7 @@ async fn get(target: &Target, action: &HttpGetAction) -> Result<ProbeResponse, S
     let mut headers = HeaderMap::new();
 
     for header in &action.http_headers {
-        let wrong = |error: String| format!("header {:?}: {error}", header.name);
+        let wrong = |error: String| Failure::other(format!("header {:?}: {error}", header.name));
         let name = HeaderName::from_bytes(header.name.as_bytes()).map_err(|error| wrong(error.to_string()))?;
         let value = HeaderValue::from_str(&header.value).map_err(|error| wrong(error.to_string()))?;
         headers.append(name, value);
@@ -155,18 +162,20 @@ async fn get(target: &Target, action: &HttpGetAction) -> Result<ProbeResponse, S
 async fn tcp(target: &Target, action: &TcpSocketAction) -> Outcome {
     let port = match port_number(&target.container, action.port.as_ref()) {
         Ok(port) => port,
-        Err(why) => return Outcome::Failure(why),
+        Err(why) => return failed(ProbeError::UnknownPort, why),
     };
     let host = if action.host.is_empty() { &target.address } else { &action.host };
     match unprivileged::connect(host, port).await {
         Ok(_) => Outcome::Success(String::new()),
-        Err(error) => Outcome::Failure(format!("connect to {host}:{port}: {error}")),
+        Err(error) => Outcome::Failure(Failure::of_connect(&error, format!("connect to {host}:{port}: {error}"))),
     }
 }
 
 async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
     let url = format!("http://{}:{}", bracketed(&target.address), action.port);
-    let failure = |error: &(dyn std::error::Error + 'static)| Outcome::Failure(crate::report::chain(error));
+    let failure = |error: &(dyn std::error::Error + 'static)| {
+        Outcome::Failure(Failure::of_connect(error, crate::report::chain(error)))
+    };
     let endpoint = match tonic::transport::Endpoint::from_shared(url) {
         Ok(endpoint) => endpoint,
         Err(error) => return failure(&error),
@@ -186,9 +195,12 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
         Ok(response) if response.get_ref().status() == ServingStatus::Serving => Outcome::Success(String::new()),
         Ok(response) => {
             let status = response.get_ref().status().as_str_name();
-            Outcome::Failure(format!("service unhealthy (responded with {status:?}): the service is {status}"))
+            failed(
+                ProbeError::NotServing,
+                format!("service unhealthy (responded with {status:?}): the service is {status}"),
+            )
         }
-        Err(status) => Outcome::Failure(format!("{:?}: {}", status.code(), status.message())),
+        Err(status) => failed(ProbeError::Other, format!("{:?}: {}", status.code(), status.message())),
     }
 }
 

@@ -75,7 +75,7 @@ fn run_case(input: &str) -> String {
             let sign = if left.len() > 1 { left.pop().expect("one") } else { left[0] };
             let outcome = match sign {
                 '+' => Outcome::Success(String::new()),
-                '-' => Outcome::Failure(String::new()),
+                '-' => Outcome::Failure(Failure::other(String::new())),
                 '?' => Outcome::Unknown(String::new()),
                 other => panic!("unknown outcome {other}"),
             };

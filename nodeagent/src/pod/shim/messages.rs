@@ -5,6 +5,7 @@
 //! alive.
 
 use minipod_podshim::protocol::{self, SandboxPhase};
+use minipod_proto::container_reasons::TerminationReason;
 
 use crate::pod::plan::model::{Ended, SandboxState};
 
@@ -23,23 +24,24 @@ pub fn sandbox_state(state: &protocol::State) -> SandboxState {
 #[must_use]
 pub fn convert_exit(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {
-        _ if ended.by_deadline => crate::pod::plan::LEASE_EXPIRED,
-        0 => "Completed",
+        _ if ended.by_deadline => TerminationReason::LeaseExpired,
+        0 => TerminationReason::Completed,
         // `oom` says that the kernel has killed some process of the container. Only the exit code 137 (SIGKILL) shows
         // that it was the main process.
-        137 if ended.oom => "OOMKilled",
-        _ => "Error",
+        137 if ended.oom => TerminationReason::OomKilled,
+        _ => TerminationReason::Error,
     };
     Ended {
         exit_code: ended.exit_code,
         signal: ended.signal,
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message: String::new(),
         started_wall_ms: ended.started_wall_ms,
         finished_wall_ms: ended.finished_wall_ms,
         restart: false,
         is_stopped: false,
         is_unhealthy: false,
+        details: None,
     }
 }
 

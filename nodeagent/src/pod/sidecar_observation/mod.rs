@@ -26,8 +26,6 @@ use subject::{LONGEST_SERIES_MS, PriorFailures, Subject, recent_crash, start_all
 
 /// The readiness deadline for a version that specifies none.
 const DEFAULT_DEADLINE_MS: u64 = 120_000;
-/// The usual exit codes of a container that has failed its liveness probe: a clean exit, SIGKILL and SIGTERM.
-const EXIT_CODES_OF_KILL: [i32; 3] = [0, 137, 143];
 /// The API server tolerates this many restarts of a newly started app. The observation continues meanwhile, so that the
 /// pod is not put to sleep for being idle before there is a result.
 const TOLERATED_STARTUP_RESTARTS: u8 = 2;
@@ -163,12 +161,14 @@ impl Observations {
         let previous = state.run.as_ref().and_then(|run| run.attempt.checked_sub(1));
         let had_regressed = self.blamed_runs.get(name).copied() == previous;
         let crash = recent_crash(state, snapshot.now_wall_ms).filter(|_| !had_regressed);
-        let has_liveness =
-            snapshot.pod.spec().container(name).is_some_and(|container| container.liveness_probe.is_some());
+        let container = snapshot.pod.spec().container(name);
+        let has_liveness = container.is_some_and(|container| container.liveness_probe.is_some());
 
         match crash {
             _ if snapshot.probes.get(name).is_some_and(Probes::is_failing) => PriorFailures::Everything,
-            Some(crash) if has_liveness && EXIT_CODES_OF_KILL.contains(&crash.exit_code) => PriorFailures::Everything,
+            Some(crash) if has_liveness && crash.finished_run().may_be_probe_kill(container) => {
+                PriorFailures::Everything
+            }
             Some(_) => PriorFailures::Crashes,
             None => PriorFailures::Nothing,
         }

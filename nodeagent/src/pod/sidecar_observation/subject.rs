@@ -1,6 +1,7 @@
 //! Tracks the probe results of one container (the *subject*) while the node agent observes a pod after an update of an
 //! injected sidecar. The aim is to distinguish regressions from failures that predate the update.
 
+use minipod_diagnosis::RunOutcome;
 use minipod_proto::v1::{Container, PodSpec, Probe};
 use serde::{Deserialize, Serialize};
 
@@ -143,8 +144,9 @@ pub(super) fn recent_crash(state: &ObservedContainer, now_wall_ms: u64) -> Optio
     let previous = state.previous.as_ref()?;
     let lasted_ms = previous.finished_wall_ms.saturating_sub(previous.started_wall_ms);
     let relapse_ms = lasted_ms.saturating_mul(2).clamp(MIN_RELAPSE_MS, MAX_RELAPSE_MS);
-    let is_crash = matches!(previous.reason.as_str(), "Error" | "Completed" | "OOMKilled");
-    (is_crash && now_wall_ms.abs_diff(run.started_wall_ms) < relapse_ms).then_some(previous)
+    // A worker that exits on purpose does so again, whatever its sidecar is.
+    let may_recur = previous.outcome() != RunOutcome::Interrupted;
+    (may_recur && now_wall_ms.abs_diff(run.started_wall_ms) < relapse_ms).then_some(previous)
 }
 
 /// The longest startup time that the probes allow any of the pod's containers.

@@ -128,7 +128,7 @@ impl Timeline {
             self.observations
                 .record_probe("app", ProbeSample { kind, began_ms: self.now_ms, failure: fails.then_some(&*text) });
 
-            let outcome = if fails { Outcome::Failure(text) } else { Outcome::Success(text) };
+            let outcome = if fails { Outcome::Failure(probe::Failure::other(text)) } else { Outcome::Success(text) };
             if let (Some(ProbeEffect::Ready(ready)), _) = probes.record_outcome(kind, &outcome) {
                 self.observed.containers.get_mut("app").expect("the app").health.ready = ready;
             }

@@ -2,6 +2,7 @@
 //! the API server, a deletion, an eviction or the start of a node shutdown.
 
 use minipod_proto::DEFAULT_GRACE_SECONDS;
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::v1::Pod;
 
@@ -187,7 +188,7 @@ impl Worker {
         for observed in self.observed.containers.values_mut() {
             match &mut observed.image {
                 // A failed pull keeps its back-off, so that the registry does not get more requests.
-                Image::Failed { reason, .. } if matches!(reason.as_str(), "ErrImagePull" | "ImagePullBackOff") => {}
+                Image::Failed { reason, .. } if WaitingReason::of(reason).is_failed_pull() => {}
                 Image::Failed { retry_ms, .. } => *retry_ms = 0,
                 Image::Unknown | Image::Ready => {}
             }

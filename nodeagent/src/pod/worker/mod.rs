@@ -12,6 +12,8 @@
 mod app_ports;
 mod counting;
 mod desired;
+#[cfg(test)]
+mod diagnosis_tests;
 mod lease;
 mod outcomes;
 mod probing;

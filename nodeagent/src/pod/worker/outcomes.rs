@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minipod_diagnosis::{ExitDetails, RunOutcome};
+use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::fill::AWAITS_UPLOAD;
 use minipod_proto::node_loss::{SHUTDOWN, is_movable};
 
@@ -19,7 +21,7 @@ use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
 use crate::pod::plan::backoff::{forget, image_delay_ms, record_exit, record_start, step_delay_ms, waiting_for_image};
 use crate::pod::plan::model::{
-    Ended, Image, REPLACED, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
+    Ended, Image, ObservedContainer, REPLACED, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
 };
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
@@ -44,6 +46,18 @@ pub(super) struct Failures {
     pub sandboxes: u32,
     /// Whether the metrics have counted the pod's latest start, but not yet as failed.
     pub is_start_counted: bool,
+}
+
+/// What the pod's status says about the end of the run `attempt`. `None` if an older agent has decided to kill it.
+fn exit_details(observed: &ObservedContainer, attempt: u32, ended: &Ended) -> Option<ExitDetails> {
+    let killed_for = if ended.is_unhealthy { Some(observed.health.killed_for?) } else { None };
+    let settled_runs = if killed_for.is_none() && ended.outcome() == RunOutcome::Planned {
+        attempt.saturating_add(1)
+    } else {
+        let previous = observed.run.as_ref().and_then(Run::ended).or(observed.previous.as_ref());
+        previous.and_then(|previous| previous.details).map_or(0, |details| details.settled_runs)
+    };
+    Some(ExitDetails { killed_for, is_stopped: ended.is_stopped, settled_runs })
 }
 
 impl Worker {
@@ -217,7 +231,7 @@ impl Worker {
         // The supervisor kills a pod whose lease (the API server's permission to run) has expired. This is not the
         // container's fault, so the container starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
-        let is_by_shutdown = self.spec.shutdown_ms.is_some() && matches!(ended.reason.as_str(), "Completed" | "Error");
+        let is_by_shutdown = self.spec.shutdown_ms.is_some() && ended.typed_reason().is_plain_exit();
         let stopped = if is_by_shutdown { spec } else { None };
         if stopped.is_some() {
             SHUTDOWN.clone_into(&mut ended.reason);
@@ -244,6 +258,8 @@ impl Worker {
             let crash = if changed || is_done { None } else { super::sidecars::crash_of(observed, &ended) };
             self.record.observations.record_termination(name, attempt, crash.as_deref());
         }
+
+        ended.details = exit_details(observed, attempt, &ended);
 
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
         if !record_exit(observed, (attempt, sandbox), ended, times) {
@@ -312,7 +328,7 @@ impl Worker {
             let is_repeated =
                 matches!(&self.observed.container(name).image, Image::Failed { message: old, .. } if *old == message);
             self.observed.containers.entry(name.clone()).or_default().image =
-                Image::Failed { reason: reason.to_owned(), message: message.clone(), retry_ms };
+                Image::Failed { reason: reason.to_string(), message: message.clone(), retry_ms };
             if !is_repeated {
                 let event = start_failure(reason, &self.image_of(name), &message);
                 self.container_event(name, Severity::Warning, "Failed", event);
@@ -322,7 +338,7 @@ impl Worker {
 
         if let (Step::StartContainer { name, attempt }, StepError::NotStarted { .. }) = (&step, error) {
             let finished_wall_ms = wall_ms();
-            let reason = "StartError".to_owned();
+            let reason = TerminationReason::StartError.to_string();
             let ended = Ended { exit_code: 128, reason, message: text.clone(), finished_wall_ms, ..Ended::default() };
 
             self.container_event(name, Severity::Warning, "Failed", format!("Error: {text}"));
@@ -348,7 +364,7 @@ impl Worker {
                 self.failures.volume_images += 1;
                 let failures = self.failures.volume_images;
                 let (reason, message) = waiting_for_image(reason, failures, &text);
-                self.observed.volume_image = (reason.to_owned(), message);
+                self.observed.volume_image = (reason.to_string(), message);
                 (failures, image_delay_ms(failures))
             }
             _ => {

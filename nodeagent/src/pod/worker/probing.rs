@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use minipod_diagnosis::{FailedProbe, ProbeError, ProbeKind};
 use tokio::task::JoinSet;
 
 use super::Worker;
@@ -16,7 +17,7 @@ use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Health, PendingKill, RestartPolicy, Step};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::probe::perform::{Target, probe as perform_probe};
-use crate::pod::probe::{Gate, Kind, Outcome, ProbeEffect, Probes};
+use crate::pod::probe::{Failure, FailureDebounce, Gate, Kind, Outcome, ProbeEffect, Probes};
 use crate::pod::sidecar_observation::ProbeSample;
 
 /// While the pod is frozen, the worker checks this often whether it may probe again.
@@ -116,13 +117,14 @@ impl Worker {
 
         let (effect, count) = probes.record_outcome(*kind, outcome);
         self.count_probe(result);
+        let has_new_diagnosis = self.record_diagnosis(result, effect);
         let kind = kind.as_str();
 
         // A probe that always fails must not create events indefinitely. So in a series of identical results, only the
         // 1st, 2nd, 3rd, 4th, 8th, 16th and so on get an event.
         let has_event = count <= 3 || count.is_power_of_two();
         match outcome {
-            Outcome::Failure(why) if has_event => {
+            Outcome::Failure(Failure { message: why, .. }) if has_event => {
                 let message = format!("{kind} probe failed: {why}");
                 self.record_probe_failure(name, &message);
                 self.container_event(name, Severity::Warning, "Unhealthy", message);
@@ -147,10 +149,35 @@ impl Worker {
             }
             Some(ProbeEffect::Started) => self.health_mut(name).startup_passed = true,
             Some(ProbeEffect::Ready(ready)) => self.health_mut(name).ready = ready,
+            None if has_new_diagnosis => {}
             None => return,
         }
 
         self.save();
+    }
+
+    /// Records why the container is unready or gets killed. Returns whether that has changed.
+    fn record_diagnosis(&mut self, result: &ProbeResult, effect: Option<ProbeEffect>) -> bool {
+        let Some(probes) = self.probes.containers.get_mut(&result.name) else { return false };
+        let Some(observed) = self.observed.containers.get_mut(&result.name) else { return false };
+        let health = &mut observed.health;
+        let before = *health;
+
+        if let Outcome::Failure(failure) = &result.outcome {
+            let failed = FailedProbe { kind: result.kind.into(), error: failure.error };
+            let keeps_unready = result.kind != Kind::Liveness && !health.ready;
+            let reaches_threshold = effect == Some(ProbeEffect::Ready(false)) && health.failure.is_none();
+            if matches!(effect, Some(ProbeEffect::Kill { .. })) {
+                health.killed_for = Some(failed);
+            } else if reaches_threshold || (keeps_unready && probes.debounce.replaces(failed, health.failure)) {
+                health.failure = Some(failed);
+            }
+        } else if matches!(effect, Some(ProbeEffect::Started | ProbeEffect::Ready(true))) {
+            health.failure = None;
+            probes.debounce = FailureDebounce::default();
+        }
+
+        *health != before
     }
 
     /// A failed extra probe (one outside the regular schedule) does not affect its container, but does count against a
@@ -166,7 +193,7 @@ impl Worker {
         let is_inconclusive = || probes.is_early(*kind) || self.host.freezer.may_cause_probe_failure(&self.uid.0);
         let failure = match outcome {
             Outcome::Success(_) => None,
-            Outcome::Failure(why) if !is_inconclusive() => Some(quote(why)),
+            Outcome::Failure(failure) if !is_inconclusive() => Some(quote(&failure.message)),
             Outcome::Failure(_) | Outcome::Unknown(_) => return,
         };
 
@@ -240,6 +267,7 @@ impl Worker {
         match (step, outcome) {
             (Step::PostStart { .. }, Ok(())) => observed.health.post_started = true,
             (Step::PostStart { .. }, Err(why)) => {
+                observed.health.killed_for = Some(FailedProbe { kind: ProbeKind::PostStart, error: ProbeError::Other });
                 let message = format!("PostStartHook failed: {why}");
                 self.container_event(name, Severity::Warning, "FailedPostStartHook", message);
                 self.request_kill(name, format!("Container {name} failed its postStart hook"), None);

@@ -155,7 +155,7 @@ impl Worker {
     }
 
     /// The pod's current status.
-    fn status(&self, plan: &Plan) -> PodStatus {
+    pub(super) fn status(&self, plan: &Plan) -> PodStatus {
         if self.reports.was_terminal_on_arrival {
             return self.pod.status.clone().unwrap_or_default();
         }
@@ -218,6 +218,8 @@ fn is_stored(pod: &Pod, status: &PodStatus) -> bool {
     stored.conditions.retain(|condition| is_for_node(&condition.r#type));
     stored.allocated_resources.clone_from(&status.allocated_resources);
     stored.resources.clone_from(&status.resources);
+    // An older API server drops these fields.
+    stored.copy_diagnostics(status);
     stored == *status
 }
 

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::fill::{AWAITS_UPLOAD, FillSource};
 use minipod_proto::references::Reference;
 use minipod_proto::v1::PodSpec;
@@ -39,7 +40,7 @@ impl RetryInputs {
     /// images and registry credentials, not on values that containers read.
     fn differ(&self, now: &Self, reason: &str) -> bool {
         match reason {
-            "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" => {
+            _ if WaitingReason::of(reason).awaits_image() => {
                 self.images != now.images || self.versions != now.versions || self.credentials != now.credentials
             }
             AWAITS_UPLOAD => self.fills != now.fills,

@@ -2,6 +2,8 @@
 //! the API). Each version runs under its own versioned container name (`run_name`). [`crate::pod::plan::handover`]
 //! decides when versions start and stop.
 
+use minipod_diagnosis::RunOutcome;
+use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::PodSpec;
 
@@ -26,15 +28,15 @@ pub(super) fn quote(text: &str) -> &str {
 pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<String> {
     let Ended { exit_code, reason, message, .. } = ended;
     let probe_failure = observed.injected.as_ref().map_or("", |injected| &injected.probe_failure);
-    let crash = match (&observed.pending_kill, reason.as_str()) {
+    let crash = match (&observed.pending_kill, ended.outcome()) {
         (Some(kill), _) if kill.why == REPLACED => return None,
         (Some(_), _) => format!("it has failed a probe or its postStart hook. {probe_failure}"),
         // Something else has killed it, such as the death of the sandbox.
-        (None, "Error") if ended.signal == libc::SIGKILL => return None,
-        (None, "Error" | "Completed" | "OOMKilled" | "StartError") => {
+        (None, _) if ended.typed_reason() == TerminationReason::Error && ended.signal == libc::SIGKILL => return None,
+        (None, RunOutcome::Failed | RunOutcome::Finished | RunOutcome::Planned) => {
             format!("exit code {exit_code} ({reason}) {}", quote(message))
         }
-        (None, _) => return None,
+        (None, RunOutcome::Interrupted) => return None,
     };
 
     Some(crash.trim_end_matches([' ', '.']).to_owned())

@@ -5,6 +5,7 @@
 //! namespaces that they share. Sandboxes are numbered from 1.
 
 use minipod_podshim::protocol::{self, EventKind, Started};
+use minipod_proto::container_reasons::TerminationReason;
 use tokio::sync::mpsc;
 
 use super::Worker;
@@ -124,7 +125,7 @@ impl Worker {
 
         if !message.is_empty() {
             ended.message = message;
-        } else if ended.reason == "OOMKilled"
+        } else if ended.typed_reason() == TerminationReason::OomKilled
             && let Some(limit) = tiny_memory_limit_of(&container)
         {
             ended.message = limit;
@@ -202,13 +203,14 @@ impl Worker {
             let ended = Ended {
                 exit_code: 137,
                 signal: 9,
-                reason: "Error".to_owned(),
+                reason: TerminationReason::Error.to_string(),
                 message: message.to_owned(),
                 started_wall_ms,
                 finished_wall_ms: wall_ms(),
                 restart: false,
                 is_stopped: false,
                 is_unhealthy: false,
+                details: None,
             };
             self.record_run_end(&name, (attempt, sandbox), ended);
         }

@@ -12,7 +12,7 @@ use minipod_proto::v1::{
 use super::*;
 use crate::pod::host::tests::host_in;
 use crate::pod::plan::model::{Ended, PendingKill, Planned, Run, RunState, SandboxState, Shim as ShimState, Terminal};
-use crate::pod::probe::{Kind, Outcome, Probes};
+use crate::pod::probe::{Failure, Kind, Outcome, Probes};
 use crate::pod::shim::ShimError;
 
 pub(super) const NAMESPACE: &str = "default";
@@ -261,7 +261,7 @@ async fn events_for_repeated_probe_results_are_throttled() {
     let container = fixture.worker.pod.spec().containers[0].clone();
     let probes = Probes::of(&container, 0, 0, true).expect("a probe");
     fixture.worker.probes.containers.insert("app".to_owned(), probes);
-    for outcome in [Outcome::Success("it redirects".to_owned()), Outcome::Failure(String::new())] {
+    for outcome in [Outcome::Success("it redirects".to_owned()), Outcome::Failure(Failure::other(String::new()))] {
         for _ in 0..8 {
             let name = "app".to_owned();
             let kind = Kind::Readiness;
