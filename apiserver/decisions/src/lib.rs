@@ -10,6 +10,7 @@
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the injected sidecars of a pod |
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
+//! | [`route_fault`] | why requests to a route or a Service fail |
 //! | [`sleep`] | the effects of a workload's sleep (pause or scale to zero), and which connection wakes it |
 //! | [`consumers`] | who uses a PersistentVolumeClaim (PVC) or an image, including workloads scaled to zero |
 //! | [`cluster_images`] | which nodes hold an image from `minictl image load`, and which versions it has |
@@ -38,6 +39,7 @@ pub mod pods;
 pub mod policies;
 pub mod quota;
 pub mod rollout_analysis;
+pub mod route_fault;
 pub mod service_ranges;
 pub mod sidecar;
 pub mod sleep;

@@ -237,8 +237,6 @@ async fn until_started(
 }
 
 fn lacks_image(pod: &Pod) -> bool {
-    let containers = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
-    let mut waiting = containers.filter_map(|container| container.state.as_ref()?.waiting.as_ref());
     pod.phase() == minipod_proto::Phase::Pending
-        && waiting.any(|waiting| matches!(&*waiting.reason, "ErrImageNeverPull" | "ImagePullBackOff"))
+        && minipod_diagnosis::diagnose(pod, &minipod_diagnosis::Context::default()).missing_image().is_some()
 }

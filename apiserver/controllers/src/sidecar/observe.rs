@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::{
     Kind, Phase, Resource,
     helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
@@ -18,8 +19,7 @@ use crate::{
     ClusterView, PlanContext, SharedObject,
     owner::{StoredDocument, top_workload},
     rollout_analysis::{
-        ALLOWED_STARTUP_EXITS, LACKS_IMAGE, PodEvidence, PodFinding, PriorHealth, ProbeResults, UpdatedPodState,
-        seconds_to_fail,
+        ALLOWED_STARTUP_EXITS, PodEvidence, PodFinding, PriorHealth, ProbeResults, UpdatedPodState, seconds_to_fail,
     },
 };
 
@@ -132,7 +132,7 @@ fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
     if !crash.is_empty() {
         return Some(PodFinding::Broken(format!("the sidecar has crashed: {crash}")));
     }
-    let lacks_image = LACKS_IMAGE.contains(&reason.as_str());
+    let lacks_image = WaitingReason::of(reason).lacks_image();
     lacks_image.then(|| PodFinding::Broken(format!("the sidecar cannot get its image: {reason}: {message}")))
 }
 

@@ -3,8 +3,6 @@
 
 use minipod_proto::v1::{Container, Pod, Probe, Time};
 
-/// The waiting reasons that fail a rollout before its deadline. One failed pull may be the registry's fault.
-pub const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 /// An app may exit this often during startup, for example until its database is up.
 pub const ALLOWED_STARTUP_EXITS: i64 = 2;
 /// A container without a probe is ready as soon as it runs, even if it crashes a moment later.

@@ -16,8 +16,8 @@ mod verdict;
 
 pub use self::{
     evidence::{
-        ALLOWED_STARTUP_EXITS, LACKS_IMAGE, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules,
-        UpdatedPodState, seconds_to_fail,
+        ALLOWED_STARTUP_EXITS, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState,
+        seconds_to_fail,
     },
     pace::{RolloutPacer, UpdateBlocker, UpdateSlot},
     verdict::{PendingVerdict, RolloutVerdict, blame, evaluate, wait},

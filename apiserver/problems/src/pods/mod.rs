@@ -6,14 +6,11 @@ mod streak;
 mod wait;
 
 use minipod_clock::Timers;
-use minipod_decisions::{pod_stage, pods::is_ready};
-use minipod_proto::{
-    Kind, Resource,
-    v1::{Container, ContainerStatus, Pod},
-};
+use minipod_diagnosis::{Context, status::all_containers};
+use minipod_proto::{Kind, Resource, v1::Pod};
 
 pub(crate) use self::{
-    causes::{describe, is_blocked},
+    causes::{describe, is_blocked, is_fault},
     streak::FailureStreak,
     wait::Wait,
 };
@@ -48,6 +45,14 @@ impl<'a> Symptom<'a> {
         }
     }
 
+    /// From when the symptom is a fault. `None` for progress without a limit, and for a container that has recovered.
+    pub fn fault_from_ms(self) -> Option<i64> {
+        match self {
+            Symptom::Waits(wait) => wait.fault_from_ms(),
+            Symptom::Fails(streak) => streak.is_fault().then_some(i64::MIN),
+        }
+    }
+
     /// Whether the symptom belongs to a problem of this kind. A container that is short of memory may be killed in one
     /// run, and exit with an error in the next.
     pub fn fits(self, kind: ProblemKind) -> bool {
@@ -71,7 +76,7 @@ impl SuspectPod {
     pub fn of(pod: &Pod, before: Option<SuspectPod>, time_scale: TimeScale) -> Option<SuspectPod> {
         let before = before.filter(|before| before.uid == pod.uid());
         let (earlier_wait, earlier_streaks) = before.map(|before| (before.wait, before.streaks)).unwrap_or_default();
-        let wait = Wait::of(pod, earlier_wait.as_ref());
+        let wait = Wait::of(pod, earlier_wait.as_ref(), time_scale);
         let streaks: Vec<FailureStreak> = all_containers(pod)
             .filter_map(|(spec, status)| FailureStreak::of(pod, spec, status, &earlier_streaks, time_scale))
             .collect();
@@ -102,14 +107,9 @@ impl SuspectPod {
     }
 }
 
-/// The injected sidecars (`helpers` in the API) with their statuses.
-fn injected_sidecars(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
-    let statuses = pod.status().init_container_statuses.iter();
-    statuses.filter_map(|status| Some((pod.spec().helper(&status.name)?.container.as_ref()?, status)))
-}
-
-fn all_containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
-    pod_stage::containers(pod).chain(injected_sidecars(pod))
+/// The context for diagnosing from the pod alone.
+fn context_of(time_scale: TimeScale) -> Context<'static> {
+    Context { time_divisor: time_scale.divisor(), ..Context::default() }
 }
 
 /// The Sidecar or ClusterSidecar that injected this container.
@@ -117,17 +117,4 @@ fn sidecar_of(pod: &Pod, container: &str) -> Option<Box<ProblemObject>> {
     let (kind, name) = pod.spec().helper(container)?.source.split_once('/')?;
     let namespace = if kind == Kind::Sidecar.name() { pod.namespace() } else { "" };
     Some(Box::new(ProblemObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }))
-}
-
-/// The reason and the message of a waiting container. Both are empty for any other container.
-fn waiting(status: &ContainerStatus) -> (&str, &str) {
-    let waiting = status.state.as_ref().and_then(|state| state.waiting.as_ref());
-    waiting.map_or(("", ""), |waiting| (&waiting.reason, &waiting.message))
-}
-
-/// Whether a container is unready although it is its turn. The others wait for an init container or an injected
-/// sidecar.
-fn is_behind(pod: &Pod, status: &ContainerStatus) -> bool {
-    let awaits_turn = waiting(status).0 == minipod_proto::helpers::POD_INITIALIZING;
-    !status.ready && !awaits_turn && (!is_ready(pod) || pod.spec().helper(&status.name).is_some())
 }

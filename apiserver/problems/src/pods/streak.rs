@@ -2,16 +2,17 @@
 //! between them.
 
 use minipod_clock::Timers;
-use minipod_decisions::{
-    pod_stage::{crash, is_init, started_at, terminations},
-    pods::is_active,
+use minipod_decisions::pods::is_active;
+use minipod_diagnosis::{
+    Cause, Crash, Exit, crash_of, diagnose_container,
+    status::{back_off_seconds, started_at},
 };
 use minipod_proto::{
     Kind, Resource,
-    v1::{Container, ContainerStateTerminated, ContainerStatus, Pod},
+    v1::{Container, ContainerStatus, Pod},
 };
 
-use super::{sidecar_of, waiting};
+use super::{context_of, sidecar_of};
 use crate::{ProblemKind, ProblemObject, TimeScale};
 
 /// A streak is over after a healthy run three times as long as the last failed run, clamped to these limits.
@@ -38,7 +39,7 @@ pub(crate) struct FailureStreak {
     pub since_ms: i64,
     last_ms: i64,
     failures: i64,
-    /// All failures in the lifetime of the container.
+    /// All failures since the last planned restart of the container.
     exits: i64,
     /// The duration of the last failed run plus the last back-off.
     period_ms: i64,
@@ -64,15 +65,15 @@ impl FailureStreak {
         earlier: &[FailureStreak],
         time_scale: TimeScale,
     ) -> Option<FailureStreak> {
-        let (exits, end) = crash(pod, spec, status).filter(|_| is_active(pod))?;
-        let may_finish = is_init(pod, spec) || !(spec.is_sidecar() || restarts_always(pod));
-        if may_finish && terminations(status).next().is_some_and(|newest| newest.exit_code == 0) {
+        let context = context_of(time_scale);
+        let (crash, end) = crash_of(pod, spec, status, &context)?;
+        if !is_active(pod) || diagnose_container(pod, status, &context).cause == Cause::Succeeded {
             return None;
         }
 
         let last_ms = end.finished_at?.unix_ms();
         let run_ms = end.started_at.map_or(0, |start| last_ms.saturating_sub(start.unix_ms()).max(0));
-        let (mut failures, mut since_ms) = from_status(pod, status, (exits, end), last_ms - run_ms);
+        let (mut failures, mut since_ms) = from_status(pod, status, &crash, last_ms - run_ms);
 
         // After a long run the node applies no back-off, so a delay before the restart comes from a reboot or an image
         // pull.
@@ -91,20 +92,19 @@ impl FailureStreak {
             since_ms = since_ms.min(earlier.since_ms);
         }
 
-        let is_down = matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError");
         Some(FailureStreak {
             container: status.name.clone(),
             sidecar: sidecar_of(pod, &status.name),
             since_ms,
             last_ms,
             failures,
-            exits,
+            exits: crash.exits,
             period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, MAX_BACKOFF_MS)),
             may_be_older: earlier.is_some_and(|earlier| earlier.may_be_older),
-            is_out_of_memory: end.reason == "OOMKilled",
-            has_exited_by_itself: has_exited_by_itself(spec, end),
+            is_out_of_memory: matches!(crash.exit, Exit::OutOfMemory { .. }),
+            has_exited_by_itself: crash.exit.is_by_itself(),
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
-            running_since_ms: (!is_down)
+            running_since_ms: (!crash.is_backing_off)
                 .then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
             healthy_run_ms: run_ms
                 .saturating_mul(3)
@@ -150,35 +150,22 @@ impl FailureStreak {
             && length_ms >= time_scale.ms(ProblemKind::PodCrashing.lasts_s())
     }
 
+    /// Whether the container is down, or has failed too often to count as recovered.
+    pub fn is_fault(&self) -> bool {
+        self.running_since_ms.is_none() || self.is_severe() || (self.failures >= LOOP_FAILURES && !self.is_of_job)
+    }
+
     /// Whether the last failure is a problem by itself. A Job retries, and reports its own result.
     pub fn is_severe(&self) -> bool {
         self.is_out_of_memory && !self.is_of_job
     }
 }
 
-/// A process may exit with code 0 on the SIGTERM that follows a failed probe.
-pub(super) fn has_exited_by_itself(spec: &Container, end: &ContainerStateTerminated) -> bool {
-    let may_kill = spec.liveness_probe.iter().chain(&spec.startup_probe).any(|it| it.failure_threshold < i32::MAX);
-    match end.exit_code {
-        0 => !may_kill,
-        137 | 143 => false,
-        _ => end.reason == "Error",
-    }
-}
-
-pub(super) fn restarts_always(pod: &Pod) -> bool {
-    pod.spec().restart_policy() == minipod_proto::RestartPolicy::Always
-}
-
 /// The number of consecutive failures and the time of the first, as far as a single status shows them. They are
 /// inferred from the node's back-off, because the restart count includes all past restarts.
-fn from_status(
-    pod: &Pod,
-    status: &ContainerStatus,
-    (exits, end): (i64, &ContainerStateTerminated),
-    run_start_ms: i64,
-) -> (i64, i64) {
-    if end.reason == "StartError" {
+fn from_status(pod: &Pod, status: &ContainerStatus, crash: &Crash, run_start_ms: i64) -> (i64, i64) {
+    let exits = crash.exits;
+    if matches!(crash.exit, Exit::StartError { .. }) {
         // Such a container shows no delay, and its pod has not been ready in between.
         let unready_since = pod.condition("Ready").filter(|ready| ready.status == "False");
         let since = unready_since.and_then(|ready| ready.last_transition_time);
@@ -201,8 +188,8 @@ fn from_status(
 
 /// The delay of the last restart.
 fn delay_ms(status: &ContainerStatus) -> Option<i64> {
-    if let Some(rest) = waiting(status).1.strip_prefix("back-off ") {
-        return rest.split_once("s ")?.0.parse::<i64>().ok()?.checked_mul(1_000);
+    if let Some(seconds) = back_off_seconds(status) {
+        return seconds.checked_mul(1_000);
     }
     let start = started_at(status).or_else(|| status.state.as_ref()?.terminated.as_ref()?.started_at)?;
     let previous_end = status.last_state.as_ref()?.terminated.as_ref()?.finished_at?;

@@ -1,18 +1,14 @@
-//! Determines what an unready pod is waiting for and since when, for problem detection.
+//! Maps the diagnosis of an unready pod to the kind of problem that it can become, and tracks how long it has lasted.
 
 use minipod_clock::Timers;
-use minipod_decisions::{
-    pod_stage::{self, is_init, started_at},
-    pods::is_ready,
-    rollout_analysis::LACKS_IMAGE,
+use minipod_diagnosis::{
+    Cause, Context, Diagnosis, diagnose, diagnose_containers, startup_allowance_s,
+    status::{all_containers, started_at},
 };
-use minipod_proto::{
-    Phase, Resource, defaults, node_loss, sleep,
-    v1::{Container, ContainerStatus, Pod, Probe, Time},
-};
+use minipod_proto::{Resource, RestartPolicy, defaults, v1::Pod};
 
-use super::{all_containers, injected_sidecars, is_behind, sidecar_of, streak::restarts_always, waiting};
-use crate::{ProblemKind, ProblemObject};
+use super::{context_of, sidecar_of};
+use crate::{ProblemKind, ProblemObject, TimeScale};
 
 /// The state of a pod that is not serving.
 pub(crate) struct Wait {
@@ -23,6 +19,13 @@ pub(crate) struct Wait {
     pub sidecar: Option<Box<ProblemObject>>,
     /// Whether the pod has failed, and its controller decides what follows.
     pub has_failed: bool,
+    /// Whether the container waits for its restart after a long, successful run.
+    pub is_planned: bool,
+    /// Whether the container has served, and now fails its readiness probe.
+    pub was_ready: bool,
+    is_fault: bool,
+    /// How long the wait is normal progress, if that has a limit.
+    normal_ms: Option<i64>,
     /// The time that the pod's spec allows for probes or for termination.
     pub granted_s: i64,
     /// When the wait began, according to the pod.
@@ -34,15 +37,33 @@ pub(crate) struct Wait {
 
 impl Wait {
     /// `None` for a pod that is serving, or has finished its work.
-    pub fn of(pod: &Pod, before: Option<&Wait>) -> Option<Wait> {
-        let mut wait = if pod.is_terminating() {
-            Wait::for_end(pod)
-        } else if pod.is_terminal() {
-            Wait::after_end(pod)?
-        } else if pod.node_name().is_none() {
-            Wait::for_node(pod)
-        } else {
-            Wait::on_node(pod)?
+    pub fn of(pod: &Pod, before: Option<&Wait>, time_scale: TimeScale) -> Option<Wait> {
+        let diagnosis = diagnose_wait(pod, &context_of(time_scale));
+        if matches!(diagnosis.cause, Cause::Ready | Cause::Asleep | Cause::Succeeded) {
+            return None;
+        }
+
+        // Nothing replaces a pod without a controller. That matters only if the pod is meant to run forever.
+        let has_failed = pod.is_terminal() && !pod.is_terminating();
+        if has_failed && pod.meta().controller().is_none() && !restarts_always(pod) {
+            return None;
+        }
+
+        let container = diagnosis.container.clone().unwrap_or_default();
+        let stored_ms = diagnosis.since.map_or(i64::MAX, |since| since.unix_ms());
+        let mut wait = Wait {
+            kind: kind_of(pod, &diagnosis),
+            sidecar: if has_failed { None } else { sidecar_of(pod, &container) },
+            container,
+            has_failed,
+            is_planned: matches!(diagnosis.cause, Cause::PlannedRestart { .. }),
+            was_ready: diagnosis.cause == Cause::NoLongerReady,
+            // The restart after a single crash is immediate, and further crashes are a streak.
+            is_fault: diagnosis.is_fault() && (has_failed || !matches!(diagnosis.cause, Cause::Crashed(_))),
+            normal_ms: diagnosis.overdue_at.map(|overdue| overdue.unix_ms().saturating_sub(stored_ms).max(0)),
+            granted_s: granted_s(pod),
+            stored_ms,
+            since_ms: stored_ms,
         };
 
         match before {
@@ -61,103 +82,68 @@ impl Wait {
         }
     }
 
-    /// A wait since the latest of these times.
-    fn new(kind: Option<ProblemKind>, times: impl IntoIterator<Item = Option<Time>>) -> Wait {
-        let stored_ms = times.into_iter().flatten().map(|time| time.unix_ms()).max().unwrap_or(i64::MAX);
-        let container = String::new();
-        Wait { kind, container, sidecar: None, has_failed: false, granted_s: 0, stored_ms, since_ms: stored_ms }
-    }
-
-    fn for_end(pod: &Pod) -> Wait {
-        let granted_s = pod.meta().deletion_grace_period_seconds.unwrap_or(0).max(0);
-        let deleted = pod.meta().deletion_timestamp.map(|deadline| deadline.plus_seconds(-granted_s));
-        Wait { granted_s, ..Wait::new(Some(ProblemKind::PodNotEnding), [deleted]) }
-    }
-
-    fn after_end(pod: &Pod) -> Option<Wait> {
-        let has_controller = pod.meta().controller().is_some();
-        // Nothing replaces a pod without a controller. That matters only if the pod is meant to run forever.
-        (pod.phase() == Phase::Failed && (has_controller || restarts_always(pod))).then(|| {
-            let kind = (!has_controller).then_some(ProblemKind::PodFailed);
-            Wait { has_failed: true, ..Wait::new(kind, [pod.meta().creation_timestamp, changed(pod, "Ready")]) }
-        })
-    }
-
-    fn for_node(pod: &Pod) -> Wait {
-        let is_default = ["", defaults::SCHEDULER].contains(&pod.spec().scheduler_name.as_str());
-        let kind = match refusal_of_scheduler(pod) {
-            None if is_default => ProblemKind::NoScheduler,
-            _ => ProblemKind::PodUnschedulable,
-        };
-        Wait::new(pod.spec().scheduling_gates.is_empty().then_some(kind), [pod.meta().creation_timestamp])
-    }
-
-    fn on_node(pod: &Pod) -> Option<Wait> {
-        let shuts_down = pod.condition("Ready").is_some_and(|ready| ready.reason == node_loss::SHUTDOWN);
-        if shuts_down || node_loss::has_stale_status(pod) {
-            return Some(Wait::new(None, [changed(pod, "Ready")]));
+    /// From when the wait is a fault of the pod.
+    pub(super) fn fault_from_ms(&self) -> Option<i64> {
+        match self.kind {
+            None => None,
+            Some(_) if self.is_fault => Some(i64::MIN),
+            Some(_) => self.normal_ms.map(|normal_ms| self.since_ms.saturating_add(normal_ms)),
         }
-        if pod.condition_true(sleep::POD_CONDITION) {
-            return None;
-        }
-
-        // The pod's own containers come before injected sidecars (`helpers`), because a proxy is often unready only
-        // because its app is.
-        let own = pod_stage::containers(pod).filter(|(_, status)| is_behind(pod, status));
-        let culprit = own.min_by_key(|(_, status)| waiting(status).1.is_empty());
-        let culprit = culprit.or_else(|| injected_sidecars(pod).find(|(_, status)| is_behind(pod, status)));
-        if culprit.is_none() && is_ready(pod) {
-            return None;
-        }
-
-        let name = culprit.map_or("", |(spec, _)| &spec.name);
-        let sidecar_status =
-            pod.spec().helper(name).and_then(|injected| pod.status().of_helper(injected)?.unready_since);
-        let of_pod = ["PodScheduled", "Initialized", "Ready"].map(|condition| changed(pod, condition));
-        let times = of_pod.into_iter().chain([pod.meta().creation_timestamp, sidecar_status]);
-        Some(Wait {
-            container: name.to_owned(),
-            sidecar: sidecar_of(pod, name),
-            granted_s: all_containers(pod).map(seconds_to_start).max().unwrap_or(0),
-            ..Wait::new(kind_on_node(pod, culprit), times)
-        })
     }
 }
 
-/// The scheduler's message if it found no node.
-pub(super) fn refusal_of_scheduler(pod: &Pod) -> Option<&str> {
-    let condition = pod.condition("PodScheduled").filter(|condition| condition.status == "False")?;
-    (condition.reason != "SchedulingGated").then_some(&condition.message)
+/// The diagnosis of the pod or, if it is ready, of an injected sidecar that is not.
+pub(super) fn diagnose_wait(pod: &Pod, context: &Context) -> Diagnosis {
+    let diagnosis = diagnose(pod, context);
+    if diagnosis.cause != Cause::Ready || pod.spec().helpers.is_empty() {
+        return diagnosis;
+    }
+
+    let mut injected = diagnose_containers(pod, context).into_iter().filter(|found| found.sidecar.is_some());
+    injected.find(|found| !matches!(found.cause, Cause::Ready | Cause::AwaitingTurn)).unwrap_or(diagnosis)
 }
 
-fn changed(pod: &Pod, condition: &str) -> Option<Time> {
-    pod.condition(condition)?.last_transition_time
-}
-
-fn kind_on_node(pod: &Pod, culprit: Option<(&Container, &ContainerStatus)>) -> Option<ProblemKind> {
-    let kind = match culprit {
-        Some((_, status)) if LACKS_IMAGE.contains(&waiting(status).0) => return Some(ProblemKind::PodImageMissing),
+fn kind_of(pod: &Pod, diagnosis: &Diagnosis) -> Option<ProblemKind> {
+    match &diagnosis.cause {
+        Cause::Terminating { .. } => Some(ProblemKind::PodNotEnding),
+        _ if pod.is_terminal() => pod.meta().controller().is_none().then_some(ProblemKind::PodFailed),
+        Cause::AwaitingScheduler { scheduler } if scheduler == defaults::SCHEDULER => Some(ProblemKind::NoScheduler),
+        Cause::AwaitingScheduler { .. } | Cause::Unschedulable { .. } => Some(ProblemKind::PodUnschedulable),
+        _ if diagnosis.missing_image().is_some() => Some(ProblemKind::PodImageMissing),
+        Cause::ImageMissing { .. }
+        | Cause::Misconfigured { .. }
+        | Cause::CannotStart
+        | Cause::Creating { .. }
+        | Cause::AwaitingTurn
+        | Cause::AwaitingUpload { .. } => Some(ProblemKind::PodNotStarting),
         // Crash loop detection (`streak.rs`) covers such a container.
-        Some((_, status)) if matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError") => return None,
-        Some((_, status)) if !waiting(status).0.is_empty() => return Some(ProblemKind::PodNotStarting),
-        None if pod.phase() != Phase::Running => return Some(ProblemKind::PodNotStarting),
-        Some((spec, _)) if is_init(pod, spec) => ProblemKind::PodNotStarting,
-        _ => ProblemKind::PodNotReady,
-    };
-
-    // The containers of a run-to-completion pod may run for hours, and need not be ready.
-    restarts_always(pod).then_some(kind)
+        Cause::Crashed(crash) if crash.is_backing_off => None,
+        // The containers of a run-to-completion pod may run for hours, and need not be ready.
+        Cause::InitRunning => restarts_always(pod).then_some(ProblemKind::PodNotStarting),
+        Cause::Starting | Cause::NoLongerReady | Cause::NotReady { .. } | Cause::Crashed(_) | Cause::Stopped => {
+            restarts_always(pod).then_some(ProblemKind::PodNotReady)
+        }
+        Cause::Ready
+        | Cause::Asleep
+        | Cause::Succeeded
+        | Cause::Failed { .. }
+        | Cause::Working
+        | Cause::PlannedRestart { .. }
+        | Cause::SchedulingGated { .. }
+        | Cause::NodeNotReady { .. }
+        | Cause::NodeShutdown { .. } => None,
+    }
 }
 
-/// The startup time that an unready container's probes allow.
-fn seconds_to_start((spec, status): (&Container, &ContainerStatus)) -> i64 {
-    if status.ready || started_at(status).is_none() {
-        return 0;
+fn restarts_always(pod: &Pod) -> bool {
+    pod.spec().restart_policy() == RestartPolicy::Always
+}
+
+fn granted_s(pod: &Pod) -> i64 {
+    if pod.is_terminating() {
+        return pod.meta().deletion_grace_period_seconds.unwrap_or(0).max(0);
     }
-    // `minictl compose` generates startup probes that never give up.
-    let startup = spec.startup_probe.iter().filter(|probe| probe.failure_threshold < i32::MAX);
-    let attempts_s = |probe: &Probe| i64::from(probe.period_seconds) * i64::from(probe.failure_threshold);
-    let delays = spec.startup_probe.iter().chain(&spec.readiness_probe);
-    let delays_s: i64 = delays.map(|probe| i64::from(probe.initial_delay_seconds)).sum();
-    delays_s + startup.map(|probe| attempts_s(probe)).sum::<i64>()
+
+    let starting = all_containers(pod).filter(|(_, status)| !status.ready && started_at(status).is_some());
+    starting.map(|(spec, _)| startup_allowance_s(spec)).max().unwrap_or(0)
 }

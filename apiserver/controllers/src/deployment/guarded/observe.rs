@@ -2,7 +2,11 @@
 //! here includes container output, because users who may not read logs can read Deployments.
 
 pub(super) use minipod_decisions::pod_stage::PodStage;
-use minipod_decisions::pod_stage::{containers, crash, has_begun, stage_of};
+use minipod_decisions::pod_stage::stage_of;
+use minipod_diagnosis::{
+    Context, crash_of,
+    status::{has_begun, own_containers},
+};
 use minipod_proto::{
     Kind,
     disruption::DISRUPTION_TARGET,
@@ -10,7 +14,7 @@ use minipod_proto::{
     v1::{Container, Pod, Time},
 };
 
-use crate::{ClusterView, PlanContext, needed_config, rollout_analysis::seconds_to_fail};
+use crate::{ClusterView, PlanContext, rollout_analysis::seconds_to_fail};
 
 /// The status reason of a pod that its node evicted, for example because a volume was full.
 const EVICTED: &str = "Evicted";
@@ -46,37 +50,28 @@ impl<'a> ObservedPod<'a> {
         let created = pod.metadata.as_ref().and_then(|meta| meta.creation_timestamp);
         let times = [created, ready.and_then(|ready| ready.last_transition_time), Some(node_since)];
         let since_ms = times.into_iter().flatten().filter(|time| !context.is_ahead(*time)).map(|time| time.unix_ms());
-        let (mut stage, container, mut why) = stage_of(pod, allowed_exits)?;
-
-        // If a volume's ConfigMap or Secret is missing, the node reports that only in an event.
-        if stage == PodStage::Starting
-            && pod.node_name().is_some()
-            && !containers(pod).any(|(_, status)| has_begun(status))
-            && let Some(lack) = needed_config::missing(pod, context.view)
-        {
-            (stage, why) = (PodStage::Misconfigured, lack);
-        }
+        let (stage, container, why) = stage_of(pod, allowed_exits, context.view)?;
 
         Some(ObservedPod { pod, stage, container, why, since_ms: since_ms.max().unwrap_or(0) })
     }
 
     /// Whether the failure came from a running process. Otherwise the pod could not start.
     pub fn has_run(&self) -> bool {
-        containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))
+        own_containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))
     }
 
     /// The highest exit count among the containers.
     pub fn most_exits(&self) -> i64 {
-        containers(self.pod)
-            .filter_map(|(spec, status)| crash(self.pod, spec, status))
-            .map(|(exits, _)| exits)
+        own_containers(self.pod)
+            .filter_map(|(spec, status)| crash_of(self.pod, spec, status, &Context::default()))
+            .map(|(crash, _)| crash.exits)
             .max()
             .unwrap_or(0)
     }
 
     /// A string that changes when a container restarts, or the pod is unready for a moment.
     pub fn fingerprint(&self) -> String {
-        let restarts: i64 = containers(self.pod).map(|(_, status)| i64::from(status.restart_count)).sum();
+        let restarts: i64 = own_containers(self.pod).map(|(_, status)| i64::from(status.restart_count)).sum();
         let ready_ms =
             self.pod.condition("Ready").and_then(|ready| ready.last_transition_time).map(|time| time.unix_ms());
         let uid = self.pod.metadata.as_ref().map_or("", |meta| &meta.uid);

@@ -20,7 +20,7 @@ fn kinds() -> Vec<(String, &'static str, i64)> {
         (probed("never-ready"), "is not ready after 40 s: container c has not passed its probes", DEADLINE_S),
         (probed("gives-up"), "container c has begun to fail its readiness probe", 6),
         (probed("leaks"), "container c was killed for lack of memory", 4),
-        (probed("absent"), "container c cannot get its image: ImagePullBackOff", 1),
+        (probed("absent"), "container c cannot get the image absent: details (ImagePullBackOff)", 1),
         (probed("misconfigured"), "container c cannot start: CreateContainerConfigError", 30),
         (
             "containers: [{name: c, image: unmounted, volumeMounts: [{name: v, mountPath: /v}]}], \
