@@ -178,6 +178,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.keep_access_log() => {}
         // Never returns.
         () = agent.run_virtual_ips() => {}
+        // Never returns.
+        () = agent.run_watchdog() => {}
         // Detects idle pods, and wakes them on demand. Never returns.
         () = agent.run_sleep_manager() => {}
         // Never returns.

@@ -7,6 +7,8 @@ use crate::{Kind, defaults, images, node_loss};
 
 /// The name under which the nodes report.
 pub const KUBELET: &str = "kubelet";
+/// The reason of the event with which a node reports that it has replaced a daemon that did not respond.
+pub const DAEMON_REPLACED: &str = "DaemonReplaced";
 
 /// The part of minipod that records an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +42,11 @@ impl Reporter {
     pub fn name(self, kind: Kind, reason: &str) -> &'static str {
         match (self, kind, reason) {
             (Reporter::Agent, ..)
-            | (Reporter::ApiServer, Kind::Node, images::REMOVED | node_loss::SHUTDOWN | "DriverRefused") => KUBELET,
+            | (
+                Reporter::ApiServer,
+                Kind::Node,
+                images::REMOVED | DAEMON_REPLACED | node_loss::SHUTDOWN | "DriverRefused",
+            ) => KUBELET,
             (Reporter::ApiServer, Kind::Pod, _) | (Reporter::Controllers, Kind::PersistentVolumeClaim, _)
                 if matches!(reason, "FileSystemResizeSuccessful" | "VolumeResizeFailed") =>
             {

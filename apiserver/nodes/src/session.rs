@@ -41,7 +41,9 @@ use minipod_apiserver_write::{
 };
 use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
-    Kind, images,
+    Kind,
+    event_sources::DAEMON_REPLACED,
+    images,
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
         AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
@@ -284,7 +286,7 @@ fn close_status(node: &str, reason: CloseReason) -> Status {
         CloseReason::Revoked => {
             Status::unauthenticated(format!("node {node} was deleted, and its certificate with it"))
         }
-        CloseReason::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
+        CloseReason::NoStore => Status::unavailable("this API server cannot reach its datastore: try another one"),
         CloseReason::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
     }
 }
@@ -337,7 +339,7 @@ impl Session<'_> {
                 },
                 () = &mut idle_timeout => {
                     let seconds = self.shared.grace.as_secs_f64();
-                    return Some(Status::deadline_exceeded(format!("node {} was silent for {seconds} s", self.node)));
+                    return Some(Status::deadline_exceeded(format!("node {} was unreachable for {seconds} s", self.node)));
                 }
             };
 
@@ -362,9 +364,11 @@ impl Session<'_> {
             agent_message::Message::WakeRequest(request) => drop(self.wakes.try_send(request)),
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
             agent_message::Message::NodeStatus(status) => self.reports.node(status),
-            agent_message::Message::Event(event) if event.pod.is_empty() && event.reason == images::REMOVED => {
+            agent_message::Message::Event(event)
+                if event.pod.is_empty() && [images::REMOVED, DAEMON_REPLACED].contains(&event.reason.as_str()) =>
+            {
                 if let Some(node) = self.shared.registry.cache.get(Kind::Node, self.node) {
-                    self.shared.recorder.of_node(node.object.meta(), (&event.r#type, images::REMOVED, event.message));
+                    self.shared.recorder.of_node(node.object.meta(), (&event.r#type, &event.reason, event.message));
                 }
             }
             agent_message::Message::Event(event) => match keys::object_key(Kind::Pod, &event.namespace, &event.pod) {
@@ -548,7 +552,7 @@ impl Session<'_> {
 
         let entry = self.shared.registry.cache.get(Kind::Node, self.node)?;
         let has_lost_key = entry.object.as_node().is_some_and(|node| node.network().is_none() && node.can_encrypt());
-        has_lost_key.then(|| Status::unavailable("the node's key was lost in the store: register again"))
+        has_lost_key.then(|| Status::unavailable("the node's key was lost in the datastore: register again"))
     }
 
     /// Returns `None` if the stream is closed.

@@ -12,21 +12,31 @@
 //! | `evaluation.rs` | gives the rules their input, and decides which bad states have lasted long enough |
 //! | `tracker.rs` | remembers suspect objects and listed problems between evaluations |
 //! | `pods` | reduces a pod to its symptoms, and describes them |
-//! | `findings.rs` | extracts bad states from the status of a workload, a Sidecar or another object |
+//! | `findings` | extracts bad states from the status of a workload, a Sidecar or another object |
 //! | `warnings.rs` | remembers the events that explain a state |
 //! | `cases` | turns a workload's symptoms and findings into problems |
+//! | `conditions.rs` | reads the status conditions of any kind |
+//! | `availability.rs` | remembers the workloads' outages, and reports repeated ones |
+//! | `schedules.rs` | the rule for CronJobs that fall behind their schedule |
+//! | `dependencies` | the rules for autoscalers, admission webhooks, unbound PVCs and load balancers |
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
+//! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `data` | the rules for volumes, backups, certificates, images, clocks and the datastore |
 #![forbid(unsafe_code)]
 
+mod availability;
 mod cases;
+mod conditions;
 pub mod data;
+mod dependencies;
 mod evaluation;
 mod findings;
 mod kinds;
+mod node_services;
 mod nodes;
 mod pods;
 mod problem;
+mod schedules;
 #[cfg(test)]
 mod tests;
 mod tracker;

@@ -10,6 +10,7 @@
 //! | `ip`, `unverified_tls` | host addresses, dual-stack listeners, and TLS to pods without verification |
 //! | `memory`, `open_file_limit`, `clock`, `version` | allocator, file descriptor limit, clocks and build version |
 //! | `blocking_pipe` | async byte streams for blocking code |
+//! | `process_activity` | telling a hung process from a busy one |
 //! | `data_marker` | waiting for a data disk that is not mounted |
 //!
 //! [`lock`] locks a mutex and ignores poisoning.
@@ -32,6 +33,7 @@ pub mod metrics;
 mod mutex;
 pub mod open_file_limit;
 pub mod panics;
+pub mod process_activity;
 pub mod report;
 pub mod shutdown;
 pub mod telemetry;

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+/// The response to [`GatewayQuery::Ping`].
+pub const PONG: &str = "pong";
+
 /// A query for a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -15,6 +18,8 @@ pub enum GatewayQuery {
     LogLines,
     /// Returns why the gateway cannot apply its routing table file; empty if it can.
     Problem,
+    /// Returns [`PONG`] once each worker thread has handled a message. Older gateways return nothing.
+    Ping,
     /// The response is an [`AccessLog`] as JSON.
     AccessLog {
         /// `NAMESPACE/NAME` of an Ingress.
@@ -22,6 +27,13 @@ pub enum GatewayQuery {
         /// The cursor from an earlier response. An empty cursor, or one from another process, returns all entries.
         cursor: String,
     },
+    /// The response is a [`GatewayTraffic`](crate::traffic::GatewayTraffic) as JSON.
+    Traffic {
+        /// Only the Ingresses and routes whose source begins with this.
+        prefix: String,
+    },
+    /// The response is a JSON list of all [`FailureStreak`](crate::traffic::FailureStreak)s.
+    FailureStreaks,
 }
 
 /// The newest requests for one Ingress.

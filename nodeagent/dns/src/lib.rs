@@ -13,9 +13,11 @@
 //! | `rules_file` | reads and writes that file |
 //! | `forward` | forwards queries upstream, and caches the responses |
 //! | `upstream` | tracks which upstream nameservers are unresponsive |
+//! | `probe` | lets the agent check that the server responds |
 #![forbid(unsafe_code)]
 
 mod forward;
+mod probe;
 mod resolver;
 mod rules_file;
 mod server;
@@ -25,6 +27,7 @@ mod zone;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use probe::probe;
 pub use rules_file::{RulesReader, RulesWriter};
 pub use server::{Server, Settings, Sockets};
 

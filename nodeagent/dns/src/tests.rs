@@ -349,3 +349,19 @@ async fn a_draining_server_answers_accepted_queries() {
     let (answer, ()) = tokio::join!(ask(server, "a.test", RecordType::A, Transport::Udp), answer_late);
     assert_eq!(answer, "NoError 192.0.2.1");
 }
+
+#[tokio::test]
+async fn a_probe_needs_a_running_server_and_no_upstream() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let upstream = sockets().udp;
+    let silent = upstream.local_addr().expect("an address");
+    let server = start(&dir.path().join("rules"), vec![silent], std::future::pending());
+
+    let probed = tokio::task::spawn_blocking(move || crate::probe(server, Duration::from_secs(60))).await;
+    probed.expect("no panic").expect("a response");
+    upstream.set_nonblocking(true).expect("nonblocking");
+    upstream.recv(&mut [0]).expect_err("nothing was forwarded");
+
+    let error = crate::probe(silent, Duration::from_millis(10)).expect_err("no response");
+    assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+}

@@ -56,6 +56,8 @@ pub enum WorkerCommand {
     },
     /// The gateway is overloaded, so each connection must compute its deadline again.
     RecheckDeadlines,
+    /// A liveness check, which the worker acknowledges.
+    Ping(tokio::sync::oneshot::Sender<()>),
 }
 
 /// A handle to a worker thread.

@@ -87,7 +87,8 @@ pub fn run(config: Config, ready: impl FnOnce(), shutdown: impl Future<Output = 
         drop(alive);
 
         let connections = workers.iter().map(|worker_handle| Arc::clone(&worker_handle.connections)).collect();
-        let sources = control::ControlState { shared: Arc::clone(&shared), connections };
+        let inboxes = workers.iter().map(|worker_handle| worker_handle.commands.downgrade()).collect();
+        let sources = control::ControlState { shared: Arc::clone(&shared), inboxes, connections };
         let acceptors = Acceptors::start([config.http, config.https], config.inner, workers, Arc::clone(&shared))?;
         tokio::spawn(watcher.reload_on_change());
         ready();
@@ -135,6 +136,10 @@ async fn work(worker: Rc<Worker>, mut inbox: mpsc::UnboundedReceiver<WorkerComma
                 spawn_local(downstream::serve(Rc::clone(&worker), tracker.register(), stream, peer, entry_point));
             }
             WorkerCommand::RecheckDeadlines => tracker.wake_all(),
+            WorkerCommand::Ping(pong) => {
+                // An error means that the check has timed out.
+                let _ = pong.send(());
+            }
         }
     }
 

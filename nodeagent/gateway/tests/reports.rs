@@ -177,3 +177,13 @@ async fn the_span_of_a_routed_request_lasts_until_the_response_headers() {
     ];
     assert_eq!(*notes.lock().expect("a lock"), want);
 }
+
+#[tokio::test]
+async fn a_ping_is_no_request() {
+    let backend = Backend::start("a");
+    let gateway = Gateway::start(&shop([route("/", web())], &[backend.address])).await;
+    let before = gateway.control(&GatewayQuery::Metrics).await;
+
+    assert_eq!(gateway.control(&GatewayQuery::Ping).await, minipod_routing::control::PONG);
+    assert_eq!(gateway.control(&GatewayQuery::Metrics).await, before);
+}

@@ -254,6 +254,7 @@ impl OtherNodes {
             problem,
             awaits_sources: self.view.awaits_sources,
             implementation: self.encryption.implementation(),
+            replacements: self.encryption.replacements,
             key: self.encryption.key(),
             paths: diagnosis::degraded_paths(paths),
         }

@@ -64,6 +64,7 @@ use crate::node::requirements;
 use crate::node::services::NodeServices;
 use crate::node::sleep::NodeSleep;
 use crate::node::virtual_ips::NodeVirtualIps;
+use crate::node::watchdog::Watchdog;
 use crate::pages::KubeletPages;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
@@ -311,6 +312,18 @@ impl Agent {
         self.addresses
             .run(is_connected, |addresses| self.host.node.update_observations(|node| node.moving_addresses = addresses))
             .await;
+    }
+
+    /// Replaces node daemons that hang, and reports those that do not work. Never returns.
+    pub async fn run_watchdog(&self) {
+        let watchdog = Arc::new(Watchdog {
+            paths: self.host.paths.clone(),
+            node: Arc::clone(&self.host.node),
+            network: Arc::clone(&self.host.network),
+            gateway: Arc::clone(&self.gateway),
+            virtual_ips: Arc::clone(&self.addresses),
+        });
+        watchdog.run(&self.warnings.daemon_failures(), |failures| self.warnings.record_daemon_failures(failures)).await;
     }
 
     /// Registers CSI drivers, and maintains the mounted volumes. Never returns.

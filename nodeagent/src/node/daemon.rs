@@ -10,20 +10,31 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
+use minipod_component_base::process_activity::{ProcessActivity, RunState};
 use minipod_podshim::process::Pidfd;
+use minipod_proto::v1::DaemonFailure;
+use minipod_proto::v1::daemon_failure::{Daemon, Reason};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 
 /// The line that a daemon prints once it is listening.
 const READY: &str = "ready";
 /// The path of the agent's running binary. It works even if an upgrade has replaced the file.
 const OWN_BINARY: &str = "/proc/self/exe";
+/// How long a daemon may take to start. It only protects against a hang.
+const START_TIMEOUT_MS: u16 = 60_000;
+/// How long a replaced daemon may take to exit, in addition to its drain time.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum length of an error in the node's status.
+const MAX_ERROR_CHARS: usize = 200;
 
 /// The agent's handle to a node daemon.
 #[derive(Debug)]
@@ -31,6 +42,33 @@ pub(super) struct NodeDaemon {
     lock: PathBuf,
     /// The child processes that this agent has started and not yet reaped.
     children: Vec<Child>,
+    /// The replaced processes, and when each must have exited. One that hangs would keep its ports for ever.
+    replaced: Vec<(DaemonProcess, Instant)>,
+    drain_time: Duration,
+}
+
+/// The process of a node daemon. Signals reach only this process, even if its pid is reused.
+#[derive(Debug)]
+pub(super) struct DaemonProcess {
+    pub pid: u32,
+    pidfd: Pidfd,
+}
+
+impl DaemonProcess {
+    /// The process that a lock file names, if it has that file as its standard input, as each daemon does.
+    pub fn find(lock: &Path) -> Option<Self> {
+        let pid = last_holder(lock)?.pid;
+        // The pidfd comes first: if the check then succeeds, it refers to the right process or to none.
+        let pidfd = Pidfd::open(pid).ok()?;
+        let input = fs::metadata(format!("/proc/{pid}/fd/0")).ok()?;
+        let file = fs::metadata(lock).ok()?;
+        (input.dev() == file.dev() && input.ino() == file.ino()).then_some(Self { pid, pidfd })
+    }
+
+    pub fn kill(&self) {
+        // An error means that the process has already exited.
+        let _ = self.pidfd.signal(libc::SIGKILL);
+    }
 }
 
 /// A running node daemon.
@@ -43,7 +81,12 @@ pub(super) struct RunningDaemon {
 
 impl NodeDaemon {
     pub fn new(lock: PathBuf) -> Self {
-        Self { lock, children: Vec::new() }
+        Self { lock, children: Vec::new(), replaced: Vec::new(), drain_time: Duration::ZERO }
+    }
+
+    /// Lets a replaced process keep serving its open connections for this long.
+    pub fn with_drain_time(self, drain_time: Duration) -> Self {
+        Self { drain_time, ..self }
     }
 
     /// The command that runs the agent's binary with this first argument.
@@ -55,7 +98,11 @@ impl NodeDaemon {
 
     /// Whether the daemon is running with the agent's binary and these settings.
     pub fn runs_with(&mut self, settings: &str) -> io::Result<bool> {
+        for (overdue, _) in self.replaced.extract_if(.., |(_, deadline)| *deadline <= Instant::now()) {
+            overdue.kill();
+        }
         self.collect_exit_codes();
+
         let program = own_binary_id()?;
         Ok(running(&self.lock).is_some_and(|it| it.program == program && it.settings == settings))
     }
@@ -77,14 +124,46 @@ impl NodeDaemon {
 
         let mut line = String::new();
         if let Some(output) = output {
+            wait_for_output(&output)?;
             BufReader::new(output).read_line(&mut line)?;
         }
         if line.trim() != READY {
             return Err(io::Error::other(format!("it has ended: {}", line.trim())));
         }
 
-        fs::rename(temp_path, &self.lock)
+        let former = DaemonProcess::find(&self.lock);
+        fs::rename(temp_path, &self.lock)?;
+        if let Some(former) = former {
+            if ProcessActivity::of(former.pid).is_some_and(|activity| activity.state == RunState::Stopped) {
+                former.kill();
+            } else {
+                self.replaced.push((former, Instant::now() + self.drain_time + EXIT_TIMEOUT));
+            }
+        }
+        Ok(())
     }
+}
+
+/// After a timeout, the next start kills the process.
+fn wait_for_output(output: &ChildStdout) -> io::Result<()> {
+    loop {
+        match poll(&mut [PollFd::new(output.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS) {
+            Ok(0) => return Err(io::Error::new(io::ErrorKind::TimedOut, "it did not become ready in time")),
+            Ok(_) => return Ok(()),
+            Err(Errno::EINTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// An entry for the node's warnings, still without its start time.
+pub(super) fn failure(daemon: Daemon, reason: Reason) -> DaemonFailure {
+    DaemonFailure { daemon: daemon.into(), reason: reason.into(), ..DaemonFailure::default() }
+}
+
+/// A [`failure`] for a daemon that cannot be started.
+pub(super) fn start_failure(daemon: Daemon, error: &str) -> DaemonFailure {
+    DaemonFailure { error: error.chars().take(MAX_ERROR_CHARS).collect(), ..failure(daemon, Reason::StartFailed) }
 }
 
 fn own_binary_id() -> io::Result<String> {

@@ -3,6 +3,7 @@
 pub mod address;
 pub mod admission;
 pub mod allocatable;
+mod control_socket;
 pub mod daemon;
 pub mod dns;
 pub mod encryption;
@@ -21,5 +22,6 @@ pub mod services;
 pub mod sleep;
 pub mod status;
 pub mod virtual_ips;
+pub mod watchdog;
 
 use minipod_component_base::lock;

@@ -1,10 +1,11 @@
-//! Detects failures that only this node can see: nearly full disks and volumes, clock skew, and a client certificate
-//! that fails to renew. They are reported in the Node's `status.warnings`, which feeds the cluster's diagnostics (its
-//! list of *problems*).
+//! Detects failures that only this node can see: nearly full disks and volumes, clock skew, failing daemons, and a
+//! client certificate that fails to renew. They are reported in the Node's `status.warnings`, which feeds the cluster's
+//! diagnostics (its list of *problems*).
 //!
 //! Each change costs a datastore write, so the thresholds have hysteresis.
 
 mod clock;
+mod daemons;
 mod space;
 
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use minipod_component_base::lock;
 use minipod_identity::Certificate;
 use minipod_identity::kubeconfig::Kubeconfig;
-use minipod_proto::v1::{NodeWarnings, Time};
+use minipod_proto::v1::{DaemonFailure, NodeWarnings, Time};
 use prost::Message;
 
 use self::clock::ClockComparison;
@@ -75,6 +76,18 @@ impl WarningMonitor {
                 .login_end
                 .and_then(|_| overdue_certificate_expiry(&self.kubeconfig_path, minipod_clock::now()));
         });
+    }
+
+    /// The reported failures of the node's daemons.
+    #[must_use]
+    pub fn daemon_failures(&self) -> Vec<DaemonFailure> {
+        lock(&self.reported).daemons.clone()
+    }
+
+    /// Reports the current failures of the node's daemons, if they have changed.
+    pub fn record_daemon_failures(&self, failures: Vec<DaemonFailure>) {
+        let now = Time::from(minipod_clock::now());
+        self.change(|warnings| warnings.daemons = daemons::to_report(failures, &warnings.daemons, now));
     }
 
     /// Periodically checks the disks, the volumes and the client certificate. Never returns.

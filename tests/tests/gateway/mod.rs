@@ -12,5 +12,6 @@ mod commands;
 mod continuity;
 mod entry_points;
 mod gateway_api;
+mod hung_daemons;
 mod on_the_node;
 mod virtual_ips;

@@ -56,7 +56,8 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
     let beside_program = until_gateway(&cluster, "node-b", has_ports(&[80])).await;
     assert_eq!(beside_program.problem, "port 443: another program of the node listens there");
     until_response(node_ip(&cluster, 1), HOST, "/", "200");
-    cluster.until_output_has(&["get", "ingress", "web"], &node.to_string()).await;
+    let listed = cluster.until_output_has(&["get", "ingress", "web"], &node.to_string()).await;
+    assert!(!listed.contains(&node_ip(&cluster, 1).to_string()), "{listed}");
 
     let [pid] = gateway_pids(&cluster, 0)[..] else { panic!("one gateway runs") };
     for thread in fs::read_dir(format!("/proc/{pid}/task")).expect("its threads").flatten() {

@@ -61,6 +61,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "clocks::every_jump"),
     ("tests", "compose::first_hour::"),
     ("tests", "gateway::browser::"),
+    ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),
     ("tests", "releases::long::"),
     ("tests chaos", "alarms::long::"),

@@ -68,6 +68,7 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
     clocks::find(evaluation, &nodes);
     certificates::find(evaluation, &nodes);
     space::find(evaluation, &nodes);
+    crate::node_services::find(evaluation, &nodes);
     images::find(evaluation, &nodes);
     plans::find(evaluation, &plans, &destinations);
     destinations::find(evaluation, &destinations, &plans, &claims);
@@ -135,7 +136,8 @@ fn report_overdue(
             report_unless(evaluation, is_symptom_of_other_problem, Some(start.plus_seconds(limit_s)), problem);
         } else {
             evaluation.report_early(&problem);
-            evaluation.postpone(problem.id);
+            evaluation.postpone(problem.id.clone());
+            evaluation.report_pending(Some(start.plus_seconds(limit_s)), problem);
         }
     }
 }

@@ -52,6 +52,28 @@ fn key_of(kind: Kind, name: &str) -> (Kind, String) {
     (kind, if kind.namespaced() && !name.contains('/') { format!("shop/{name}") } else { name.to_owned() })
 }
 
+/// JSON has no fields for a node's daemons. So the annotation `daemon` is either `works`, for a gateway with both ports,
+/// or a failure such as `DNS UNRESPONSIVE`.
+fn add_daemon_status(object: &mut Object) {
+    use minipod_proto::v1::daemon_failure::{Daemon, Reason};
+    use minipod_proto::v1::{DaemonFailure, NodeGateway, object};
+
+    let Some(state) = object.meta().annotations.get("daemon").cloned() else { return };
+    let Some(object::Kind::Node(node)) = &mut object.kind else { return };
+    let Some((daemon, reason)) = state.split_once(' ') else {
+        node.status_mut().gateway = Some(Box::new(NodeGateway { ports: vec![80, 443], ..NodeGateway::default() }));
+        return;
+    };
+
+    node.status_mut().warnings.get_or_insert_default().daemons.push(DaemonFailure {
+        daemon: Daemon::from_str_name(&format!("DAEMON_{daemon}")).expect("a daemon").into(),
+        reason: Reason::from_str_name(&format!("REASON_{reason}")).expect("a reason").into(),
+        ports: vec![80],
+        error: "no memory".to_owned(),
+        since: None,
+    });
+}
+
 fn kind_of(word: &str) -> Kind {
     Kind::parse(word).unwrap_or_else(|| panic!("{word} is no kind"))
 }
@@ -246,6 +268,7 @@ impl Scenario {
             pod.spec_mut().helpers.push(PodHelper { source, container, ..PodHelper::default() });
         }
 
+        add_daemon_status(&mut object);
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());
     }

@@ -24,6 +24,8 @@ struct NodeInfo {
     is_chosen: bool,
     /// The address to publish in Ingress statuses, while the node is ready and its gateway is listening.
     listed: Option<String>,
+    /// Whether the gateway has only one of its two ports, so that another server may respond on the other.
+    lacks_port: bool,
     /// The gateway's address in the node's pod CIDR, and whether the node is ready.
     gateway: Option<(Ipv4Addr, bool)>,
     has_service_ports: bool,
@@ -51,7 +53,10 @@ impl NodeInfo {
         let bridge = range.map(|base| Ipv4Addr::from_bits(base.to_bits().wrapping_add(1)));
         let listens =
             is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|gateway| !gateway.ports.is_empty());
-        let listed = node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| listens);
+        let listed = if listens { node.address("ExternalIP").or(node.address("InternalIP")) } else { None };
+        // Agents of all releases state a problem for a missing port, unless the API server gave that port to a Service.
+        let lacks_port =
+            status.gateway.as_ref().is_some_and(|gateway| gateway.ports.len() == 1 && !gateway.problem.is_empty());
 
         // A node must not direct the Gateways' clients to an address outside of its own pod range.
         let is_own = |address: &Ipv4Addr| {
@@ -65,6 +70,7 @@ impl NodeInfo {
             addresses: stated.chain(bridge).collect(),
             is_chosen,
             listed: listed.map(str::to_owned),
+            lacks_port,
             gateway,
             has_service_ports,
         }
@@ -118,8 +124,15 @@ impl GatewayNodes {
         self.gateways().into_iter().filter(|gateway| self.all[gateway.node].has_service_ports).collect()
     }
 
-    /// The addresses to publish in Ingress statuses.
-    pub fn listed(&self) -> Vec<String> {
-        self.all.values().filter_map(|facts| facts.listed.clone()).collect()
+    /// The addresses to publish in Ingress statuses: those at which only the gateway responds.
+    pub fn listed(&self, virtual_ip: Option<Ipv4Addr>) -> Vec<String> {
+        let complete = self.all.values().filter(|facts| !facts.lacks_port);
+        let of_nodes: Vec<String> = complete.filter_map(|facts| facts.listed.clone()).collect();
+        // A gateway that lacks a port gets the virtual IP only if all gateways lack one.
+        let all_lack_a_port = of_nodes.is_empty() && self.all.values().any(|facts| facts.listed.is_some());
+        match virtual_ip {
+            Some(address) if !all_lack_a_port => vec![address.to_string()],
+            _ => of_nodes,
+        }
     }
 }

@@ -354,7 +354,7 @@ impl GatewayState {
             let recorded_ports = self.stored.ports.clone();
             self.builder.set_placement(GatewayPlacement { ports, recorded_ports, nodes: self.nodes.chosen() });
             let moving = exposure::pool(&*registry.cache).gateway;
-            self.addresses = moving.map_or_else(|| self.nodes.listed(), |moving| vec![moving.to_string()]);
+            self.addresses = self.nodes.listed(moving);
             self.ingresses.set_addresses(&self.addresses, &self.ports);
         }
 

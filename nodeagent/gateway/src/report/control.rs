@@ -11,15 +11,16 @@ use std::{
 };
 
 use minipod_component_base::lock;
-use minipod_routing::control::GatewayQuery;
+use minipod_routing::control::{GatewayQuery, PONG};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{UnixListener, UnixStream},
+    sync::{mpsc, oneshot},
     time::{sleep, timeout},
 };
 
-use super::metrics;
-use crate::worker::Shared;
+use super::{metrics, traffic};
+use crate::{accept::WorkerCommand, worker::Shared};
 
 /// The maximum size of a request.
 const MAX_REQUEST_BYTES: u64 = 4_096;
@@ -32,6 +33,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub struct ControlState {
     /// The counters, the logs and the routing table.
     pub shared: Arc<Shared>,
+    /// The command channel of each worker. They are weak, because a worker drains when its channel closes.
+    pub inboxes: Vec<mpsc::WeakUnboundedSender<WorkerCommand>>,
     /// The open connections of each worker.
     pub connections: Vec<Arc<AtomicUsize>>,
 }
@@ -59,10 +62,48 @@ async fn handle_request(mut stream: UnixStream, sources: Arc<ControlState>) -> i
             metrics::render(&shared.registry, &shared.table.get(), connections, lost).into()
         }
         GatewayQuery::Problem => lock(&shared.table.problem).clone().into(),
+        GatewayQuery::Ping => {
+            ping_workers(&sources.inboxes).await;
+            PONG.into()
+        }
+        GatewayQuery::Traffic { prefix } => serde_json::to_vec(&traffic::report(shared, &prefix))?,
+        GatewayQuery::FailureStreaks => serde_json::to_vec(&traffic::failure_streaks(shared))?,
         GatewayQuery::LogLines => shared.lines.take(),
         GatewayQuery::AccessLog { source, cursor } => {
             serde_json::to_vec(&shared.registry.access_log(&source, &cursor))?
         }
     };
     stream.write_all(&response).await
+}
+
+/// Waits until each worker has handled a message, or has begun to drain.
+async fn ping_workers(inboxes: &[mpsc::WeakUnboundedSender<WorkerCommand>]) {
+    for inbox in inboxes {
+        let (pong, received) = oneshot::channel();
+        let is_sent = inbox.upgrade().is_some_and(|inbox| inbox.send(WorkerCommand::Ping(pong)).is_ok());
+        if is_sent {
+            // An error means that the worker has finished draining.
+            let _ = received.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_ping_waits_for_each_worker() {
+        let (working, mut inbox) = mpsc::unbounded_channel();
+        let (hung, _unread) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Some(WorkerCommand::Ping(pong)) = inbox.recv().await {
+                let _ = pong.send(());
+            }
+        });
+
+        let inboxes = [working.downgrade(), hung.downgrade()];
+        ping_workers(&inboxes[..1]).await;
+        assert!(timeout(Duration::from_millis(20), ping_workers(&inboxes)).await.is_err());
+    }
 }

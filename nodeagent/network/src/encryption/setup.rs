@@ -60,6 +60,8 @@ pub(crate) struct Encryption {
     problem: Option<String>,
     /// Describes the traffic that a third-party routing rule diverts, and how to fix that.
     diversion: Option<String>,
+    /// How often this agent has replaced a `wireguard-go` that did not respond.
+    pub(crate) replacements: u64,
 }
 
 impl Encryption {
@@ -71,7 +73,20 @@ impl Encryption {
         let saved = file.content().cloned().or(rules.iter().any(|rule| rule.is_inverted).then(ClusterView::lost));
         let is_in_kernel = saved.is_some() || !rules.is_empty();
         let (departed, mtus) = Default::default();
-        (Self { file, key: None, device: None, is_in_kernel, departed, mtus, problem: None, diversion: None }, saved)
+        (
+            Self {
+                file,
+                key: None,
+                device: None,
+                is_in_kernel,
+                departed,
+                mtus,
+                problem: None,
+                diversion: None,
+                replacements: 0,
+            },
+            saved,
+        )
     }
 
     /// The first step of an update: saves the view, and creates or freezes the device. Returns whether the node needs
@@ -117,6 +132,7 @@ impl Encryption {
 
         let key = self.load_key(config)?;
         let device = Device::ensure(&key, config.wireguard_port, &config.bridge).map_err(|error| error.to_string())?;
+        self.replacements += u64::from(device.is_replacement);
         self.device.take_if(|open| open.device.index() != device.index());
         link_settings::set_addresses(netlink, &device, config.pod_cidr).map_err(|error| chain(&error))?;
         let new = OpenDevice { device: Arc::new(device), key: key.public(), monitor: None, idle: None };
@@ -217,7 +233,7 @@ impl Encryption {
     ) -> Result<(), NetError> {
         let Some(plan) = plan else { return self.remove(netlink, &config.bridge) };
         if let Some(error) = rules_error {
-            self.record_problem(format!("make packet rules with nft: {error}"));
+            self.record_problem(format!("create firewall rules with nft: {error}"));
         }
         // Each part drops or encrypts packets by itself, so a failure of one must not prevent the others from being
         // applied.

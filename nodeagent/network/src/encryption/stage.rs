@@ -59,6 +59,8 @@ pub struct EncryptionReport {
     pub awaits_sources: bool,
     /// "kernel" or "wireguard-go". Empty without a WireGuard device.
     pub implementation: &'static str,
+    /// How often this agent has replaced a `wireguard-go` that did not respond.
+    pub replacements: u64,
     /// The key that the node encrypts with. `None` until it has needed one.
     pub key: Option<PublicKey>,
     /// All paths that are broken, still being probed, relayed or MTU-limited, in that order. In [`Stage::Off`] these

@@ -1,5 +1,6 @@
 //! Starts the gateway (the node's ingress proxy) with its own pod network address and cgroup, and cleans them up.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;
 use std::fs;
@@ -11,7 +12,8 @@ use std::sync::{Arc, Mutex};
 
 use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
-use minipod_proto::v1::NodeGateway;
+use minipod_proto::v1::daemon_failure::{Daemon, Reason};
+use minipod_proto::v1::{DaemonFailure, NodeGateway};
 
 use super::ports::{self, PortState, Ports};
 use super::table::Table;
@@ -45,6 +47,8 @@ pub struct Launcher {
     policies: Arc<NodePolicies>,
     node_daemon: NodeDaemon,
     ports: Ports,
+    /// The ports that routes need, but that something else has.
+    conflicts: BTreeMap<Reason, Vec<i32>>,
     /// The routing table version that was last written to disk.
     saved: u64,
     /// The time and error of the last start, if it failed.
@@ -56,8 +60,18 @@ impl Launcher {
     #[must_use]
     pub fn new(paths: &Paths, cgroup_root: String, policies: Arc<NodePolicies>) -> Self {
         let dir = paths.gateway();
-        let node_daemon = NodeDaemon::new(dir.join(files::LOCK));
-        Self { dir, cgroup_root, policies, node_daemon, ports: Ports::default(), saved: 0, failure: None }
+        let drain_time = minipod_nodeagent_gateway::Limits::default().drain;
+        let node_daemon = NodeDaemon::new(dir.join(files::LOCK)).with_drain_time(drain_time);
+        Self {
+            dir,
+            cgroup_root,
+            policies,
+            node_daemon,
+            ports: Ports::default(),
+            conflicts: BTreeMap::new(),
+            saved: 0,
+            failure: None,
+        }
     }
 
     /// Ensures that the gateway runs with this routing table and the agent's binary. An error says why no gateway is
@@ -66,14 +80,21 @@ impl Launcher {
         let mut problems: Vec<String> = self.save(table).err().into_iter().collect();
         let held = self.held_ports().unwrap_or_default();
         let mut wanted = lock(table).ports();
+        self.conflicts.clear();
         wanted.retain(|port| {
-            let now = if network.forwards_tcp(*port) {
+            let is_host_port = network.forwards_tcp(*port);
+            let now = if is_host_port {
                 PortState::Other("a pod has it as its hostPort".to_owned())
             } else if held.contains(port) {
                 PortState::Own
             } else {
                 ports::probe(*port)
             };
+            if matches!(now, PortState::Other(_)) {
+                let reason = if is_host_port { Reason::HostPortConflict } else { Reason::PortInUse };
+                self.conflicts.entry(reason).or_default().push(i32::from(*port));
+            }
+
             self.ports.decide(*port, now, boot_ms()).map_err(|why| problems.push(why)).is_ok()
         });
         if wanted.is_empty() && !lock(table).has_gateways() {
@@ -88,6 +109,21 @@ impl Launcher {
             return Err(problem);
         };
         Ok(NodeGateway { address: address.to_string(), ports: ports.into_iter().map(i32::from).collect(), problem })
+    }
+
+    /// Why the gateway does not run, or lacks ports.
+    pub(super) fn failures(&self) -> Vec<DaemonFailure> {
+        let mut failures = Vec::new();
+        if let Some((_, error)) = &self.failure
+            && self.held_ports().is_none()
+        {
+            failures.push(daemon::start_failure(Daemon::Gateway, error));
+        }
+
+        for (reason, ports) in &self.conflicts {
+            failures.push(DaemonFailure { ports: ports.clone(), ..daemon::failure(Daemon::Gateway, *reason) });
+        }
+        failures
     }
 
     /// Stops the gateway and frees its address. The routing table is kept for a later start.

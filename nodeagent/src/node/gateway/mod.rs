@@ -17,8 +17,7 @@ mod ports;
 pub mod process;
 mod table;
 
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,6 +28,7 @@ use tokio::sync::Notify;
 pub use self::launch::Launcher;
 pub(super) use self::launch::ports_of;
 use self::table::Table;
+use super::control_socket;
 use super::daemon;
 use super::lock;
 use super::network::NodeNetwork;
@@ -40,8 +40,6 @@ use crate::paths::Paths;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for each read of the gateway's response to a query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The agent does not trust the unprivileged gateway process.
-const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// How many characters of the gateway's error message the node's status shows.
 const PROBLEM_CHARS: usize = 200;
 
@@ -51,6 +49,8 @@ pub struct NodeGateway {
     paths: Paths,
     table: Mutex<Table>,
     launcher: Mutex<Launcher>,
+    /// A copy from the launcher, which stays locked while it waits for the gateway.
+    failures: Mutex<Vec<v1::DaemonFailure>>,
     changed: Notify,
     /// Notified when the settings may have enabled the access log.
     wants_log: Notify,
@@ -63,7 +63,20 @@ impl NodeGateway {
         let table = Mutex::new(Table::load(&paths.gateway()));
         let paths = paths.clone();
         let launcher = Mutex::new(launcher);
-        Self { network, paths, table, launcher, changed: Notify::new(), wants_log: Notify::new() }
+        Self {
+            network,
+            paths,
+            table,
+            launcher,
+            failures: Mutex::default(),
+            changed: Notify::new(),
+            wants_log: Notify::new(),
+        }
+    }
+
+    /// Why the gateway does not run, or lacks ports.
+    pub(super) fn failures(&self) -> Vec<v1::DaemonFailure> {
+        lock(&self.failures).clone()
     }
 
     /// Records changes from the API server. [`NodeGateway::run`] applies them.
@@ -126,8 +139,12 @@ impl NodeGateway {
             let outcome = match network {
                 Some(Ok(network)) => launcher.run(&network, &this.table).map(|status| this.with_own_problem(status)),
                 Some(Err(problem)) => launcher.stop(this.network.now().as_deref(), &this.table).and(Err(problem)),
-                None => return launcher.remove(this.network.now().as_deref()).err().map(not_running),
+                None => {
+                    lock(&this.failures).clear();
+                    return launcher.remove(this.network.now().as_deref()).err().map(not_running);
+                }
             };
+            *lock(&this.failures) = launcher.failures();
             Some(outcome.unwrap_or_else(not_running))
         };
 
@@ -192,13 +209,14 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
 /// # Errors
 /// When no gateway runs, or it does not respond.
 pub fn send_query(paths: &Paths, request: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = UnixStream::connect(paths.gateway().join(files::CONTROL))?;
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.write_all(&[request, b"\n"].concat())?;
-    let mut response = Vec::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
-    Ok(response)
+    control_socket::query(&paths.gateway().join(files::CONTROL), &[request, b"\n"].concat(), RESPONSE_TIMEOUT)
+}
+
+/// Waits until all threads of the gateway have responded. An older gateway closes the connection at once, which shows
+/// that its main thread works. This call blocks.
+pub(super) fn ping(paths: &Paths, timeout: Duration) -> io::Result<()> {
+    let request = serde_json::to_string(&GatewayQuery::Ping)? + "\n";
+    control_socket::query(&paths.gateway().join(files::CONTROL), request.as_bytes(), timeout).map(drop)
 }
 
 /// The gateway's metrics in Prometheus format; empty if it does not respond. This call blocks.

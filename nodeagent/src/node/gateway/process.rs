@@ -7,8 +7,7 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::num::NonZero;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::os::unix::net::UnixListener;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use tokio::runtime::Runtime;
 
 use super::{files, ports};
 use crate::net::NAMESERVER;
-use crate::node::daemon;
+use crate::node::{control_socket, daemon};
 use crate::report::chain;
 
 /// With this first argument, the agent's binary runs as the gateway.
@@ -58,7 +57,7 @@ fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome
     let http = open(HTTP_PORT)?;
     let https = open(HTTPS_PORT)?;
     let inner = InnerSockets { address: Ipv4Addr::UNSPECIFIED.into(), inherited: inner_listeners(dir, netns) };
-    let control = open_control(dir)?;
+    let control = control_socket::listen(&dir.join(files::CONTROL))?;
     // This moves only the calling thread, so it must happen before any other thread is spawned.
     setns(fs::File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     let _exporter = start_traces(dir)?;
@@ -103,18 +102,6 @@ fn inner_listeners(dir: &Path, netns: &Path) -> Vec<TcpListener> {
 fn listening_port(socket: &TcpListener) -> Option<u16> {
     let address = socket.local_addr().ok()?;
     (getsockopt(socket, sockopt::AcceptConn) == Ok(true)).then_some(address.port())
-}
-
-/// Atomically replaces the previous gateway's control socket.
-fn open_control(dir: &Path) -> Outcome<UnixListener> {
-    let path = dir.join(files::CONTROL);
-    let temp_path = path.with_extension("new");
-    // The file exists only if a gateway was killed here.
-    let _ = fs::remove_file(&temp_path);
-    let listener = UnixListener::bind(&temp_path)?;
-    fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o600))?;
-    fs::rename(temp_path, path)?;
-    Ok(listener)
 }
 
 /// Starts the trace exporter if the agent has passed on its environment variables. The returned runtime drives the

@@ -95,6 +95,12 @@ impl NodeNetwork {
         lock(&self.encryption).shown.clone()
     }
 
+    /// How often this agent has replaced a `wireguard-go` that did not respond.
+    #[must_use]
+    pub fn wireguard_replacements(&self) -> u64 {
+        lock(&self.encryption).latest.replacements
+    }
+
     /// Adapts the routes and the node's status to changed paths, and retries a failed WireGuard device. Never returns.
     pub async fn run_path_updates(&self) {
         let routes = async {

@@ -15,13 +15,16 @@ pub mod process;
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use minipod_proto::v1::{MovingAddresses, NodeMovingAddresses};
+use minipod_proto::v1::daemon_failure::Daemon;
+use minipod_proto::v1::{DaemonFailure, MovingAddresses, NodeMovingAddresses};
 use tokio::sync::Notify;
 
+use super::control_socket;
 use super::daemon::{self, NodeDaemon};
 use super::lock;
 use super::services::NodeServices;
@@ -32,6 +35,8 @@ use crate::paths::Paths;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The daemon's lock file, in its directory.
 const LOCK: &str = "lock";
+/// The Unix socket on which the daemon shows that it is alive, by closing each connection.
+const CONTROL: &str = "control";
 
 /// Manages this node's virtual IPs.
 ///
@@ -43,6 +48,7 @@ pub struct NodeVirtualIps {
     /// `None` until an API server has sent the VIP list. Until then, the daemon keeps using its existing plan.
     list: Mutex<Option<MovingAddresses>>,
     node_daemon: Mutex<NodeDaemon>,
+    failure: Mutex<Option<DaemonFailure>>,
     has_withdrawn: AtomicBool,
     changed: Notify,
 }
@@ -51,13 +57,14 @@ impl NodeVirtualIps {
     /// Has no side effects.
     #[must_use]
     pub fn new(node: String, paths: Paths, services: Arc<NodeServices>) -> Self {
-        let node_daemon = Mutex::new(NodeDaemon::new(paths.virtual_ips().join(LOCK)));
+        let node_daemon = Mutex::new(NodeDaemon::new(lock_file(&paths)));
         Self {
             node,
             paths,
             services,
             list: Mutex::default(),
             node_daemon,
+            failure: Mutex::default(),
             has_withdrawn: AtomicBool::new(false),
             changed: Notify::new(),
         }
@@ -85,6 +92,7 @@ impl NodeVirtualIps {
             // An error means that the agent is shutting down.
             let status = tokio::task::spawn_blocking(move || this.reconcile(is_connected)).await.unwrap_or_default();
             let is_needed = status.is_some();
+            *lock(&self.failure) = status.as_ref().and_then(|status| self.start_failure(status));
             report(status);
 
             // Both arms are cancel safe: `Notify` stores a permit.
@@ -93,6 +101,16 @@ impl NodeVirtualIps {
                 () = tokio::time::sleep(CHECK_EVERY), if is_needed => {}
             }
         }
+    }
+
+    /// Why the daemon does not run, although the node needs it.
+    pub(super) fn failure(&self) -> Option<DaemonFailure> {
+        lock(&self.failure).clone()
+    }
+
+    fn start_failure(&self, status: &NodeMovingAddresses) -> Option<DaemonFailure> {
+        let has_failed = !status.problem.is_empty() && daemon::running(&lock_file(&self.paths)).is_none();
+        has_failed.then(|| daemon::start_failure(Daemon::VirtualIp, &status.problem))
     }
 
     fn reconcile(&self, is_connected: bool) -> Option<NodeMovingAddresses> {
@@ -137,5 +155,15 @@ impl NodeVirtualIps {
 /// # Errors
 /// When it does not exit.
 pub fn kill(paths: &Paths) -> io::Result<()> {
-    daemon::stop(&paths.virtual_ips().join(LOCK))
+    daemon::stop(&lock_file(paths))
+}
+
+/// The lock file that the daemon holds while it is running.
+pub(super) fn lock_file(paths: &Paths) -> PathBuf {
+    paths.virtual_ips().join(LOCK)
+}
+
+/// Waits until the thread that runs the election has responded. This call blocks.
+pub(super) fn ping(paths: &Paths, timeout: Duration) -> io::Result<()> {
+    control_socket::query(&paths.virtual_ips().join(CONTROL), &[], timeout).map(drop)
 }

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use minipod_proto::v1::MovingAddresses;
 use tokio::io::Interest;
-use tokio::net::UdpSocket;
+use tokio::net::{UdpSocket, UnixListener};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::plan::{self, ContactTracker};
-use super::{LOCK, api_check};
+use super::{CONTROL, LOCK, api_check};
 use crate::clock::boot_ms;
 use crate::net::virtual_ip::{Freshness, HEARTBEAT_INTERVAL_MS, PORT, Penalty, VipElector};
-use crate::node::{daemon, gateway};
+use crate::node::{control_socket, daemon, gateway};
 
 /// With this first argument, the agent's binary runs as this process.
 pub const FLAG: &str = "--hold-addresses";
@@ -54,8 +54,14 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
         plan::served(plan, node, ports, *is_api_ready.borrow())
     };
 
+    let control = control_socket::listen(&dir.join(CONTROL))?;
+    control.set_nonblocking(true)?;
+    let control = UnixListener::from_std(control)?;
+
     daemon::announce(None);
     tokio::select! {
+        // Never returns.
+        () = respond_to_pings(&control) => {}
         // Never returns.
         () = api_check::monitor(&plan, &is_api_ready) => {}
         ended = run_election(&mut elector, dir, &plan, served) => ended?,
@@ -64,6 +70,15 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
 
     // If the plan still exists, a successor takes over the VIPs.
     if plan::read(dir).is_some() { Ok(()) } else { elector.run_round(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
+}
+
+async fn respond_to_pings(control: &UnixListener) {
+    loop {
+        if control.accept().await.is_err() {
+            // An error such as "too many open files" would recur immediately.
+            tokio::time::sleep(Duration::from_millis(HEARTBEAT_INTERVAL_MS)).await;
+        }
+    }
 }
 
 /// Returns when the plan is deleted, or contains another cluster's key.

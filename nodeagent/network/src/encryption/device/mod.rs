@@ -133,6 +133,8 @@ pub(crate) struct Device {
     name: String,
     index: u32,
     control: Control,
+    /// Whether [`Device::ensure`] has just replaced a `wireguard-go` that did not respond.
+    pub(crate) is_replacement: bool,
 }
 
 impl Device {
@@ -161,8 +163,9 @@ impl Device {
         let netlink = &mut Netlink::open()?;
         let name = link::name_for(key.public());
         let mut found = link::named(netlink, &name)?;
-        if let Some(link) = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_unresponsive()) {
-            delete(netlink, &link)?;
+        let unresponsive = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_unresponsive());
+        if let Some(link) = &unresponsive {
+            delete(netlink, link)?;
         }
 
         let link = if let Some(link) = found {
@@ -174,7 +177,7 @@ impl Device {
             create(netlink, &name)?;
             link::named(netlink, &name)?.ok_or_else(|| io::Error::other(format!("the new device {name} is gone")))?
         };
-        let device = Self::of(&link)?;
+        let device = Self { is_replacement: unresponsive.is_some(), ..Self::of(&link)? };
         let configured = link::label(netlink, &link, bridge).and_then(|()| device.configure(netlink, key, port));
         configured.map_err(|error| device.explain_port(port, error))?;
         Ok(device)
@@ -191,7 +194,7 @@ impl Device {
         } else {
             Control::Userspace(UserspaceControl::of(&link.name))
         };
-        Ok(Self { name: link.name.clone(), index: link.index, control })
+        Ok(Self { name: link.name.clone(), index: link.index, control, is_replacement: false })
     }
 
     fn configure(&self, netlink: &mut Netlink, key: &NodeKey, port: u16) -> io::Result<()> {

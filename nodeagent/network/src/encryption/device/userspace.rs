@@ -13,6 +13,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use minipod_component_base::process_activity::{ProcessActivity, RunState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -29,6 +30,8 @@ pub(super) const SOCKET_DIR: &str = "/var/run/wireguard";
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// A process counts as hung if an empty request or its exit takes longer than this.
 const HANG_TIMEOUT: Duration = Duration::from_secs(4);
+/// The additional time for a process that may only be waiting for a CPU or a disk.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the process in this thread's namespace, and waits until it responds.
 pub(super) fn start(name: &str) -> io::Result<()> {
@@ -107,8 +110,23 @@ impl UserspaceControl {
 
     /// Whether the process has exited or hangs.
     pub(super) fn is_unresponsive(&self) -> bool {
-        let error = self.exchange("set=1\n\n", HANG_TIMEOUT).err().map(|error| error.kind());
+        let ping = |timeout| self.exchange("set=1\n\n", timeout).err().map(|error| error.kind());
+        let mut error = ping(HANG_TIMEOUT);
+        if error == Some(io::ErrorKind::WouldBlock) {
+            match self.run_state() {
+                Some(RunState::Busy) => error = ping(BUSY_TIMEOUT),
+                // It may have caught up just now.
+                Some(RunState::Sleeping) => error = ping(HANG_TIMEOUT),
+                Some(RunState::Stopped) | None => {}
+            }
+        }
+
         matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock))
+    }
+
+    fn run_state(&self) -> Option<RunState> {
+        let process = processes_of(&self.name).pop()?;
+        Some(ProcessActivity::of(process.as_raw().cast_unsigned())?.state)
     }
 
     /// Waits until the process has exited, and kills it if it hangs. Call it after the link is deleted.
@@ -168,7 +186,7 @@ impl UserspaceControl {
 
     fn send_request(&self, request: &str) -> io::Result<UapiResponse> {
         parse_response(&self.exchange(request, TIMEOUT).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => io::Error::other(format!("{PROGRAM} has not answered for {TIMEOUT:?}")),
+            io::ErrorKind::WouldBlock => io::Error::other(format!("{PROGRAM} has not responded for {TIMEOUT:?}")),
             kind => io::Error::new(kind, format!("ask {PROGRAM} at {}: {error}", self.socket.display())),
         })?)
     }
