@@ -309,6 +309,16 @@ mod tests {
     }
 
     #[test]
+    fn a_success_is_recorded_before_a_ttl_of_zero_deletes_the_job() {
+        let job = format!("{{spec: {{ttlSecondsAfterFinished: 0, {TEMPLATE}}}}}");
+        let spec = format!("{{schedule: '* * * * *', jobTemplate: {job}}}");
+        let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
+        cluster.pass(60).set_phase("", "Succeeded").pass(1);
+        assert_eq!(cluster.column("CronJob", "/status/lastSuccessfulTime"), "2027-01-15T08:01:00Z");
+        assert_eq!(cluster.names("Job"), "");
+    }
+
+    #[test]
     fn the_end_of_each_active_job_is_one_event() {
         let spec = format!("{{schedule: '* * * * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
         let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));

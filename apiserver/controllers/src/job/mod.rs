@@ -10,7 +10,7 @@ mod tests;
 pub(crate) use count::INDEX;
 use count::JobPodCounts;
 pub use count::TRACKING;
-use minipod_api_types::Job;
+use minipod_api_types::{CronJob, Job};
 pub(crate) use minipod_decisions::jobs::outcome;
 use minipod_decisions::jobs::{FAILURE, SUCCESS};
 use minipod_proto::{Kind, v1::Time};
@@ -24,6 +24,9 @@ use crate::{
 };
 
 pub(crate) type StoredJob = ReconciledObject<Job>;
+
+/// The longest time for which a successful Job outlives its TTL so that its CronJob can record the success.
+const RECORD_SUCCESS_S: i64 = 60;
 
 pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut ControllerPlan) {
     if let Some((_, ended)) = outcome(job.status()) {
@@ -100,7 +103,25 @@ fn clean_up(job: &StoredJob, ended: Time, context: &PlanContext, plan: &mut Cont
     }
     let end_of = |seconds| Time::from_unix_ms(context.timers().end_ms(ended.unix_ms(), seconds));
     let due = job.spec().ttl_seconds_after_finished.map(end_of);
-    if due.is_some_and(|due| context.is_due_or_requeue(due, plan)) && !job.is_terminating() {
+    if !due.is_some_and(|due| context.is_due_or_requeue(due, plan)) || job.is_terminating() {
+        return;
+    }
+
+    if has_unrecorded_success(job, context) && !context.is_due_or_requeue(end_of(RECORD_SUCCESS_S), plan) {
+        // A change of the CronJob does not trigger its Jobs.
+        plan.wake_at(context.now.plus_seconds(1));
+    } else {
         plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
     }
+}
+
+/// Whether the Job has succeeded, and its CronJob's status does not say so yet. Without the Job, that run would count
+/// as failed.
+fn has_unrecorded_success(job: &StoredJob, context: &PlanContext) -> bool {
+    let Some(completed) = job.status().completion_time else { return false };
+    let Some(owner) = job.meta().controller() else { return false };
+    context.view.get_typed::<CronJob>(&job.key_of(&owner.name)).is_some_and(|cron_job| {
+        cron_job.meta().uid == owner.uid
+            && cron_job.status.last_successful_time.is_none_or(|recorded| recorded.seconds < completed.seconds)
+    })
 }
