@@ -39,7 +39,7 @@ async fn logs(fake: &Fake, words: &str) -> CommandOutput {
 async fn deleted_pods_are_found_by_name_or_workload() {
     let fake = fake().await;
     let pods = vec![gone(&fake, ("a", "new"), 4, 0), gone(&fake, ("a", "old"), 9, 3), gone(&fake, ("b", "mid"), 5, 0)];
-    let silent_nodes = [("node-b".to_owned(), "it did not answer in time".to_owned())].into();
+    let silent_nodes = [("node-b".to_owned(), "it did not respond in time".to_owned())].into();
     fake.gone_pods(GonePodList { pods, silent_nodes, ..GonePodList::default() });
     fake.put(running("b"));
     fake.log("default/b/main", "alive\n");
@@ -48,13 +48,14 @@ async fn deleted_pods_are_found_by_name_or_workload() {
 
     for (words, stdout, stderr) in [
         ("a --gone", "app of new\n", "pod a is gone. It ended 4h ago"),
-        ("a --gone --all-containers", "init of new\napp of new\n", "the gone pods of node node-b are missing"),
+        ("a --gone --all-containers", "init of new\napp of new\n", "the deleted pods of node node-b are missing"),
         ("a --gone --all-containers -p", "app of new\n", "container \"init\" of pod a has no previous run"),
         ("a --uid ol -p", "app of old\n", "exit code 3 before the last restart"),
+        ("a -c app -p", "app of new\n", "pod a is gone"),
         ("b", "alive\n", ""),
         ("b --gone -c init", "init of mid\n", "pod b is gone"),
         ("cj/night --gone", "app of old\n", "add -c app -p"),
-        ("cj/night --gone --since 6h", "app of new\n", "2 gone pods match"),
+        ("cj/night --gone --since 6h", "app of new\n", "2 deleted pods match"),
         ("cj/night --gone --all-pods", "[pod/a/app] app of old\n[pod/b/app] app of mid\n[pod/a/app] app of new\n", ""),
     ] {
         let ran = logs(&fake, words).await;
@@ -75,10 +76,11 @@ async fn deleted_pods_are_found_by_name_or_workload() {
     for (words, code, stderr) in [
         // A script that waits for the next pod of this name must not get the lines of the last one.
         ("a", 1, "minictl logs a --gone -n default"),
+        ("mistyped -p", 1, "minictl logs mistyped --gone -n default"),
         ("job/c", 1, "minictl logs job/c --gone -n default"),
-        ("deploy/night --gone", 1, "it is unknown whether a node keeps logs of gone pods for deploy/night"),
-        ("deploy/night --list", 0, "1 of the nodes did not answer"),
-        ("a --uid mid", 1, "the gone pods have the uids new, old"),
+        ("deploy/night --gone", 1, "it is unknown whether a node keeps logs of deleted pods for deploy/night"),
+        ("deploy/night --list", 0, "1 of the nodes did not respond"),
+        ("a --uid mid", 1, "the deleted pods have the uids new, old"),
         ("cj/night --gone --since 1h", 1, "leave out --since"),
         ("a --pod-running-timeout=1s", 1, "default/a"),
         // The pod exists, so the log of an earlier pod would mislead.

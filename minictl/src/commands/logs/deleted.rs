@@ -1,6 +1,8 @@
 //! `minictl logs --gone`: finds deleted pods (`GonePod` in the API) whose logs the nodes have retained, chooses among
 //! them, and prints their logs.
 
+use std::io::IsTerminal;
+
 use minipod_client::ClientError;
 use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
 use minipod_proto::{Kind, kept_logs, templates};
@@ -9,9 +11,10 @@ use super::lines::LineBuffer;
 use super::requests::{self, LogsArgs};
 use super::{LogOutput, print_log};
 use crate::connection::Connection;
-use crate::console::{print_note, print_table_or, print_warning};
+use crate::console::{print_json, print_note, print_table_or, print_warning};
 use crate::error::CliError;
 use crate::view::deleted_pods;
+use crate::view::json;
 use crate::{sleep_workloads, targets};
 
 /// Lists or prints the logs of deleted pods, according to `--gone`, `--list` and `--uid`.
@@ -29,12 +32,14 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     let whose = options.pod.as_ref().map_or(String::new(), |word| format!(" for {word}"));
     let scope = format!("{whose} in namespace {:?}", connection.namespace);
     let (nothing, hint) = deleted_pods::no_results(&list, &others, &scope, uid);
-    let has_target = options.pod.is_some() || options.uid.is_some() || options.all_pods;
-    let lists = options.list || !has_target;
+    let lists = options.lists_deleted_pods();
     if list.omitted > 0 && (lists || options.all_pods) {
         print_note!("{} older pods are left out; name a pod or a workload to find them", list.omitted);
     }
 
+    if lists && options.output.is_some() {
+        return print_json(&json::logs::deleted_pods(&list));
+    }
     if lists {
         if list.pods.is_empty() {
             print_note!("{hint}");
@@ -51,7 +56,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     if !options.all_pods {
         if list.pods.len() > 1 {
             let count = list.omitted.saturating_add(list.pods.len() as u64);
-            print_note!("{count} gone pods match; --list shows them, --uid chooses one, and --all-pods prints all");
+            print_note!("{count} deleted pods match; --list shows them, --uid chooses one, and --all-pods prints all");
         }
         return print_pod(connection, options, best, output).await;
     }
@@ -62,13 +67,39 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     Ok(())
 }
 
-/// Adds a hint about deleted pods to an error of `logs` without `--gone`, if they may be what the user wants.
+/// Handles an error of `logs` without `--gone`. If the named pod is missing, a person gets its retained log, and so does
+/// a request for a previous run. The command in an alert thus works after its pod was replaced.
 ///
-/// It remains an error: a script that waits for a log line must not get one from an earlier pod of the same name.
-pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliError) -> CliError {
+/// Otherwise it remains an error: a script that waits for a log line must not get one from an earlier pod of the same
+/// name.
+pub async fn fall_back(
+    connection: &Connection,
+    options: &LogsArgs,
+    error: CliError,
+    output: &mut LogOutput,
+) -> Result<(), CliError> {
+    let is_of_pod = options.pod.as_deref().is_some_and(|word| targets::pod_name(word).is_ok());
+    let awaits_output = options.follow || options.pod_running_timeout.is_some();
+    let accepts_old_log = options.previous || (std::io::stdout().is_terminal() && !awaits_output);
+    if is_of_pod && accepts_old_log && is_missing(&error) && run(connection, options, output).await.is_ok() {
+        return Ok(());
+    }
+
+    Err(with_hint(connection, options, error).await)
+}
+
+/// Adds a hint about deleted pods to an error of `logs` without `--gone`, if they may be what the user wants.
+async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliError) -> CliError {
     let word = options.pod.as_deref();
     let Some((word, request)) = word.zip(search(connection, word).ok()) else { return error };
     let is_of_workload = request.pod.is_empty();
+    let advice =
+        format!("look for the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
+    // A CronJob selects no pods, but the logs of its past runs are retained.
+    if is_of_workload && let CliError::Usage { message, hint } = &error {
+        return CliError::usage(message, format!("{hint}; or {advice}"));
+    }
+
     let may_be_gone = is_missing(&error)
         || (is_of_workload && matches!(error, CliError::Failed { .. }))
         // A finalizer can keep a Pod object around after its node has removed the pod.
@@ -79,8 +110,6 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
 
     let error =
         if is_of_workload { error } else { sleep_workloads::explain_missing(connection, &request.pod, error).await };
-    let advice =
-        format!("look for the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
     let hint = error.hint().map_or_else(|| advice.clone(), |hint| format!("{hint}; or {advice}"));
     CliError::failed(error.message_with_causes(), hint)
 }
@@ -108,7 +137,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsReq
             Ok(FindGonePodsRequest { workload: kept_logs::workload(target.kind.name(), &target.names[0]), ..all })
         }
         _ => Err(CliError::usage(
-            format!("the gone pods of {word:?} cannot be found"),
+            format!("the deleted pods of {word:?} cannot be found"),
             "want a pod or a workload, such as deploy/web or cronjob/backup; without one, --gone lists all",
         )),
     }
@@ -118,7 +147,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsReq
 async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<GonePodList, CliError> {
     let list = match connection.client.find_gone_pods(request).await {
         Err(ClientError::Unsupported { .. }) => {
-            let message = "the API server is of an earlier release, in which no node keeps the logs of gone pods";
+            let message = "the API server is of an earlier release, in which no node keeps the logs of deleted pods";
             return Err(CliError::failed(message, "upgrade the API servers and the nodes"));
         }
         found => found?,

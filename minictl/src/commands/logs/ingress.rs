@@ -9,9 +9,10 @@ use minipod_routing::control::AccessLogEntry;
 
 use super::LogsArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_warning};
+use crate::console::{print, print_json_items, print_json_line, print_warning};
 use crate::error::CliError;
 use crate::view::gateway;
+use crate::view::json;
 use crate::{objects, sites};
 
 /// The polling interval with `--follow`.
@@ -47,7 +48,14 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
         let mut entries = read.collect::<Result<Vec<_>, _>>().map_err(objects::unreadable)?;
         entries.retain(|entry| entry.time_ms >= first_ms);
         let skipped = tail.take().map_or(0, |lines| entries.len().saturating_sub(lines));
-        print(&entries[skipped..].iter().map(gateway::access).collect::<String>())?;
+        let shown = entries[skipped..].iter();
+        match options.output {
+            None => print(&shown.map(gateway::access).collect::<String>())?,
+            Some(_) if options.follow => {
+                shown.map(json::logs::request).try_for_each(|entry| print_json_line(&entry))?
+            }
+            Some(_) => print_json_items(shown.map(json::logs::request))?,
+        }
         if !options.follow {
             return Ok(());
         }

@@ -32,12 +32,17 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
         return ingress::run(connection, options, served).await;
     }
 
+    if options.output.is_some() && !options.lists_deleted_pods() {
+        let hint = "use -o json with ingress/NAME, a route, or --list";
+        return Err(CliError::usage("-o json: a container's log is printed as the container wrote it", hint));
+    }
+
     let filter = (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default);
     let mut output = LogOutput { filter };
     let printed = if options.wants_deleted_pods() {
         deleted::run(connection, options, &mut output).await
     } else if let Err(error) = of_containers(connection, options, &mut output).await {
-        Err(deleted::with_hint(connection, options, error).await)
+        deleted::fall_back(connection, options, error, &mut output).await
     } else {
         Ok(())
     };

@@ -9,6 +9,7 @@ use minipod_proto::v1::{LogsRequest, Pod, Time};
 use minipod_proto::{Phase, Resource, templates};
 use tokio::time::{Instant, sleep};
 
+use crate::args::JsonFormat;
 use crate::args::{duration, seconds};
 use crate::connection::Connection;
 use crate::console::{print_note, print_stderr};
@@ -90,9 +91,18 @@ pub struct LogsArgs {
     /// Don't escape control characters. By default, all but color codes are escaped on a terminal.
     #[arg(long)]
     pub raw: bool,
+    /// Output format for the requests of an Ingress or route, and for the list of deleted pods.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    pub output: Option<JsonFormat>,
 }
 
 impl LogsArgs {
+    /// Whether the command lists deleted pods, instead of printing their logs.
+    pub(super) fn lists_deleted_pods(&self) -> bool {
+        let has_target = self.pod.is_some() || self.uid.is_some() || self.all_pods;
+        self.list || (self.gone && !has_target)
+    }
+
     /// Whether the user requested the logs of deleted ("gone") pods.
     pub(super) fn wants_deleted_pods(&self) -> bool {
         self.gone || self.list || self.uid.is_some()
