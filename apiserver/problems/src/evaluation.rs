@@ -1,5 +1,6 @@
 //! One evaluation of the problem rules. It provides their input, and decides which of the bad states that they report
-//! have lasted long enough to be *problems*. A problem has *begun* once it has been listed.
+//! have lasted long enough to be *problems*. A problem has *begun* once it has been listed. Until then it is
+//! *pending*: visible to whoever asks, but without an alert.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::v1::Time;
 
-use crate::{Problem, ProblemId, ProblemKind, TimeScale, data::DataFacts};
+use crate::{Problem, ProblemId, ProblemKind, ProblemObject, TimeScale, data::DataFacts};
 
 /// After the API server starts or its clock jumps, stored states may be stale. Nodes and controllers get at most this
 /// long to correct them.
@@ -73,6 +74,8 @@ pub(crate) struct Evaluation<'a> {
     /// The observations from the previous evaluation.
     pub before: &'a BTreeMap<ProblemId, Observation>,
     pub found: BTreeMap<ProblemId, Observation>,
+    /// The failures that exist now. Those that are also listed in `found` do not count.
+    pub pending: BTreeMap<ProblemId, Problem>,
     /// The failures that are too recent to be problems, from [`Evaluation::report_early`].
     pub early_reports: BTreeMap<ProblemId, Problem>,
     /// The earliest time at which a rule's result would change.
@@ -80,13 +83,17 @@ pub(crate) struct Evaluation<'a> {
 }
 
 impl Evaluation<'_> {
-    /// Reports a bad state. It becomes a problem once it has lasted for its kind's threshold. `since` is its start
-    /// according to the objects. If that is missing or in the future, the state counts from the first evaluation that
-    /// found it.
+    /// Reports a bad state. It is pending until it has lasted for its kind's threshold. `since` is its start according
+    /// to the objects. If that is missing or in the future, the state counts from the first evaluation that found it.
     ///
     /// A state that follows one of its counterpart kind (another form of the same failure) inherits that one's start,
     /// and keeps its problem open.
-    pub fn report(&mut self, mut since: Option<Time>, problem: Problem) {
+    pub fn report(&mut self, since: Option<Time>, problem: Problem) {
+        self.report_after(problem.id.kind.normal_s(), since, problem);
+    }
+
+    /// As [`Evaluation::report`], for a state that is normal progress during its first `normal_s` seconds.
+    pub fn report_after(&mut self, normal_s: i64, mut since: Option<Time>, problem: Problem) {
         let mut has_begun = self.has_begun(&problem.id);
         if let Some(kind) = problem.id.kind.counterpart() {
             let counterpart = ProblemId { object: problem.id.object.clone(), kind };
@@ -104,8 +111,53 @@ impl Evaluation<'_> {
         if has_begun || self.is_due(problem.id.kind, self.since_ms(&problem.id, since)) {
             self.list(since, problem);
         } else {
-            self.wait(problem.id, since);
+            self.wait(problem.id.clone(), since);
+            if self.has_passed(self.since_ms(&problem.id, since), normal_s) {
+                self.report_pending(since, problem);
+            }
         }
+    }
+
+    /// Shows a failure as pending. This alone never makes it a lasting problem.
+    pub fn report_pending(&mut self, since: Option<Time>, mut problem: Problem) {
+        problem.since = Time::from_unix_ms(self.since_ms(&problem.id, since).min(self.timers.now_ms));
+        self.pending.insert(problem.id.clone(), problem);
+    }
+
+    /// The lasting and pending problems that the rules have reported so far.
+    pub fn visible_problems(&self) -> impl Iterator<Item = &Problem> {
+        let lasting = self.found.values().filter_map(|observation| observation.listed.as_ref());
+        lasting.chain(self.pending.values().filter(|problem| !self.is_listed(&problem.id)))
+    }
+
+    /// As [`Evaluation::visible_problems`], for one object. The lasting ones come first.
+    pub fn problems_of(&self, object: &ProblemObject) -> std::vec::IntoIter<&Problem> {
+        let id = |index: usize| ProblemId { object: object.clone(), kind: ProblemKind::ALL[index] };
+        let ids = id(0)..=id(ProblemKind::ALL.len() - 1);
+        let lasting = self.found.range(ids.clone()).filter_map(|(_, observation)| observation.listed.as_ref());
+        let pending = self.pending.range(ids).map(|(_, problem)| problem);
+        Vec::from_iter(lasting.chain(pending.filter(|problem| !self.is_listed(&problem.id)))).into_iter()
+    }
+
+    /// Whether this evaluation has listed the problem as lasting.
+    pub fn is_listed(&self, id: &ProblemId) -> bool {
+        self.found.get(id).is_some_and(|observation| observation.listed.is_some())
+    }
+
+    /// Whether this evaluation has listed a lasting problem of the object.
+    pub fn has_lasting_problem(&self, object: &ProblemObject) -> bool {
+        self.problems_of(object).any(|problem| self.is_listed(&problem.id))
+    }
+
+    /// The start to report for a state that no object dates. Only a first evaluation needs the estimate, because later
+    /// ones see the state appear.
+    pub fn estimated_start(&self, estimate: Option<Time>) -> Option<Time> {
+        if self.is_first { estimate } else { None }
+    }
+
+    /// Whether `seconds`, scaled, have passed since this time. If not, schedules another evaluation.
+    pub fn has_passed(&mut self, since_ms: i64, seconds: i64) -> bool {
+        seconds == 0 || self.is_due_or_requeue_ms(since_ms.saturating_add(self.time_scale.ms(seconds)))
     }
 
     /// Records a failure that may not be a problem yet, if its kind has the `early` flag. This does not change the
@@ -131,7 +183,8 @@ impl Evaluation<'_> {
             || self.before.get(&id).is_some_and(|earlier| earlier.delay == Delay::TooRecent);
         let delay = if is_dated { Delay::TooRecent } else { Delay::Undated };
         let observation = Observation { delay, ..self.unlisted(&id, self.since_ms(&id, since)) };
-        if self.found.get(&id).is_none_or(|known| known.listed.is_none()) {
+        let is_recovering = self.found.get(&id).is_some_and(|known| matches!(known.delay, Delay::RecoversUntil(_)));
+        if !is_recovering && !self.is_listed(&id) {
             self.found.insert(id, observation);
         }
     }

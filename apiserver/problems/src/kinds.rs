@@ -68,8 +68,7 @@ macro_rules! kinds {
 }
 
 // Each row has the name, the default severity, and the seconds for which the state must last. With the `early` flag,
-// `minictl check` reports the state before that. The pod and rollout kinds lack it, because healthy pods and rollouts
-// pass through those states.
+// `minictl check` reports the state even while another problem hides it.
 kinds! {
     /// A node is unreachable, or its machine is off.
     NodeLost Critical 180;
@@ -83,6 +82,8 @@ kinds! {
     NodeMemoryLow Warning 120;
     /// A node is short of process ids.
     NodeProcessesLow Warning 120;
+    /// A node's DNS server, gateway or another of its daemons does not work, although the agent has tried to replace it.
+    NodeServiceDown Critical 120;
     /// No scheduler assigns nodes to new pods.
     NoScheduler Critical 180;
     /// An APIService does not respond.
@@ -91,6 +92,16 @@ kinds! {
     NamespaceStuck Warning 3600;
     /// An alert target (`AlarmTarget`) does not accept messages.
     AlarmTargetFailing Warning 300;
+    /// Visitors of an Ingress or a route get errors.
+    RouteFailing Critical 120;
+    /// A Service leads to no pod, or to a port that its pods do not have.
+    ServiceBroken Warning 300;
+    /// A LoadBalancer Service gets no address.
+    LoadBalancerPending Warning 300;
+    /// An admission webhook that must not be skipped has no backend.
+    WebhookDown Critical 180;
+    /// A PersistentVolumeClaim gets no volume.
+    ClaimPending Warning 600;
 
     /// A container fails repeatedly.
     PodCrashing Warning 120;
@@ -106,7 +117,7 @@ kinds! {
     PodNotReady Warning 600;
     /// A deleted pod does not terminate.
     PodNotEnding Warning 600;
-    /// A pod without a controller has failed.
+    /// A pod without a controller has failed, or a workload's pods fail one after another.
     PodFailed Warning 60;
     /// The API server rejects a workload's pods.
     CannotCreatePods Warning 180;
@@ -118,6 +129,12 @@ kinds! {
     ReleaseFailed Warning 0;
     /// A Sidecar rollout is waiting for pods that it may not update.
     ReleaseStuck Warning 1800 early;
+    /// A HorizontalPodAutoscaler cannot read its workload or its metrics.
+    AutoscalerFailing Warning 300;
+    /// A CronJob's runs do not start, or do not finish.
+    ScheduleMissed Warning 900;
+    /// A Job's pods keep failing, and the Job has not given up.
+    JobRetrying Warning 0;
     /// A Job, or the last run of a CronJob, has failed.
     JobFailed Warning 0;
 
@@ -187,10 +204,26 @@ impl ProblemKind {
         pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).find_map(|(a, b)| (a == self).then_some(b))
     }
 
+    /// The seconds for which a state of this kind is normal progress, and not shown as pending.
+    pub(crate) fn normal_s(self) -> i64 {
+        match self {
+            ProblemKind::LoadBalancerPending | ProblemKind::PromotionStuck | ProblemKind::NoReadyPod => 15,
+            ProblemKind::APIServiceDown | ProblemKind::ScheduleMissed => 30,
+            ProblemKind::NamespaceStuck
+            | ProblemKind::ReleaseStuck
+            | ProblemKind::MoveStuck
+            | ProblemKind::RestoreStuck
+            | ProblemKind::ClaimCopyOld
+            | ProblemKind::ImageLacksCopies => 120,
+            _ => 0,
+        }
+    }
+
     /// Whether API server downtime can make a state of this kind seem old, or resets its inputs.
     pub(crate) fn may_come_from_restart(self) -> bool {
         use ProblemKind::{BackupBlocked, CertificateExpiring, ClaimNearlyFull, JobFailed, NoScheduler};
         self == NoScheduler
+            || self == ProblemKind::ScheduleMissed
             || (self > JobFailed && !matches!(self, BackupBlocked | CertificateExpiring | ClaimNearlyFull))
     }
 
@@ -219,6 +252,16 @@ impl TimeScale {
     #[must_use]
     pub fn divided_by(divisor: u32) -> TimeScale {
         TimeScale { divisor: divisor.max(1) }
+    }
+
+    pub(crate) fn divisor(self) -> u32 {
+        self.divisor
+    }
+
+    /// Scales a default duration.
+    #[must_use]
+    pub fn shorten(self, duration: std::time::Duration) -> std::time::Duration {
+        duration / self.divisor
     }
 
     /// Scales a default threshold of `seconds`, and returns it in milliseconds.

@@ -29,6 +29,8 @@ const MAX_NAMED: usize = 3;
 /// After a node comes back, the other node agents probe it within this time. Tests cannot shorten that interval, so
 /// [`crate::TimeScale`] does not scale it.
 const PROBED_WITHIN_MS: i64 = 45_000;
+/// A working scheduler processes a new pod within this time.
+const NORMAL_SCHEDULING_S: i64 = 30;
 
 /// The pods affected by one cluster-level problem.
 #[derive(Default)]
@@ -63,6 +65,7 @@ impl Impact {
         let command = id.object.command("why");
         let mut problem = Problem::new(id.kind, id.object, &cause, command);
         (problem.count, problem.affected_pods) = (pods.max(1), self.pods.clone());
+        problem.relate(self.workloads.iter().filter(is_down).chain(&self.workloads).cloned());
         if !down.is_empty() {
             problem.severity = Severity::Critical;
         }
@@ -258,7 +261,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
             (ProblemKind::NodeLost, without_grace(message), changed)
         }
         Some(taint) => {
-            (ProblemKind::NodeLost, format!("the node is silent, and said last: {message}"), taint.time_added)
+            (ProblemKind::NodeLost, format!("the node is unreachable, and said last: {message}"), taint.time_added)
         }
         None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
     };
@@ -272,11 +275,12 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
         return [kind].into_iter().chain(kind.counterpart()).for_each(|kind| evaluation.hide(id_of(node, kind)));
     }
 
+    let problem = impact.problem(id_of(node, kind), &cause, claims, evaluation.view);
     // The administrator may uncordon the node while its machine is still booting.
     if kind == ProblemKind::NodeLost && evaluation.may_recover(&id_of(node, kind)) {
-        return;
+        return evaluation.report_pending(since, problem);
     }
-    evaluation.report(since, impact.problem(id_of(node, kind), &cause, claims, evaluation.view));
+    evaluation.report(since, problem);
 }
 
 /// Reports the scheduler if it is not connected, or if it has not processed the pods in `impact` since `since_ms`.
@@ -291,14 +295,24 @@ pub(crate) fn report_scheduler(impact: &Impact, since_ms: Option<i64>, evaluatio
 
     let id = ProblemId { object: ProblemObject::of_cluster("Scheduler", ""), kind: ProblemKind::NoScheduler };
     // Even a healthy scheduler often has a new pod that it has not processed yet.
-    if !is_absent && since_ms.is_some_and(|since_ms| !evaluation.is_due(id.kind, since_ms)) {
+    if !is_absent
+        && let Some(since_ms) = since_ms
+        && !evaluation.is_due(id.kind, since_ms)
+    {
+        if evaluation.has_passed(since_ms, NORMAL_SCHEDULING_S) {
+            let problem = scheduler_problem(impact, id.clone(), cause, evaluation.view);
+            evaluation.report_pending(Some(Time::from_unix_ms(since_ms)), problem);
+        }
         return evaluation.mark_uncertain(id);
     }
 
     let earliest_ms = evaluation
         .since_ms(&id, evaluation.facts.scheduler_left_at.filter(|_| is_absent))
         .min(since_ms.unwrap_or(i64::MAX));
-    let mut problem = impact.problem(id, cause, 0, evaluation.view);
-    problem.command = minictl(&["get", "pods", "-A", "--field-selector", "status.phase=Pending"], "");
-    evaluation.report(Some(Time::from_unix_ms(earliest_ms)), problem);
+    evaluation.report(Some(Time::from_unix_ms(earliest_ms)), scheduler_problem(impact, id, cause, evaluation.view));
+}
+
+fn scheduler_problem(impact: &Impact, id: ProblemId, cause: &str, view: &dyn ClusterView) -> Problem {
+    let command = minictl(&["get", "pods", "-A", "--field-selector", "status.phase=Pending"], "");
+    Problem { command, ..impact.problem(id, cause, 0, view) }
 }

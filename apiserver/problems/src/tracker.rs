@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind,
@@ -11,11 +11,14 @@ use minipod_proto::{
 };
 
 use crate::{
-    ClusterFacts, Problem, ProblemId, TimeScale, cases, data,
+    ClusterFacts, Problem, ProblemId, TimeScale,
+    availability::Availability,
+    cases, data, dependencies,
     evaluation::{Delay, Evaluation, Observation, SETTLE_S},
     findings::{self, Finding},
     nodes,
     pods::SuspectPod,
+    schedules::Schedules,
     warnings::Warnings,
 };
 
@@ -27,6 +30,8 @@ const WARM_UP_S: i64 = 900;
 pub struct ProblemReport {
     /// The critical problems come first, and within a severity the oldest.
     pub problems: Vec<Problem>,
+    /// The failures that exist now, but have not lasted long enough to be in `problems`. The order is the same.
+    pub pending: Vec<Problem>,
     /// Early reports: failures of certain kinds that are too recent to be problems, for objects without a problem.
     /// Their `since` is not set.
     pub early_reports: Vec<Problem>,
@@ -58,6 +63,8 @@ pub(crate) struct Suspects {
 pub struct ProblemTracker {
     time_scale: TimeScale,
     suspects: Suspects,
+    availability: Availability,
+    schedules: Schedules,
     observations: BTreeMap<ProblemId, Observation>,
     first_evaluation_ms: i64,
 }
@@ -69,6 +76,8 @@ impl ProblemTracker {
         ProblemTracker {
             time_scale,
             suspects: Suspects::default(),
+            availability: Availability::default(),
+            schedules: Schedules::default(),
             observations: BTreeMap::new(),
             first_evaluation_ms: i64::MAX,
         }
@@ -83,7 +92,10 @@ impl ProblemTracker {
     /// Whether a change to an object of this kind requires a new evaluation.
     #[must_use]
     pub fn follows(kind: Kind) -> bool {
-        ProblemTracker::notes(kind) || kind == Kind::PersistentVolumeClaim || data::follows(kind)
+        ProblemTracker::notes(kind)
+            || kind == Kind::PersistentVolumeClaim
+            || data::follows(kind)
+            || dependencies::KINDS.contains(&kind)
     }
 
     /// Records the latest state of an object; `None` if the object is gone. The caller may skip states in between.
@@ -105,9 +117,15 @@ impl ProblemTracker {
                 }
             }
             _ if findings::KINDS.contains(&kind) => {
+                let object = object.cloned().map(SharedObject::from);
+                match kind {
+                    Kind::CronJob => self.schedules.note(key, object.as_ref()),
+                    _ => self.availability.note(kind, key, object.as_ref()),
+                }
+
                 let key = (kind, key.to_owned());
                 findings.remove(&key);
-                let found = object.map(|object| findings::of(kind, object)).filter(|found| !found.is_empty());
+                let found = object.map(|object| findings::of(kind, &object)).filter(|found| !found.is_empty());
                 findings.extend(found.map(|found| (key, found)));
             }
             _ => {}
@@ -120,6 +138,8 @@ impl ProblemTracker {
         self.suspects.pods.retain(|key, _| exists(Kind::Pod, key));
         self.suspects.nodes.retain(|key| exists(Kind::Node, key));
         self.suspects.findings.retain(|(kind, key), _| exists(*kind, key));
+        self.availability.forget_missing(&exists);
+        self.schedules.forget_missing(&exists);
     }
 
     /// Applies the rules.
@@ -150,10 +170,13 @@ impl ProblemTracker {
             holds_back,
             before,
             found,
+            pending: BTreeMap::new(),
             early_reports,
             next_ms,
         };
-        cases::find(&self.suspects, view, &mut evaluation);
+        cases::find(&self.suspects, &mut self.availability, view, &mut evaluation);
+        self.schedules.find(&mut evaluation);
+        dependencies::find(&mut evaluation);
         data::find(&mut evaluation);
         evaluation.linger();
         if evaluation.found.values().any(|found| !found.has_begun) {
@@ -162,6 +185,9 @@ impl ProblemTracker {
         let is_settled = evaluation.is_due_or_requeue_ms(timers.steady_since_ms + time_scale.ms(SETTLE_S));
         let holds_back = evaluation.holds_back;
         let reevaluate_at = evaluation.next_ms.map(Time::from_unix_ms);
+        let mut pending = Vec::from_iter(std::mem::take(&mut evaluation.pending).into_values());
+        pending.retain(|problem| !evaluation.is_listed(&problem.id));
+        pending.sort_by_key(|problem| (problem.severity, problem.since.unix_ms()));
         let early = evaluation.early_reports;
         self.observations = evaluation.found;
 
@@ -176,6 +202,7 @@ impl ProblemTracker {
             undated.filter(|(_, found)| found.since_ms <= self.first_evaluation_ms).map(|(id, _)| id.clone());
         ProblemReport {
             problems,
+            pending,
             early_reports,
             unconfirmed: unconfirmed.collect(),
             unproven: unproven.collect(),

@@ -18,6 +18,8 @@ use super::scanner::{FoundProblems, ProblemScanner, ProblemSources};
 /// How long an unused scanner is kept, so that the next scan is incremental. This exceeds the time that a state without
 /// a stored start time must last to become a problem.
 const KEEP_UNUSED: Duration = Duration::from_secs(900);
+/// How long scans continue after a user's request, so that the next request also shows intermittent failures.
+const OBSERVE_AFTER_REQUEST: Duration = Duration::from_secs(900);
 /// The minimum interval between scans for subscribers, which batches related changes.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 
@@ -33,12 +35,20 @@ pub struct ProblemFinder {
     turn: tokio::sync::Mutex<()>,
     subscribers: watch::Sender<Option<Arc<FoundProblems>>>,
     used: Notify,
+    asked: Notify,
 }
 
 impl ProblemFinder {
     pub(crate) fn new(sources: ProblemSources) -> Arc<ProblemFinder> {
         let (scanner, turn, used) = Default::default();
-        Arc::new(ProblemFinder { sources, scanner, turn, subscribers: watch::Sender::new(None), used })
+        Arc::new(ProblemFinder {
+            sources,
+            scanner,
+            turn,
+            subscribers: watch::Sender::new(None),
+            used,
+            asked: Notify::new(),
+        })
     }
 
     pub(super) fn cache(&self) -> &Cache {
@@ -59,7 +69,10 @@ impl ProblemFinder {
             scanner.skip_cooldown();
         }
         drop(turn);
-        self.current().await
+
+        let newest = self.current().await;
+        self.asked.notify_one();
+        newest
     }
 
     /// The current list. If a scan is due, it runs on another thread.
@@ -92,8 +105,21 @@ impl ProblemFinder {
         cached.filter(|(_, lasts)| !lasts.is_zero())
     }
 
-    /// Updates the subscribers, and drops the scanner when it is unused.
+    /// Runs the scans that no request or scrape starts.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.serve_subscribers(), self.observe_after_requests());
+    }
+
+    async fn observe_after_requests(&self) {
+        loop {
+            self.asked.notified().await;
+            let _subscription = self.subscribe();
+            while timeout(OBSERVE_AFTER_REQUEST, self.asked.notified()).await.is_ok() {}
+        }
+    }
+
+    /// Updates the subscribers, and drops the scanner when it is unused.
+    async fn serve_subscribers(self: &Arc<Self>) {
         loop {
             if timeout(KEEP_UNUSED, self.used.notified()).await.is_err() {
                 *lock(&self.scanner) = None;
@@ -173,5 +199,13 @@ mod tests {
         let before = finder.current().await.0;
         scheduler.send_replace(SchedulerLink::Unknown);
         assert!(!Arc::ptr_eq(&before, &finder.newest().await.0), "a request does not wait for the end of a pause");
+
+        drop(subscriber);
+        let observation = async {
+            while finder.subscribers.receiver_count() == 0 {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(Duration::from_secs(50), observation).await.expect("scans continue after a request");
     }
 }

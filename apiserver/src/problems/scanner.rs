@@ -39,6 +39,8 @@ const BOOT_WINDOW: Duration = Duration::from_secs(600);
 pub struct FoundProblems {
     /// All problems. The most severe come first, and then the oldest.
     pub problems: Vec<Problem>,
+    /// See [`ProblemReport::pending`].
+    pub pending: Vec<Problem>,
     /// See [`ProblemReport::early_reports`]. Only `minictl check` shows them.
     pub early_reports: Vec<Problem>,
     /// The sorted ids of the failure states that have not lasted long enough, or that another problem masks. If such a
@@ -64,9 +66,9 @@ impl FoundProblems {
     fn of(report: &ProblemReport, inputs: &ScanInputs, awaits_node: bool) -> FoundProblems {
         let is_store_down = report.problems.iter().any(|problem| problem.id.kind == ProblemKind::StoreDown);
         let uncertainty = if !inputs.is_filled {
-            Some("this API server has not read its store yet")
+            Some("this API server has not read its datastore yet")
         } else if inputs.is_cut_off || is_store_down {
-            Some("the store does not work, so this API server knows only the last state")
+            Some("the datastore does not work, so this API server knows only the last state")
         } else if awaits_node {
             Some("this API server has just started, and a node has not reported yet")
         } else if report.holds_back {
@@ -76,8 +78,12 @@ impl FoundProblems {
         };
 
         let mut problems: Vec<Problem> = report.problems.iter().map(|problem| problem.to_message()).collect();
+        let mut pending: Vec<Problem> = report.pending.iter().map(|problem| problem.to_message()).collect();
         // A cache that has not synced yet may hold stale objects.
-        problems.retain(|problem| inputs.is_filled || Kind::from_name(&problem.object_kind).is_none());
+        for list in [&mut problems, &mut pending] {
+            list.retain(|problem| inputs.is_filled || Kind::from_name(&problem.object_kind).is_none());
+        }
+
         let mut unconfirmed: Vec<String> = report.unconfirmed.iter().map(ToString::to_string).collect();
         unconfirmed.sort_unstable();
 
@@ -86,6 +92,7 @@ impl FoundProblems {
         let early_reports = early_reports.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
         FoundProblems {
             problems,
+            pending,
             early_reports,
             unconfirmed,
             unproven: report.unproven.clone(),

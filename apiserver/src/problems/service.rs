@@ -31,28 +31,32 @@ impl ProblemsApi {
         let caller = Caller::of(&request);
         let policy = self.access.roles.policy();
         let cache = self.finder.cache();
-        let namespace = request.into_inner().namespace;
+        let ListProblemsRequest { namespace, subject } = request.into_inner();
         if !namespace.is_empty() {
             keys::check_name("namespace", &namespace)?;
         }
 
-        let viewer = Viewer { policy: &policy, user: &caller.user, namespace: &namespace };
+        let viewer = Viewer { policy: &policy, user: &caller.user, namespace: &namespace, subject: subject.as_ref() };
         self.admit(&viewer)?;
         let (found, _) = self.finder.newest().await;
         let list = viewer.select(&found.problems);
         if list.problems.is_empty() && cache.revision() == 0 {
             // The client then tries its next API server.
             let why = cache.unhealthy_reason().unwrap_or_default();
-            return Err(Status::unavailable(format!("this API server has not read its store yet: {why}")));
+            return Err(Status::unavailable(format!("this API server has not read its datastore yet: {why}")));
         }
 
         if list.problems.is_empty() && !namespace.is_empty() && !cache.has(Kind::Namespace, &namespace) {
             return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace }.into());
         }
 
+        let pending = viewer.select(&found.pending);
         Ok(Response::new(ProblemList {
+            pending: pending.problems,
+            is_partial: list.is_partial || pending.is_partial,
             doubts: found.caveats.iter().cloned().chain(viewer.caveat_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
+            supports_silences: true,
             lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
             young: viewer.select(&found.early_reports).problems,
             ..list

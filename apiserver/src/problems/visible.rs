@@ -7,10 +7,10 @@ use minipod_identity::{
 };
 use minipod_proto::{
     Kind,
-    v1::{Problem, ProblemList},
+    v1::{Problem, ProblemList, ProblemSilence, ProblemSubject},
 };
 
-/// The maximum number of problems in a response, which keeps it below 1 MB.
+/// The maximum number of problems in a response.
 const MAX_PROBLEMS: usize = 1_000;
 
 /// A user who requests the problems of one namespace, or of all.
@@ -19,6 +19,8 @@ pub(super) struct Viewer<'a> {
     pub user: &'a User,
     /// Empty for all.
     pub namespace: &'a str,
+    /// The only object whose own and related problems are requested.
+    pub subject: Option<&'a ProblemSubject>,
 }
 
 impl Viewer<'_> {
@@ -34,6 +36,12 @@ impl Viewer<'_> {
     }
 
     fn gets(&self, object_kind: &str, namespace: &str) -> bool {
+        // A cluster-level problem can concern an object in a namespace.
+        let is_requested = self.asks_for(namespace) || self.subject.is_some();
+        is_requested && self.may_see(object_kind, namespace)
+    }
+
+    fn may_see(&self, object_kind: &str, namespace: &str) -> bool {
         let kind = match object_kind {
             "Backups" if namespace.is_empty() => Some(Kind::ClusterBackupPlan),
             "Backups" => Some(Kind::BackupPlan),
@@ -41,7 +49,7 @@ impl Viewer<'_> {
             // A custom resource's problems are really those of its pods.
             other => Kind::from_name(other).or((!namespace.is_empty()).then_some(Kind::Pod)),
         };
-        self.asks_for(namespace) && kind.map_or_else(|| self.may_see_store(), |kind| self.may_list(kind, namespace))
+        kind.map_or_else(|| self.may_see_store(), |kind| self.may_list(kind, namespace))
     }
 
     fn asks_for(&self, namespace: &str) -> bool {
@@ -57,7 +65,9 @@ impl Viewer<'_> {
 
     /// A caveat about the states that are visible to the user and may turn out to be problems.
     pub fn caveat_about(&self, unproven: &[ProblemId]) -> Option<String> {
-        let mut visible = unproven.iter().filter(|id| self.gets(&id.object.kind, &id.object.namespace));
+        let requested =
+            unproven.iter().filter(|id| self.subject.is_none_or(|subject| id.object.to_message() == *subject));
+        let mut visible = requested.filter(|id| self.gets(&id.object.kind, &id.object.namespace));
         let ProblemId { object, kind } = visible.next()?;
         let others = match visible.count() {
             0 => String::new(),
@@ -69,29 +79,35 @@ impl Viewer<'_> {
     /// The problems that are visible to the user.
     pub fn select(&self, all: &[Problem]) -> ProblemList {
         let mut list = ProblemList { is_partial: !self.has_usual_permissions(), ..ProblemList::default() };
-        for problem in all {
+        // The result would reveal which problems have the subject as a related object.
+        if self.subject.is_some_and(|subject| !self.may_see(&subject.kind, &subject.namespace)) {
+            return ProblemList { is_partial: true, ..list };
+        }
+
+        for problem in all.iter().filter(|problem| self.subject.is_none_or(|subject| problem.concerns(subject))) {
             if self.gets(&problem.object_kind, &problem.namespace) {
-                add(&mut list, || Some(problem.clone()));
+                self.add(&mut list, || Some(problem.clone()));
                 continue;
             }
 
             list.is_partial |= self.asks_for(&problem.namespace);
             for namespace in problem.affected_pods.keys() {
                 if self.asks_for(namespace) && self.may_list(Kind::Pod, namespace) {
-                    add(&mut list, || in_namespace(problem, namespace));
+                    self.add(&mut list, || in_namespace(problem, namespace));
                 }
             }
         }
 
         list
     }
-}
 
-fn add(list: &mut ProblemList, problem: impl FnOnce() -> Option<Problem>) {
-    if list.problems.len() < MAX_PROBLEMS {
-        list.problems.extend(problem());
-    } else {
-        list.left_out += 1;
+    fn add(&self, list: &mut ProblemList, problem: impl FnOnce() -> Option<Problem>) {
+        if list.problems.len() >= MAX_PROBLEMS {
+            list.left_out += 1;
+        } else if let Some(mut problem) = problem() {
+            problem.related.retain(|related| self.may_see(&related.kind, &related.namespace));
+            list.problems.push(problem);
+        }
     }
 }
 
@@ -112,12 +128,16 @@ pub fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
         name: problem.name.clone(),
         since: problem.since,
         cause: format!(
-            "{count} {pods} of {namespace} {suffer} from a fault of this {culprit}, which an administrator must mend"
+            "{count} {pods} of {namespace} {suffer} from a fault of this {culprit}, which an administrator must fix"
         ),
         // A selector for the node would miss the pods that wait for it.
         command: format!("minictl get pods -n {namespace} -o wide"),
         count,
         affected_pods: [(namespace.to_owned(), count)].into(),
+        reason: problem.kind.clone(),
+        related: problem.related.iter().filter(|related| related.namespace == namespace).cloned().collect(),
+        // The administrator's comment is not meant for tenants.
+        silence: problem.silence.as_ref().map(|silence| ProblemSilence { until: silence.until, ..Default::default() }),
         ..Problem::default()
     })
 }
@@ -145,7 +165,7 @@ mod tests {
         objects.bindings.push(RoleBinding::new("a", "team", view, vec![Subject::user("team")]));
         objects.cluster.bindings.push(ClusterRoleBinding::new("viewer", "view", vec![Subject::user("viewer")]));
         let user = User::new(user, (user == "admin").then(|| MASTERS.to_owned()));
-        ask(&Viewer { policy: &Policy::new(&objects), user: &user, namespace })
+        ask(&Viewer { policy: &Policy::new(&objects), user: &user, namespace, subject: None })
     }
 
     #[test]
@@ -182,6 +202,41 @@ mod tests {
         assert!(uncertainty("admin").contains("b/db may have the problem NoReadyPod, as may 1 more;"));
         assert!(uncertainty("team").contains("a/web may have the problem NoReadyPod;"));
         assert_eq!(uncertainty("stranger"), "");
+    }
+
+    fn subject(kind: &str, namespace: &str) -> ProblemSubject {
+        ProblemSubject { kind: kind.into(), namespace: namespace.into(), name: "x".into() }
+    }
+
+    fn select_for(user: &str, subject: &ProblemSubject, all: &[Problem]) -> ProblemList {
+        with_viewer(user, &subject.namespace, |viewer| Viewer { subject: Some(subject), ..*viewer }.select(all))
+    }
+
+    #[test]
+    fn related_objects_need_their_own_permission() {
+        let related = vec![subject("Pod", "a"), subject("Secret", "a"), subject("Pod", "b"), subject("Node", "")];
+        let of_app = Problem { related: related.clone(), ..problem("Deployment", "a") };
+        let affected_pods = [("a".to_owned(), 1)].into();
+        let all = [of_app, Problem { related: related.clone(), affected_pods, ..problem("Node", "") }];
+
+        for index in 0..all.len() {
+            assert_eq!(select("admin", "", &all).problems[index].related, related);
+            assert_eq!(select("team", "", &all).problems[index].related, related[..1]);
+        }
+        assert_eq!(select_for("team", &related[0], &all).problems.len(), 2);
+        assert!(select_for("team", &related[1], &all).problems.is_empty());
+    }
+
+    #[test]
+    fn the_subject_is_selected_before_the_limit() {
+        let wanted = subject("Deployment", "a");
+        let own = Problem { name: wanted.name.clone(), ..problem("Deployment", "a") };
+        let of_node = Problem { related: vec![wanted.clone()], ..problem("Node", "") };
+        let all = [vec![problem("Pod", "a"); MAX_PROBLEMS], vec![own, of_node]].concat();
+
+        let list = select_for("admin", &wanted, &all);
+        assert_eq!(list.problems, all[MAX_PROBLEMS..]);
+        assert_eq!(list.left_out, 0);
     }
 
     #[test]

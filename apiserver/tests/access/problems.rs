@@ -9,7 +9,7 @@ use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::user::NODES;
 use minipod_proto::{
     Resource,
-    v1::{Pod, ProblemList, Toleration},
+    v1::{Pod, ProblemList, ProblemSubject, Toleration},
 };
 
 use super::{binding, kubernetes::User, long_timeout_options, object, refused};
@@ -87,6 +87,27 @@ async fn two_servers_list_the_same_problem_until_it_ends() {
     one.delete::<Pod>("default", "once", &DeleteOptions::default()).await.expect("the pod is deleted");
     until_listed(&one, "", &[]).await;
     until_listed(&other, "", &[]).await;
+}
+
+#[tokio::test]
+async fn a_new_server_shows_a_pending_problem_to_its_team_only() {
+    let secure = SecureCluster::with_config(|_| {}).await;
+    secure.add(object("Namespace", "name: bob", "")).await;
+    secure.add(binding("bob", "bob", "view")).await;
+    secure.add(binding("default", "ann", "view")).await;
+    for name in ["one", "two"] {
+        create_pod(&secure.admin(), ("default", name), "", "Failed").await;
+    }
+
+    let ann = secure.client("ann", "");
+    let subject = ProblemSubject { kind: "Pod".into(), namespace: "default".into(), name: "two".into() };
+    let list = eventually("the problem is pending", || async {
+        let list = ann.problems_of(&subject).await.map_err(|error| error.to_string())?;
+        if list.pending.len() == 1 { Ok(list) } else { Err(format!("{list:?}")) }
+    })
+    .await;
+    assert!(list.problems.is_empty() && list.pending[0].id == "PodFailed/Pod/default/two", "{list:?}");
+    assert!(until_listed(&secure.client("bob", ""), "", &[]).await.pending.is_empty());
 }
 
 #[tokio::test]

@@ -4,20 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use minipod_proto::{Kind, v1::Time};
-
-use super::{BLOCKED_S, Case, PodSymptom};
+use super::{BLOCKED_S, Case, PodSymptom, description::describe, pending};
 use crate::{
-    Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    ProblemId, ProblemKind, ProblemObject,
     evaluation::Evaluation,
-    findings::{Finding, PodCounts, Relation},
-    pods::{self, Symptom},
-    problem::{minictl, one_line},
+    findings::{Finding, Relation},
+    pods::Symptom,
     warnings::Warnings,
 };
 
+/// The threshold for a workload that has served, and has lost its last ready pod.
+const OUTAGE_S: i64 = 120;
+
 /// The problem kinds that pod symptoms can become. A pod counts towards the first one whose threshold it has reached.
-const OF_PODS: [ProblemKind; 8] = [
+pub(super) const OF_PODS: [ProblemKind; 8] = [
     ProblemKind::PodOutOfMemory,
     ProblemKind::PodCrashing,
     ProblemKind::PodImageMissing,
@@ -28,8 +28,8 @@ const OF_PODS: [ProblemKind; 8] = [
     ProblemKind::PodNotEnding,
 ];
 
-/// A state that has lasted long enough.
-enum Candidate<'a> {
+/// A state to report.
+pub(super) enum Candidate<'a> {
     Found(&'a Finding),
     Pods(ProblemKind, Vec<PodSymptom<'a>>),
 }
@@ -54,20 +54,17 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
     for candidate in &chosen {
         // Pods that a lost node blocked need a moment to recover after it returns.
         let is_cause = matches!(candidate, Candidate::Found(finding) if finding.relation == Relation::Cause);
-        if !is_cause && evaluation.may_recover(&id_of(subject, candidate.kind())) {
-            continue;
+        let (since, problem) = describe(subject, case, candidate, warnings, evaluation);
+        if !is_cause && evaluation.may_recover(&problem.id) {
+            evaluation.report_pending(since, problem);
+        } else {
+            evaluation.list(since, problem);
         }
+    }
 
-        let (since, mut problem) = match candidate {
-            Candidate::Found(finding) => {
-                (finding.first_since.or(finding.since), of_finding(finding, case, warnings, evaluation))
-            }
-            Candidate::Pods(kind, due) => of_pods(id_of(subject, *kind), due, warnings, evaluation),
-        };
-        if serves_nothing(subject, candidate, evaluation) {
-            problem.severity = Severity::Critical;
-        }
-        evaluation.list(since, problem);
+    for candidate in pending::choose(subject, case, &chosen, evaluation) {
+        let (since, problem) = describe(subject, case, &candidate, warnings, evaluation);
+        evaluation.report_pending(since, problem);
     }
 
     await_more(subject, case, case.is_explained || !chosen.is_empty(), evaluation);
@@ -84,7 +81,8 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluati
             .filter(|found| has_lasted(found, evaluation) && !may_start(found, case, evaluation))
             .collect::<Vec<_>>()
     };
-    let cause = lasting(Relation::Cause).pop();
+    let cause =
+        lasting(Relation::Cause).into_iter().max_by_key(|cause| cause.problem.id.kind == ProblemKind::JobFailed);
     let refusal = lasting(Relation::Refusal).pop();
     let effects = if case.is_explained { Vec::new() } else { lasting(Relation::Effect) };
     let of_pods = due_pods(subject, case, evaluation);
@@ -148,7 +146,12 @@ pub(super) fn is_due(found: PodSymptom, has_begun: bool, evaluation: &mut Evalua
                 _ if found.is_blocked => evaluation.time_scale.ms(BLOCKED_S) - evaluation.time_scale.ms(kind.lasts_s()),
                 _ => wait.granted_s.saturating_mul(1_000),
             };
-            evaluation.is_due(kind, since_ms.saturating_add(granted_ms))
+            let is_long_outage = found.is_outage && {
+                let startup_ms = if wait.was_ready { 0 } else { granted_ms.max(0) };
+                let shortened_ms = evaluation.time_scale.ms(kind.lasts_s()) - evaluation.time_scale.ms(OUTAGE_S);
+                evaluation.is_due(kind, since_ms.saturating_add(startup_ms).saturating_sub(shortened_ms))
+            };
+            is_long_outage || evaluation.is_due(kind, since_ms.saturating_add(granted_ms))
         }
     }
 }
@@ -172,8 +175,10 @@ fn may_start(finding: &Finding, case: &Case, evaluation: &Evaluation) -> bool {
 
 /// Records the states that may become problems, and keeps problems open whose resolution is uncertain.
 fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, evaluation: &mut Evaluation) {
-    for finding in
-        case.findings.iter().filter(|finding| !matches!(finding.relation, Relation::Independent | Relation::OfNode))
+    for finding in case
+        .findings
+        .iter()
+        .filter(|finding| !matches!(finding.relation, Relation::Independent | Relation::OfNode | Relation::Transient))
     {
         let is_attributed_elsewhere =
             is_explained || (has_lasted(finding, evaluation) && may_start(finding, case, evaluation));
@@ -205,89 +210,4 @@ fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, evaluati
             evaluation.mark_uncertain(id);
         }
     }
-}
-
-/// A pod's failure cause, its name, and the container whose log may show more. `None` if the pod is gone.
-fn read_pod(found: &PodSymptom, warnings: &Warnings, evaluation: &Evaluation) -> Option<(String, String, String)> {
-    let stored = evaluation.view.get(Kind::Pod, found.key)?;
-    let warning = warnings.message(&stored.meta().namespace, &found.pod.uid);
-    let (cause, container) = pods::describe(stored.as_pod()?, found.symptom, warning, evaluation.view);
-    Some((cause, stored.meta().name.clone(), container))
-}
-
-fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, evaluation: &Evaluation) -> (Option<Time>, Problem) {
-    let since_ms = |found: &PodSymptom| match found.symptom {
-        Symptom::Waits(wait) => wait.since_ms.max(found.earliest_ms),
-        Symptom::Fails(streak) => streak.since_ms,
-    };
-
-    let mut problem = Problem::new(id.kind, id.object.clone(), "its pod has just gone", id.object.command("why"));
-    // The symptoms of one pod are adjacent.
-    let pods: Vec<&PodSymptom> = due.chunk_by(|left, right| left.key == right.key).map(|of_pod| &of_pod[0]).collect();
-    problem.count = pods.len() as u32;
-    let shown = due.iter().find_map(|found| Some((found, read_pod(found, warnings, evaluation)?)));
-
-    if let Some((found, (cause, pod, container))) = shown {
-        let namespace = &found.pod.owner.namespace;
-        problem.cause = one_line(&cause);
-        problem.command = match found.symptom {
-            Symptom::Fails(streak) if streak.has_exited_by_itself => {
-                minictl(&["logs", &pod, "-c", &container, "-p"], namespace)
-            }
-            _ => minictl(&["why", &format!("pod/{pod}")], namespace),
-        };
-        if !container.is_empty() && *namespace == id.object.namespace {
-            (problem.pod, problem.container) = (pod, container);
-        }
-    }
-
-    for found in pods.iter().filter(|_| id.object.namespace.is_empty()) {
-        *problem.affected_pods.entry(found.pod.owner.namespace.clone()).or_default() += 1;
-    }
-    (due.iter().map(since_ms).min().map(Time::from_unix_ms), problem)
-}
-
-/// Adds what the newest failing pod shows, if the finding itself says only that pods have failed or are missing.
-fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, evaluation: &Evaluation) -> Problem {
-    let mut problem = finding.problem.clone();
-    let is_of_job = problem.id.kind == ProblemKind::JobFailed;
-    let rank = |found: &&PodSymptom| {
-        let has_failed = !matches!(found.symptom, Symptom::Waits(wait) if !wait.has_failed);
-        (has_failed, found.pod.created_ms)
-    };
-
-    // A pod that is younger than the failure belongs to a later run. A Job's timestamps have a resolution of one
-    // second.
-    let is_of_run =
-        |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms / 1_000 <= time.seconds);
-    let telling = case.symptoms.iter().filter(|found| !is_of_job || is_of_run(found)).max_by_key(rank);
-    if let Some(found) = telling.filter(|_| is_of_job || finding.relation == Relation::Effect)
-        && let Some((cause, pod, container)) = read_pod(found, warnings, evaluation)
-    {
-        problem.cause = one_line(&format!("{}; {cause}", problem.cause));
-        if is_of_job && matches!(found.symptom, Symptom::Waits(wait) if wait.has_failed) {
-            problem.command = match container.is_empty() {
-                true => minictl(&["why", &format!("pod/{pod}")], &found.pod.owner.namespace),
-                false => minictl(&["logs", &pod, "-c", &container], &found.pod.owner.namespace),
-            };
-        }
-
-        if !container.is_empty() {
-            (problem.pod, problem.container) = (pod, container);
-        }
-    }
-
-    problem
-}
-
-/// A crashing pod without a probe is ready for a moment after each start, so the count of ready pods is not enough.
-fn serves_nothing(subject: &ProblemObject, chosen: &Candidate, evaluation: &Evaluation) -> bool {
-    let Some(counts) = subject.get(evaluation.view).and_then(|stored| PodCounts::of(&stored)) else { return false };
-    let Candidate::Pods(ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory, due) = chosen else {
-        return counts.is_down();
-    };
-    let is_loop =
-        |symptom| matches!(symptom, Symptom::Fails(streak) if streak.is_loop(i64::MIN, evaluation.time_scale));
-    let looping: BTreeSet<&str> = due.iter().filter(|found| is_loop(found.symptom)).map(|found| found.key).collect();
-    !looping.is_empty() && (counts.is_down() || looping.len() as i64 >= counts.present)
 }

@@ -3,23 +3,29 @@
 //! the lasting failures that `minictl problems` lists.
 
 mod choice;
+mod cron_runs;
+mod description;
+mod outages;
+mod pending;
 
 use std::collections::BTreeMap;
 
 use minipod_api_types::{ClusterView, CronJob, Job, SharedObject};
-use minipod_decisions::{consumers, jobs, owner::StoredDocument, timetable::next_time};
+use minipod_decisions::{consumers, jobs};
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource, claims, templates,
     v1::{Pod, Time},
 };
 
 use crate::{
-    ProblemId, ProblemKind, ProblemObject,
+    Problem, ProblemKind, ProblemObject,
+    availability::Availability,
     evaluation::Evaluation,
-    findings::{Finding, PodCounts},
+    findings::{Finding, PodCounts, Relation},
     nodes::{self, Impact, SuspectNodes},
-    pods::{self, SuspectPod, Symptom},
+    pods::{self, SuspectPod, Symptom, Wait},
     tracker::Suspects,
+    warnings::Warnings,
 };
 
 /// An evaluation reads at most this many waiting pods per workload. The others are treated like the last one read.
@@ -38,6 +44,35 @@ struct PodSymptom<'a> {
     earliest_ms: i64,
     /// Whether the pod cannot start until somebody acts.
     is_blocked: bool,
+    /// Whether the pod lacks an object that it needs, or its node reports an error.
+    has_start_error: bool,
+    /// Whether the pod's workload has served, and now has no ready pod.
+    is_outage: bool,
+}
+
+impl<'a> PodSymptom<'a> {
+    fn new(key: &'a str, pod: &'a SuspectPod, symptom: Symptom<'a>, earliest_ms: i64) -> PodSymptom<'a> {
+        PodSymptom { key, pod, symptom, earliest_ms, is_blocked: false, has_start_error: false, is_outage: false }
+    }
+
+    fn wait(&self) -> Option<&'a Wait> {
+        match self.symptom {
+            Symptom::Waits(wait) => Some(wait),
+            Symptom::Fails(_) => None,
+        }
+    }
+
+    fn since_ms(&self) -> i64 {
+        match self.symptom {
+            Symptom::Waits(wait) => wait.since_ms.max(self.earliest_ms),
+            Symptom::Fails(streak) => streak.since_ms,
+        }
+    }
+
+    fn pod_object(&self) -> ProblemObject {
+        let (namespace, name) = self.key.split_once('/').unwrap_or_default();
+        ProblemObject::named(Kind::Pod, namespace, name)
+    }
 }
 
 /// Everything known about the failures of one workload, Sidecar or other object.
@@ -61,13 +96,19 @@ enum Blocker {
 }
 
 /// Applies the rules for pods, workloads and nodes.
-pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, evaluation: &mut Evaluation) {
+pub(crate) fn find<'a>(
+    suspects: &'a Suspects,
+    availability: &mut Availability,
+    view: &'a dyn ClusterView,
+    evaluation: &mut Evaluation,
+) {
     let mut nodes = SuspectNodes::read(&suspects.nodes, view);
     let mut cases = collect_pods(suspects, &mut nodes, evaluation);
     for finding in suspects.findings.values().flatten().cloned().chain(refusals(suspects, evaluation)) {
         cases.entry(finding.problem.id.object.clone()).or_default().findings.push(finding);
     }
 
+    let mut outages: BTreeMap<ProblemObject, Problem> = BTreeMap::new();
     for (subject, mut case) in cases {
         let namespace = view.get(Kind::Namespace, &subject.namespace);
         if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
@@ -78,13 +119,20 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, evalua
         }
 
         case.drop_old_runs(&subject, evaluation);
-        case.find_blocked(evaluation);
+        case.find_blocked(&suspects.warnings, evaluation);
+        case.attribute_refusal(&subject, &mut nodes, evaluation);
+        case.mark_outage(&subject, availability);
         case.attribute_waits(&subject, &mut nodes, evaluation);
         case.attribute_wake(&subject, &mut nodes, view);
         choice::report(&subject, &case, &suspects.warnings, evaluation);
+        case.report_failed_replacements(&subject, &suspects.warnings, evaluation);
+        if let Some(outage) = case.readiness_outage(&subject, &suspects.warnings, evaluation) {
+            outages.insert(subject, outage);
+        }
     }
 
-    hold_failed_runs(evaluation);
+    availability.find(outages, evaluation);
+    cron_runs::hold_failed_runs(evaluation);
     nodes.report(evaluation);
 }
 
@@ -112,7 +160,7 @@ fn collect_pods<'a>(
                     case.attribute_elsewhere(symptom);
                 }
                 (Symptom::Waits(wait), None) if wait.has_failed => {
-                    case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms: i64::MIN, is_blocked: false });
+                    case.symptoms.push(PodSymptom::new(key, pod, symptom, i64::MIN));
                 }
                 (Symptom::Waits(_), None) => {
                     nodes.add_impact(&pod.node, top);
@@ -121,7 +169,7 @@ fn collect_pods<'a>(
                 }
                 (Symptom::Fails(_), None) => case.attributed_elsewhere.push(symptom),
                 (_, Some(earliest_ms)) => {
-                    case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms, is_blocked: false });
+                    case.symptoms.push(PodSymptom::new(key, pod, symptom, earliest_ms));
                 }
             }
         }
@@ -162,34 +210,6 @@ fn lacks_pods(workload: &SharedObject) -> bool {
         || PodCounts::of(workload).is_some_and(|counts| counts.present < counts.wanted)
 }
 
-/// Whether a CronJob is in use, and has had no success since this time.
-fn still_fails(cron_job: &ProblemObject, since_ms: i64, evaluation: &Evaluation) -> bool {
-    let Some(stored) = cron_job.get(evaluation.view) else { return false };
-    let Some(CronJob { spec, status, .. }) = stored.content() else { return false };
-    let is_later = |success: Time| success.unix_ms() >= since_ms || evaluation.timers.is_ahead(since_ms);
-    !spec.suspend && !status.last_successful_time.is_some_and(is_later)
-}
-
-/// The time of a CronJob's first run after its last success, unless that is the run that has failed at `end`.
-/// By default a CronJob keeps only its last failed Job.
-fn first_bad_run(cron_job: &ProblemObject, end: Time, evaluation: &Evaluation) -> Option<Time> {
-    let stored = StoredDocument::of(cron_job.get(evaluation.view)?)?;
-    let success = stored.object.content::<CronJob>()?.status.last_successful_time;
-    let first = next_time(stored.spec_json(), success.or(stored.meta().creation_timestamp)?)?;
-    (next_time(stored.spec_json(), first)?.seconds <= end.seconds).then_some(first)
-}
-
-/// Keeps a CronJob's problem open while its next run is active, because nothing shows the failure once the failed Job
-/// is gone.
-fn hold_failed_runs(evaluation: &mut Evaluation) {
-    let failed = evaluation.before.iter().filter(|(id, _)| id.kind == ProblemKind::JobFailed);
-    let held: Vec<ProblemId> = failed
-        .filter(|(id, observation)| still_fails(&id.object, observation.since_ms, evaluation))
-        .map(|(id, _)| id.clone())
-        .collect();
-    held.into_iter().for_each(|id| evaluation.hide(id));
-}
-
 impl<'a> Case<'a> {
     fn attribute_elsewhere(&mut self, symptom: Symptom<'a>) {
         self.attributed_elsewhere.push(symptom);
@@ -220,40 +240,46 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Of the failed runs of a CronJob, only the newest counts, and only until a later run succeeds.
-    fn drop_old_runs(&mut self, subject: &ProblemObject, evaluation: &Evaluation) {
-        if subject.kind == Kind::CronJob.name() {
-            let ended_ms = |finding: &Finding| finding.since.map_or(0, |time| time.unix_ms());
-            let failed = self.findings.extract_if(.., |finding| finding.problem.id.kind == ProblemKind::JobFailed);
-            let failed = Vec::from_iter(failed.filter(|run| still_fails(subject, ended_ms(run), evaluation)));
-            let oldest = failed.iter().filter_map(|run| run.since).min_by_key(Time::unix_ms);
-            let first_since = oldest
-                .filter(|_| evaluation.is_first)
-                .and_then(|end| first_bad_run(subject, end, evaluation))
-                .or(oldest);
-            let newest = failed.into_iter().max_by_key(ended_ms);
-            self.findings.extend(newest.map(|newest| Finding { first_since, ..newest }));
+    /// Marks the pods that do not start because of an error.
+    fn find_blocked(&mut self, warnings: &Warnings, evaluation: &Evaluation) {
+        let mut is_blocked = false;
+        let mut has_start_error = false;
+        let waiting = self.symptoms.iter_mut().filter(|found| found.symptom.fits(ProblemKind::PodNotStarting));
+        for (index, found) in waiting.enumerate() {
+            let Some(wait) = found.wait() else { continue };
+            if index < MAX_READ_PODS {
+                let stored = evaluation.view.get(Kind::Pod, found.key);
+                let pod = stored.as_ref().and_then(|stored| stored.as_pod());
+                let warning = warnings.message(&found.pod.owner.namespace, &found.pod.uid);
+                is_blocked = pod.is_some_and(|pod| pods::is_blocked(pod, wait, evaluation.view));
+                has_start_error = pod.is_some_and(|pod| pods::is_fault(pod, wait, warning, evaluation.view));
+            }
+
+            found.is_blocked = is_blocked;
+            found.has_start_error = has_start_error;
         }
     }
 
-    /// Marks the pods that have waited for some time, and will not start by themselves.
-    fn find_blocked(&mut self, evaluation: &mut Evaluation) {
-        let mut read = 0;
-        let mut is_blocked = false;
-        for found in self.symptoms.iter_mut().filter(|found| found.symptom.fits(ProblemKind::PodNotStarting)) {
-            let Symptom::Waits(wait) = found.symptom else { continue };
-            if !evaluation.is_due_or_requeue_ms(wait.since_ms.saturating_add(evaluation.time_scale.ms(BLOCKED_S))) {
-                continue;
-            }
-
-            if read < MAX_READ_PODS {
-                read += 1;
-                let stored = evaluation.view.get(Kind::Pod, found.key);
-                let pod = stored.as_ref().and_then(|stored| stored.as_pod());
-                is_blocked = pod.is_some_and(|pod| pods::is_blocked(pod, wait, evaluation.view));
-            }
-            found.is_blocked = is_blocked;
+    /// Attributes rejected pods to the unready node in their `nodeName`, whose taint keeps them away.
+    fn attribute_refusal(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, evaluation: &mut Evaluation) {
+        if !self.findings.iter().any(|finding| finding.relation == Relation::Refusal) {
+            return;
         }
+
+        let template = subject.get(evaluation.view).and_then(|stored| templates::pod_of(&stored));
+        let Some(name) = template.as_ref().and_then(|pod| pod.node_name()) else { return };
+        let stored = evaluation.view.get(Kind::Node, name);
+        if stored.as_ref().and_then(|stored| stored.as_node()).is_none_or(|node| node.is_ready()) {
+            return;
+        }
+
+        for refusal in self.findings.extract_if(.., |finding| finding.relation == Relation::Refusal) {
+            evaluation.hide(refusal.problem.id);
+        }
+        if self.unready_node.is_none() {
+            nodes.add_impact(name, subject);
+        }
+        self.is_explained = true;
     }
 
     /// Sets aside the pods that wait only because of a node or a lost PVC.

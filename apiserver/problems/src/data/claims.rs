@@ -134,7 +134,7 @@ fn find_missing_restore(
 fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
     let Some(spare) = data.spares.iter().find(|spare| data.is_newer(spare)) else { return };
     let cause = format!(
-        "the claim has newer data on node {} in {}, which no pod gets since the restore of the store; copy the files \
+        "the claim has newer data on node {} in {}, which no pod gets since the restore of the datastore; copy the files \
          that you need, and then discard that copy",
         spare.node, spare.path
     );
@@ -219,6 +219,9 @@ fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecor
         report_early_if_slow(evaluation, claim.meta(), &problem);
     } else {
         evaluation.report_early(&problem);
+        if !is_symptom_of_other_problem {
+            evaluation.report_pending(since, problem.clone());
+        }
     }
 
     report_quietly(evaluation, is_symptom_of_other_problem, since, problem);

@@ -65,7 +65,8 @@ fn find_failure(evaluation: &mut Evaluation, plan: &BackupPlan) {
         report(evaluation, since, problem);
     } else {
         evaluation.report_early(&problem);
-        evaluation.hide(problem.id);
+        evaluation.hide(problem.id.clone());
+        evaluation.report_pending(since, problem);
     }
 }
 
@@ -114,7 +115,7 @@ fn find_missing_claims(evaluation: &mut Evaluation, plan: &BackupPlan) {
         ),
         Some((namespace, name)) => (
             format!(
-                "claim {namespace}/{name} is newer than the restored store, and only a backup has it; restore it, \
+                "claim {namespace}/{name} is newer than the restored datastore, and only a backup has it; restore it, \
                  or delete that backup"
             ),
             backup_command(&["restore", "latest", "--from", destination, "--claim", name], namespace),

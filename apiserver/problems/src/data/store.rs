@@ -15,7 +15,7 @@ pub(super) fn find(evaluation: &mut Evaluation) {
     if is_down(store) {
         let unreachable = store.unreachable.as_ref().map(|failure| OngoingFailure {
             since: failure.since,
-            reason: format!("the API server at {own} cannot use the store: {}", failure.reason),
+            reason: format!("the API server at {own} cannot use the datastore: {}", failure.reason),
         });
         let of_members = absence.clone().filter(|_| spare_voters(store) < 0);
         let last_loss = store.members.iter().filter_map(|member| Some(member.absence.as_ref()?.since));
@@ -28,6 +28,11 @@ pub(super) fn find(evaluation: &mut Evaluation) {
     if let Some(OngoingFailure { since, reason }) = absence {
         let mut problem = problem(ProblemKind::StoreMemberDown, &reason);
         problem.count = u32::try_from(absent(store).count()).unwrap_or(u32::MAX);
+        // By default, a machine's member and node have the same name.
+        let nodes = Vec::from_iter(absent(store).map(|(member, _)| ProblemObject::of_cluster("Node", &member.name)));
+        if nodes.iter().all(|node| node.get(evaluation.view).is_some()) {
+            problem.relate(nodes);
+        }
         if is_down(store) { evaluation.hide(problem.id) } else { evaluation.report(Some(since), problem) }
     }
 
@@ -79,16 +84,16 @@ fn absence(store: &StoreFacts, own: &str) -> Option<OngoingFailure> {
     let (_, first) = absent(store).min_by_key(|(_, absence)| absence.since.seconds)?;
     let names = Vec::from_iter(absent(store).map(|(member, _)| member.name.as_str()));
     let subject = match &names[..] {
-        [name] => format!("member {name} of the store is away"),
-        _ => format!("members {} of the store are away", names.join(", ")),
+        [name] => format!("member {name} of the datastore is away"),
+        _ => format!("members {} of the datastore are away", names.join(", ")),
     };
 
     let (working, all) = voters(store);
     let effect = match spare_voters(store) {
-        _ if working == all => "a member without a vote does not count for the majority".to_owned(),
+        _ if working == all => "a member without a vote does not count for the quorum".to_owned(),
         // The other members may work, and only this server may be cut off.
         ..0 => format!(
-            "the API server at {own} cannot use the store, because it needs {} of the {} and reaches {working}",
+            "the API server at {own} cannot use the datastore, because it needs {} of the {} and reaches {working}",
             all / 2 + 1,
             counted(all, "member")
         ),

@@ -16,10 +16,11 @@ use scenario::Scenario;
 
 use crate::{Problem, ProblemId, ProblemKind, ProblemObject, problem::minictl};
 
-const SCENARIOS: [&str; 3] = [
+const SCENARIOS: [&str; 4] = [
     include_str!("../../testdata/nodes.txt"),
     include_str!("../../testdata/pods.txt"),
     include_str!("../../testdata/workloads.txt"),
+    include_str!("../../testdata/outcomes.txt"),
 ];
 
 /// Runs each paragraph in a new cluster, followed by `last_line`. Returns the kinds that were listed.

@@ -15,6 +15,7 @@
 //! | `restart`, `age TIME` | restarts only the API server, expects the age of the first problem |
 //! | `skew SECONDS`, `scheduler gone\|back` | skews the objects' timestamps, disconnects or reconnects the scheduler |
 //! | `= PROBLEM // PROBLEM` | expects problems, each as substrings of its text between `…` |
+//! | `? PROBLEM // PROBLEM`, `quiet` | expects pending problems, expects that there never was any problem |
 //! | `news N` | expects N firing and resolved notifications so far |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +101,14 @@ fn has_fragments(mut text: &str, fragments: &str) -> bool {
     fragments.split('…').all(|fragment| text.split_once(fragment.trim()).map(|(_, rest)| text = rest).is_some())
 }
 
+fn assert_matches(problems: &[Problem], expected: &str) {
+    let found: Vec<String> = problems.iter().map(text_of).collect();
+    let expected: Vec<&str> = expected.split(" // ").filter(|fragments| !fragments.is_empty()).collect();
+    let agrees = found.len() == expected.len()
+        && found.iter().zip(&expected).all(|(text, fragments)| has_fragments(text, fragments));
+    assert!(agrees, "found {found:#?}");
+}
+
 impl Scenario {
     /// A cluster with the ready nodes `a` and `b`, which has run for a day.
     pub fn new() -> Scenario {
@@ -122,6 +131,10 @@ impl Scenario {
 
     /// Runs a line. Its steps are separated by `; `, and the tracker evaluates after each.
     pub fn play(&mut self, line: &str) {
+        if let Some(expected) = line.strip_prefix('?') {
+            return assert_matches(&self.report.pending, expected.trim());
+        }
+
         match line.strip_prefix('=') {
             Some(expected) => self.expect(expected.trim()),
             None => line.split("; ").for_each(|step| {
@@ -177,6 +190,10 @@ impl Scenario {
             ["leader"] => self.tracker = self.new_tracker(),
             ["skew", seconds] => self.skew_s = seconds.parse().expect("a number"),
             ["scheduler", state] => self.facts.has_scheduler = Some(state == "back"),
+            ["quiet"] => {
+                let mut all = self.lists.iter().flat_map(|(_, list)| list.problems.iter().chain(&list.pending));
+                assert_eq!(all.next(), None);
+            }
             ["news", count] => assert_eq!(self.news.len().to_string(), count, "{:#?}", self.news),
             [time] if time.starts_with('+') => self.pass(milliseconds(&time[1..])),
             _ => panic!("unknown step {step:?}"),
@@ -205,6 +222,8 @@ impl Scenario {
             (&self.report.problems, &self.report.unconfirmed),
             "a missed look"
         );
+        let pending = |report: &ProblemReport| BTreeSet::from_iter(report.pending.iter().map(text_of));
+        assert_eq!(pending(&before), pending(&self.report), "a pending problem changed without an evaluation");
     }
 
     fn new_tracker(&self) -> ProblemTracker {
@@ -219,7 +238,8 @@ impl Scenario {
             self.lists.push((self.timers.now_ms, self.report.clone()));
         }
 
-        let ProblemReport { problems, unconfirmed, is_settled, .. } = &self.report;
+        let ProblemReport { problems, pending, unconfirmed, is_settled, .. } = &self.report;
+        assert!(!format!("{pending:?}").contains(SECRET), "{pending:?}");
         for problem in problems {
             assert!(!format!("{problem:?}").contains(SECRET), "{problem:?}");
             assert!(problem.since.unix_ms() <= self.timers.now_ms, "{problem:?}");
@@ -233,11 +253,7 @@ impl Scenario {
     }
 
     fn expect(&self, expected: &str) {
-        let found: Vec<String> = self.report.problems.iter().map(text_of).collect();
-        let expected: Vec<&str> = expected.split(" // ").filter(|fragments| !fragments.is_empty()).collect();
-        let agrees = found.len() == expected.len()
-            && found.iter().zip(&expected).all(|(text, fragments)| has_fragments(text, fragments));
-        assert!(agrees, "found {found:#?}");
+        assert_matches(&self.report.problems, expected);
 
         let other = self.new_tracker().evaluate(&self.objects, &self.facts, self.timers);
         for Problem { id, .. } in &self.report.problems {
