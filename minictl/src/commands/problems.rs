@@ -1,4 +1,4 @@
-//! `minictl problems`: lists the cluster's problems, which are persistent failures with a cause and a suggested fix.
+//! `minictl problems`: lists the cluster's problems, lasting and pending, each with a cause and a suggested fix.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct ProblemsArgs {
     #[arg(short, long)]
     watch: bool,
     /// For cron jobs: print nothing if there are no problems. Exit with 1 if there are any, or if the list may be
-    /// incomplete.
+    /// incomplete. Pending and silenced problems do not count.
     #[arg(long, conflicts_with = "watch")]
     check: bool,
 }
@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
         return if is_all_clear(&list) { Ok(()) } else { Err(CliError::Exit(1)) };
     }
     if list.lacks_alarm_target && options.output.is_none() {
-        print_note!("to get a message for each new problem: minictl alarms add NAME URL");
+        print_note!("to get a message for each new problem: minictl alerts add NAME URL");
     }
 
     Ok(())
@@ -111,7 +111,7 @@ async fn watch(
             Err(error) if !error.is_transient() => return Err(explain_old_server(error)),
             Err(error) if std::mem::take(&mut is_answering) => {
                 print_warning!("{error}");
-                list.doubts = vec!["no API server answers".to_owned()];
+                list.doubts = vec!["no API server responds".to_owned()];
             }
             Err(_) => {}
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::v1::{Problem, ProblemList, Time};
+use minipod_proto::v1::{Problem, ProblemList, ProblemSilence, ProblemSubject, Time};
 use serde::Serialize;
 
 use super::{age, text};
@@ -20,9 +20,9 @@ pub fn subject(problem: &Problem) -> String {
     subject.trim_end().to_owned()
 }
 
-/// Whether the API server is sure that there is no problem.
+/// Whether the API server is sure that there is no lasting problem, apart from silenced ones.
 pub fn is_all_clear(list: &ProblemList) -> bool {
-    list.problems.is_empty() && list.doubts.is_empty()
+    list.problems.iter().all(|problem| problem.silence.is_some()) && list.left_out == 0 && list.doubts.is_empty()
 }
 
 /// The list for a terminal. `namespace` is that of the request, or empty.
@@ -35,23 +35,51 @@ pub fn render(list: &ProblemList, namespace: &str) -> String {
         blocks.push(format!("The list leaves out {} more. With -n it shows one namespace.\n", list.left_out));
     }
 
-    if list.problems.is_empty() {
+    blocks.extend(list.pending.iter().map(|problem| pending_block(problem, now)));
+    if !list.pending.is_empty() {
+        blocks.push("A pending problem sends an alert only if it lasts.\n".to_owned());
+    } else if list.problems.is_empty() {
         let verdict = if list.doubts.is_empty() { "No problems" } else { "No problem is known" };
         let scope = if namespace.is_empty() { String::new() } else { format!(" in the namespace {namespace}") };
-        let permission_note = if list.is_partial { ", as far as your login may see" } else { "" };
+        let permission_note = if list.is_partial { ", as far as you may see" } else { "" };
         blocks.push(wrap(&format!("{verdict}{scope}{permission_note}."), ""));
     }
 
     blocks.join("\n")
 }
 
-fn block(problem: &Problem, now: Time) -> String {
+/// One lasting problem, for a terminal.
+pub fn block(problem: &Problem, now: Time) -> String {
+    marked_block(problem, "", now)
+}
+
+/// One problem that has not lasted long enough to alert, for a terminal.
+pub fn pending_block(problem: &Problem, now: Time) -> String {
+    marked_block(problem, " (pending)", now)
+}
+
+fn marked_block(problem: &Problem, mark: &str, now: Time) -> String {
     let age = problem.since.map(|since| format!(", for {}", age::human((now.seconds - since.seconds).max(0))));
     let severity = problem.severity.to_uppercase();
     let kind = &problem.kind;
-    let title = wrap(&format!("{severity} {kind}: {}{}", subject(problem), age.unwrap_or_default()), "");
+    let title = wrap(&format!("{severity} {kind}: {}{}{mark}", subject(problem), age.unwrap_or_default()), "");
+
+    let mut details = wrap(&problem.cause, INDENT);
+    if !problem.remedy.is_empty() {
+        details += &wrap(&format!("fix: {}", problem.remedy), INDENT);
+    }
+    if let Some(silence) = &problem.silence {
+        details += &wrap(&describe_silence(silence), INDENT);
+    }
+
     // The command stays on one line, so that the user can copy it.
-    format!("{title}{}{INDENT}$ {}\n", wrap(&problem.cause, INDENT), text::line(&problem.command))
+    format!("{title}{details}{INDENT}$ {}\n", text::line(&problem.command))
+}
+
+fn describe_silence(silence: &ProblemSilence) -> String {
+    let until = silence.until.map(|time| format!(" until {time}")).unwrap_or_default();
+    let separator = if silence.comment.is_empty() { "" } else { ": " };
+    format!("silenced{until}{separator}{}", silence.comment)
 }
 
 /// Word-wraps a string, and escapes control characters. Words are never split.
@@ -71,6 +99,7 @@ fn wrap(sentence: &str, indent: &str) -> String {
 #[serde(rename_all = "camelCase")]
 pub struct PrintedList<'a> {
     problems: Vec<PrintedProblem<'a>>,
+    pending: Vec<PrintedProblem<'a>>,
     left_out: u32,
     doubts: &'a [String],
     is_partial: bool,
@@ -78,7 +107,7 @@ pub struct PrintedList<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct PrintedProblem<'a> {
+pub struct PrintedProblem<'a> {
     id: &'a str,
     kind: &'a str,
     severity: &'a str,
@@ -95,17 +124,54 @@ struct PrintedProblem<'a> {
     pod: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     container: &'a str,
+    reason: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    remedy: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    related: Vec<PrintedSubject<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silence: Option<PrintedSilence<'a>>,
+}
+
+#[derive(Serialize)]
+struct PrintedSubject<'a> {
+    kind: &'a str,
+    namespace: &'a str,
+    name: &'a str,
+}
+
+#[derive(Serialize)]
+struct PrintedSilence<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<Time>,
+    comment: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<PrintedSubject<'a>>,
+}
+
+impl PrintedSubject<'_> {
+    fn of(subject: &ProblemSubject) -> PrintedSubject<'_> {
+        PrintedSubject { kind: &subject.kind, namespace: &subject.namespace, name: &subject.name }
+    }
+}
+
+impl PrintedSilence<'_> {
+    fn of(silence: &ProblemSilence) -> PrintedSilence<'_> {
+        let source = silence.source.as_ref().map(PrintedSubject::of);
+        PrintedSilence { until: silence.until, comment: &silence.comment, source }
+    }
 }
 
 impl PrintedList<'_> {
     pub fn of(list: &ProblemList) -> PrintedList<'_> {
         let problems = list.problems.iter().map(PrintedProblem::of).collect();
-        PrintedList { problems, left_out: list.left_out, doubts: &list.doubts, is_partial: list.is_partial }
+        let pending = list.pending.iter().map(PrintedProblem::of).collect();
+        PrintedList { problems, pending, left_out: list.left_out, doubts: &list.doubts, is_partial: list.is_partial }
     }
 }
 
 impl PrintedProblem<'_> {
-    fn of(problem: &Problem) -> PrintedProblem<'_> {
+    pub fn of(problem: &Problem) -> PrintedProblem<'_> {
         PrintedProblem {
             id: &problem.id,
             kind: &problem.kind,
@@ -120,6 +186,11 @@ impl PrintedProblem<'_> {
             affected_pods: &problem.affected_pods,
             pod: &problem.pod,
             container: &problem.container,
+            // An older API server sends no reason.
+            reason: if problem.reason.is_empty() { &problem.kind } else { &problem.reason },
+            remedy: &problem.remedy,
+            related: problem.related.iter().map(PrintedSubject::of).collect(),
+            silence: problem.silence.as_ref().map(PrintedSilence::of),
         }
     }
 }

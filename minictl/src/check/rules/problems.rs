@@ -1,5 +1,9 @@
 //! A rule of `minictl check`: turns the list behind `minictl problems` and alerts into warnings. Users run `check`
-//! right after a change, so failures that are too recent for that list are included.
+//! right after a change, so pending problems are included.
+
+use std::collections::BTreeSet;
+
+use minipod_proto::v1::{Problem, ProblemList};
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{CoverageGap, Evaluation, Source};
@@ -8,14 +12,7 @@ use crate::view::problems::subject;
 pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     match &cluster_state.problems {
         Some(Ok(list)) => {
-            let (critical, other): (Vec<_>, Vec<_>) =
-                list.problems.iter().chain(&list.young).partition(|one| one.severity == "critical");
-            for (mark, problems) in [("CRITICAL ", critical), ("", other)] {
-                let lines =
-                    problems.iter().map(|one| format!("{mark}{}: {}. See: {}", subject(one), one.cause, one.command));
-                out.warnings.extend(lines);
-            }
-
+            out.warnings.extend(warnings(list));
             if list.left_out > 0 {
                 out.warnings.push(format!(
                     "the cluster has {} more problems. See: minictl problems -n NAMESPACE",
@@ -25,7 +22,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
             out.notes.extend(list.doubts.iter().map(|doubt| format!("warnings may be missing: {doubt}")));
         }
         Some(Err(why)) => {
-            let text = format!("failed releases, damaged backups and other problems are missing here: {}", why.reason);
+            let text = format!("failed rollouts, damaged backups and other problems are missing here: {}", why.reason);
             out.warnings.push(text.clone());
             out.gaps.push(CoverageGap {
                 invariants: &[],
@@ -38,10 +35,27 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     }
 }
 
+/// The critical problems come first, and silenced ones last.
+fn warnings(list: &ProblemList) -> Vec<String> {
+    let pending_ids = BTreeSet::from_iter(list.pending.iter().map(|problem| &problem.id));
+    let young = list.young.iter().filter(|problem| !pending_ids.contains(&problem.id));
+    let mut problems = Vec::from_iter(list.problems.iter().chain(&list.pending).chain(young));
+    problems.sort_by_key(|problem| (problem.silence.is_some(), problem.severity != "critical"));
+    problems.into_iter().map(|problem| warning(problem, pending_ids.contains(&problem.id))).collect()
+}
+
+fn warning(problem: &Problem, is_pending: bool) -> String {
+    let severity = if problem.severity == "critical" { "CRITICAL " } else { "" };
+    let mark = match problem.silence {
+        Some(_) => " (silenced)",
+        None if is_pending => " (pending)",
+        None => "",
+    };
+    format!("{severity}{}: {}{mark}. See: {}", subject(problem), problem.cause, problem.command)
+}
+
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{Problem, ProblemList};
-
     use super::*;
     use crate::check::cluster_state::SourceError;
 
@@ -50,6 +64,23 @@ mod tests {
         evaluate(&ClusterState { problems: Some(problems), ..ClusterState::default() }, &mut out);
         assert!(out.findings.is_empty(), "a problem must not change the exit code");
         out
+    }
+
+    #[test]
+    fn pending_and_silenced_problems_are_marked_and_appear_once() {
+        let problem = |name: &str| Problem {
+            id: name.into(),
+            object_kind: "Node".into(),
+            name: name.into(),
+            cause: "it is off".into(),
+            command: "why".into(),
+            ..Problem::default()
+        };
+        let problems = vec![Problem { silence: Some(Default::default()), ..problem("a") }];
+        let list =
+            ProblemList { problems, pending: vec![problem("b")], young: vec![problem("b")], ..Default::default() };
+        let wanted = ["node b: it is off (pending). See: why", "node a: it is off (silenced). See: why"];
+        assert_eq!(evaluated(Ok(list)).warnings, wanted);
     }
 
     #[test]
