@@ -18,7 +18,7 @@ use minipod_proto::{
     alarms::{AlarmTarget, AlarmTargetStatus},
     data_kinds::new_object,
     manifest,
-    v1::{AlarmTestRequest, ObjectMeta, Secret, UpdateRequest, alarms_client::AlarmsClient},
+    v1::{AlarmTestRequest, ObjectMeta, Secret, Time, UpdateRequest, alarms_client::AlarmsClient},
 };
 use receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET, transitions_in};
 use serde_json::{Value as Json, json};
@@ -51,7 +51,7 @@ async fn fail_job(server: &Server) {
         format!("{{apiVersion: batch/v1, kind: Job, metadata: {{name: import}}, spec: {{template: {{spec: {pod}}}}}}}");
     let job = manifest::parse(&text).expect("a Job").remove(0);
     let mut job = server.objects().await.create(create(job)).await.expect("created").into_inner();
-    let now = minipod_proto::v1::Time::from(minipod_clock::now());
+    let now = Time::from(minipod_clock::now());
     let conditions = ["FailureTarget", "Failed"]
         .map(|name| json!({"type": name, "status": "True", "message": "too slow", "lastTransitionTime": now}));
     let status = json!({"startTime": now, "conditions": conditions});
@@ -126,7 +126,7 @@ async fn a_heartbeat_needs_no_write_and_a_store_outage_triggers_an_alert() {
     add_target(&server, "alive", &alive, json!({"format": "Heartbeat", "heartbeatSeconds": 1})).await;
     status_when(&server, "alive", |status| status.delivered_at.is_some()).await;
     status_when(&server, "chat", |status| !status.sender.is_empty()).await;
-    let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
     let writes = || store.last_writes("/minipod/documents/minipod.dev/alarmtargets/");
     let before = writes().await.expect("read");
     let calls = alive.requests().len();
@@ -158,6 +158,14 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     assert!(receiver.requests()[0].body.contains("minipod: AlarmTest alarmtarget/chat"));
     assert_eq!(api.test(of("other")).await.expect_err("unknown").code(), tonic::Code::NotFound);
 
+    let hook = AlertReceiver::start().await;
+    add_target(&cluster.server, "hook", &hook, webhook()).await;
+    api.test(of("hook")).await.expect("a result");
+    let bodies = hook.requests().into_iter().map(|request| serde_json::from_str::<Json>(&request.body).expect("JSON"));
+    let [fired, resolved] = &bodies.collect::<Vec<_>>()[..] else { panic!("two requests") };
+    assert!(fired["status"] == "firing" && resolved["status"] == "resolved", "{resolved}");
+    assert_eq!(fired["groupKey"], resolved["groupKey"]);
+
     receiver.set_behavior(ReceiverBehavior::Answering("401 No".into(), format!("who is {URL_SECRET}?")));
     let target = Some(new_object(Kind::AlarmTarget, &ObjectMeta::default(), &json!({"format": "Ntfy"})));
     let new = AlarmTestRequest { target, secret: [("url".to_owned(), receiver.url())].into(), ..of("new") };
@@ -177,4 +185,28 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     let missing = api.test(of("shop")).await.expect("a result").into_inner().failure;
     assert!(missing.starts_with("the Secret kube-system/alarm-shop is missing"), "{missing}");
     assert_eq!(status_when(&cluster.server, "shop", |status| status.failing_since.is_some()).await.failure, missing);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silenced_problem_alerts_when_the_silence_expires() {
+    let cluster = Cluster::with(shorten_thresholds).await;
+    cluster.server.until_cache_is_filled().await;
+    let mut objects = cluster.server.objects().await;
+    let example = include_str!("../../deploy/examples/silence.yaml");
+    let misspelled = manifest::parse(&example.replace("PodNotReady", "PodNotRedy")).expect("a pod").remove(0);
+    let error = objects.create(create(misspelled)).await.expect_err("an unknown kind");
+    assert!(error.message().contains("such as PodNotReady"), "{error}");
+    objects.create(create(manifest::parse(example).expect("a pod").remove(0))).await.expect("created");
+
+    fail_job(&cluster.server).await;
+    let until = Time::from(minipod_clock::now() + Duration::from_secs(4));
+    let mut job = objects.get(get("Job", "default", "import")).await.expect("the Job").into_inner();
+    let annotations = &mut job.meta_mut().expect("metadata").annotations;
+    annotations.insert("silence.minipod.dev/JobFailed".into(), json!({"until": until}).to_string());
+    objects.update(UpdateRequest { object: Some(job), dry_run: false }).await.expect("silenced");
+
+    let receiver = AlertReceiver::start().await;
+    add_target(&cluster.server, "chat", &receiver, webhook()).await;
+    receiver.until_transition("JobFailed", false).await;
+    assert!(Time::from(minipod_clock::now()).seconds >= until.seconds);
 }

@@ -130,3 +130,17 @@ async fn a_failing_target_is_listed_tested_and_removed() {
     let removed = minictl(&fake, &["alarms", "remove", "alive"]).await;
     assert_eq!(ok(&removed), "alarmtarget/alive deleted\n", "its Secret has never existed");
 }
+
+#[tokio::test]
+async fn targets_and_failed_tests_are_reported_as_json() {
+    let fake = fake().await;
+    let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).expect("JSON");
+    ok(&minictl(&fake, &["alerts", "add", "phone", "smtp://a@b.test:hidden@c.test?to=a@b.test", "--no-test"]).await);
+    let listed = minictl(&fake, &["alerts", "list", "-o", "json"]).await;
+    assert!(parsed(ok(&listed))["items"][0]["format"] == "Email" && !listed.stdout.contains("hidden"));
+
+    fake.answer_alarm_tests(AlarmTestResult { failure: "no".into(), status: 535, ..AlarmTestResult::default() });
+    let tested = minictl(&fake, &["alerts", "test", "phone", "-o", "json"]).await;
+    let report = parsed(&tested.stdout);
+    assert!(tested.code == Some(1) && report["accepted"] == false && report["status"] == 535, "{report}");
+}

@@ -139,21 +139,29 @@ impl Drop for AlertReceiver {
 }
 
 /// The transitions in the accepted Alertmanager notifications, excluding test messages. Each notification repeats all
-/// firing alerts, but an alert counts only once. Count the requests to detect duplicate notifications.
+/// firing alerts, but an alert counts only once. A rise in severity is no transition. Count the requests to detect
+/// duplicate notifications.
 pub fn transitions_in(requests: &[ReceivedRequest]) -> Vec<AlertTransition> {
     let mut open = BTreeSet::new();
     let mut news = Vec::new();
     for request in requests.iter().filter(|request| request.is_taken) {
         let body: Json = serde_json::from_str(&request.body).unwrap_or_default();
-        for alert in body["alerts"].as_array().into_iter().flatten() {
+        let identity = |alert: &Json| ["alertname", "namespace", "object"].map(|key| alert["labels"][key].to_string());
+        let mut alerts = body["alerts"].as_array().into_iter().flatten().peekable();
+        while let Some(alert) = alerts.next() {
+            // A resolved warning directly precedes the critical alert that replaces it.
+            if alerts.peek().is_some_and(|next| identity(next) == identity(alert)) {
+                continue;
+            }
+
             let text = |pointer| alert.pointer(pointer).and_then(Json::as_str).unwrap_or_default().to_owned();
             let is_end = text("/status") == "resolved";
             let kind = text("/labels/alertname");
             if is_end {
-                open.remove(&text("/fingerprint"));
+                open.remove(&identity(alert));
             }
 
-            if kind != "AlarmTest" && (is_end || open.insert(text("/fingerprint"))) {
+            if kind != "AlarmTest" && (is_end || open.insert(identity(alert))) {
                 news.push(AlertTransition {
                     is_end,
                     kind,

@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 26] = [
+const TARGETS: [(&str, Option<&str>); 27] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -19,6 +19,7 @@ const TARGETS: [(&str, Option<&str>); 26] = [
     ("acme_settings", None),
     ("ingress_snippet", None),
     ("sleep_ignore", None),
+    ("alerts", None),
     ("cron_schedule", None),
     ("plugin_headers", None),
     ("ip_header", None),

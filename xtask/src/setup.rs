@@ -33,6 +33,7 @@ pub const BASE: &[RequiredPackage] = &[
     need("knot", "/usr/sbin/knotd", "the nameserver that takes the updates of ACME's dns-01"),
     need("openssl", "openssl", "checks the certificates of the gateway"),
     need("python3-kubernetes", "/usr/lib/python3/dist-packages/kubernetes", "a client of Kubernetes' API"),
+    need("python3-aiosmtpd", "/usr/lib/python3/dist-packages/aiosmtpd", "the mail server of the alert tests"),
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("wireguard-go", "wireguard-go", "encrypts the packets between nodes if the kernel cannot"),

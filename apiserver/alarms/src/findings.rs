@@ -13,7 +13,10 @@ use minipod_proto::{
 use crate::clipped;
 
 pub(crate) const CRITICAL: &str = "critical";
-/// The maximum size of a cause and of a command. This bounds the size of a target's status.
+pub(crate) const WARNING: &str = "warning";
+/// The problem kind of a datastore outage.
+pub(crate) const STORE_DOWN: &str = "StoreDown";
+/// The maximum size of a cause, a remedy and a command. This bounds the size of a target's status.
 const TEXT_BYTES: usize = 600;
 
 /// The list of all problems.
@@ -47,6 +50,10 @@ pub struct TargetProblems {
     pub(crate) below_threshold: Vec<Alarm>,
     /// The ids of all unresolved alerts. An alert is not resolved just because its problem became less severe.
     pub(crate) lasting: HashSet<String>,
+    /// The ids of the silenced problems. They are `lasting`, but not `wanted`.
+    pub(crate) silenced: HashSet<String>,
+    /// Whether a silence covers the current datastore outage.
+    pub(crate) is_outage_silenced: bool,
     pub(crate) is_certain: bool,
     /// Keyed by alert id. Empty unless the target requests logs.
     pub(crate) logs: HashMap<String, LogSource>,
@@ -76,24 +83,48 @@ impl TargetProblems {
                 findings.add(target, alert_id(&problem.id, ""), problem);
             } else if problem.namespace.is_empty() {
                 for namespace in namespaces {
-                    if let Some(seen) = (list.in_namespace)(problem, namespace) {
+                    if let Some(mut seen) = (list.in_namespace)(problem, namespace) {
+                        seen.silence.clone_from(&problem.silence);
                         findings.add(target, alert_id(&problem.id, namespace), &seen);
                     }
                 }
             }
         }
 
-        findings
+        findings.with_silences_of(list.problems)
+    }
+
+    /// Notes whether these problems include a silenced datastore outage. Pass the pending problems, because a server
+    /// may alert about its own outage before the list has it.
+    #[must_use]
+    pub fn with_silences_of(mut self, problems: &[Problem]) -> TargetProblems {
+        self.is_outage_silenced |=
+            problems.iter().any(|problem| problem.kind == STORE_DOWN && problem.silence.is_some());
+        self
     }
 
     /// A complete list with this one alert, or with none.
-    pub(crate) fn of(alert: Option<Alarm>) -> TargetProblems {
-        let lasting = alert.iter().map(|alert| alert.id.clone()).collect();
+    pub(crate) fn of(alert: Option<Alarm>, is_silenced: bool) -> TargetProblems {
+        let lasting: HashSet<String> = alert.iter().map(|alert| alert.id.clone()).collect();
+        if is_silenced {
+            return TargetProblems {
+                silenced: lasting.clone(),
+                lasting,
+                is_certain: true,
+                ..TargetProblems::default()
+            };
+        }
+
         TargetProblems { wanted: Vec::from_iter(alert), lasting, is_certain: true, ..TargetProblems::default() }
     }
 
     fn add(&mut self, target: &AlarmTarget, id: String, problem: &Problem) {
         self.lasting.insert(id.clone());
+        if problem.silence.is_some() {
+            self.silenced.insert(id);
+            return;
+        }
+
         let is_below_threshold = target.spec.min_severity == MinSeverity::Critical && problem.severity != CRITICAL;
         if target.spec.with_logs && !problem.pod.is_empty() && !problem.container.is_empty() {
             let pod = format!("{}/{}", problem.namespace, problem.pod);
@@ -110,6 +141,7 @@ impl TargetProblems {
             object: if problem.name.is_empty() { kind } else { format!("{kind}/{}", problem.name) },
             since: problem.since.map(|since| Time::from_unix(since.seconds, 0)),
             cause: clipped(&problem.cause, TEXT_BYTES),
+            remedy: clipped(&problem.remedy, TEXT_BYTES),
             command: clipped(&problem.command, TEXT_BYTES),
             ..Alarm::default()
         });

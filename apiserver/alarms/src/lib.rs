@@ -11,15 +11,17 @@
 //! |---|---|
 //! | `findings` | selects the problems that concern one target |
 //! | `tracker` | which of a target's alerts are firing or resolved, and when a message is due |
+//! | `reminders` | when a critical alert is sent again |
 //! | `notifier` | the next step for one target: which API server sends, when it stores, and when it retries |
-//! | `format` | the requests for an Alertmanager webhook, Slack, ntfy and a heartbeat |
-//! | `receiver` | sends a request, and interprets the response without revealing the URL |
+//! | `format` | the request for each kind of receiver |
+//! | `receiver` | sends a request or an e-mail, and interprets the response without revealing the URL |
 #![forbid(unsafe_code)]
 
 mod findings;
 mod format;
 mod notifier;
 mod receiver;
+mod reminders;
 #[cfg(test)]
 mod tests;
 mod tracker;
@@ -31,13 +33,14 @@ pub use format::{AlertMessage, AlertRequest};
 use minipod_proto::v1::Time;
 pub use notifier::{Notifier, NotifierInputs, NotifierStep, SaveOutcome};
 pub use receiver::{Delivery, DeliveryFailure, Receiver};
+pub use reminders::REMINDER_INTERVAL;
 
 /// The current time, on the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
     /// The time since any fixed start, on the monotonic clock. All waits use it.
     pub running: Duration,
-    /// The wall clock, in whole seconds like stored timestamps. It is used only for display.
+    /// The wall clock, in whole seconds like stored timestamps.
     pub wall: Time,
 }
 

@@ -14,7 +14,11 @@ use minipod_proto::alarms::{
     DEFAULT_HEARTBEAT_SECONDS,
 };
 
-use crate::{AlertMessage, DeliveryFailure, Moment, TargetProblems, findings::CRITICAL, tracker::AlertTracker};
+use crate::{
+    AlertMessage, DeliveryFailure, Moment, REMINDER_INTERVAL, TargetProblems,
+    findings::{CRITICAL, STORE_DOWN},
+    tracker::AlertTracker,
+};
 
 /// The longest wait between steps. No notification arrives for a new Secret, a datastore outage or the sender's exit.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
@@ -25,8 +29,6 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 /// A server alerts about a datastore outage after this many units of `groupSeconds`. An election or a restart takes
 /// less.
 const OUTAGE_UNITS: u32 = 6;
-/// The kind of that alert. The list of problems has this kind too.
-const STORE_DOWN: &str = "StoreDown";
 /// No server can write its summary into a full datastore. The sender then counts as alive for this long.
 const FULL_STORE_SENDER_GRACE: Duration = Duration::from_secs(600);
 
@@ -107,6 +109,7 @@ pub struct Notifier {
     address: String,
     /// A sender counts as gone when it has written nothing for this long.
     grace: Duration,
+    reminder_interval: Duration,
     stage: Stage,
     /// The status that this server last read or wrote.
     stored: AlarmTargetStatus,
@@ -136,6 +139,7 @@ impl Notifier {
             id: id.to_owned(),
             address: address.to_owned(),
             grace,
+            reminder_interval: REMINDER_INTERVAL,
             stage: Stage::Idle,
             stored: AlarmTargetStatus::default(),
             status: AlarmTargetStatus::default(),
@@ -152,6 +156,12 @@ impl Notifier {
         };
         notifier.adopt(&target.status, now);
         notifier
+    }
+
+    /// Replaces [`REMINDER_INTERVAL`], for a server with shortened problem thresholds.
+    #[must_use]
+    pub fn with_reminder_interval(self, reminder_interval: Duration) -> Notifier {
+        Notifier { reminder_interval, ..self }
     }
 
     /// Resumes the [datastore outage alert](Notifier::outage) that an earlier process of this server left.
@@ -253,7 +263,8 @@ impl Notifier {
         }
         let sender = self.stored.sender.clone();
         let alarms = self.tracker.alarms.clone();
-        let status = AlarmTargetStatus { sender, alarms, ..self.status.clone() };
+        let sender_level = inputs.target.spec.format.level();
+        let status = AlarmTargetStatus { sender, sender_level, alarms, ..self.status.clone() };
         // Without summaries, the servers would keep taking over an idle target from each other.
         let claims =
             status != self.stored || inputs.own_heartbeat_age.is_some() || self.tracker.due(self.unit()).is_some();
@@ -261,6 +272,11 @@ impl Notifier {
     }
 
     fn has_other_sender(&self, inputs: &NotifierInputs<'_>) -> bool {
+        // The format has changed, and the recorded sender may be too old for it.
+        if self.stored.sender_level < inputs.target.spec.format.level() {
+            return false;
+        }
+
         let sender = &self.stored.sender;
         let lags = |age: Duration| age.saturating_sub(inputs.own_heartbeat_age.unwrap_or_default()) > self.grace;
         let is_alive =
@@ -289,9 +305,10 @@ impl Notifier {
             let listed = inputs.findings.wanted.iter().find(|alert| alert.kind == STORE_DOWN);
             let (cause, command) = match listed {
                 Some(listed) => (listed.cause.as_str(), listed.command.as_str()),
-                None => {
-                    ("this API server cannot reach the store, or the store has no majority", "minictl store status")
-                }
+                None => (
+                    "this API server cannot reach the datastore, or the datastore has no quorum",
+                    "minictl store status",
+                ),
             };
             Alarm {
                 id: STORE_DOWN.to_owned(),
@@ -304,7 +321,12 @@ impl Notifier {
                 ..Alarm::default()
             }
         });
-        self.outage.observe(&TargetProblems::of(alert), now, unit);
+        self.outage.observe(
+            &TargetProblems::of(alert, inputs.findings.is_outage_silenced),
+            now,
+            unit,
+            self.reminder_interval,
+        );
         self.outage.due(unit).filter(|_| inputs.secret.is_ok()).map(|due| due.max(self.retry.not_before))
     }
 
@@ -317,7 +339,7 @@ impl Notifier {
             self.tracker = AlertTracker::default();
             (!inputs.is_store_full).then_some(self.next_heartbeat)
         } else {
-            self.tracker.observe(inputs.findings, now, unit);
+            self.tracker.observe(inputs.findings, now, unit, self.reminder_interval);
             // The list may still contain the datastore outage, which this server has already reported.
             let has_reported_outage = !self.outage.alarms.is_empty();
             let is_repeated = |alert: &Alarm| has_reported_outage && alert.kind == STORE_DOWN && !alert.announced;
@@ -376,7 +398,7 @@ impl Notifier {
         });
 
         match (std::mem::take(&mut self.stage), failure) {
-            (Stage::SendingOutage, None) => self.outage.mark_notified(now.running),
+            (Stage::SendingOutage, None) => self.outage.mark_notified(now),
             (Stage::Sending { .. }, Some(failure)) => self.note_failure(&failure.reason, now),
             (Stage::Sending { begun }, None) => {
                 // A heartbeat that keeps working changes nothing, to avoid datastore writes.
@@ -384,7 +406,7 @@ impl Notifier {
                     self.status.delivered_at = Some(now.wall);
                 }
                 self.clear_failure();
-                self.tracker.mark_notified(now.running);
+                self.tracker.mark_notified(now);
                 self.next_heartbeat = begun + heartbeat.unwrap_or_default();
             }
             _ => {}

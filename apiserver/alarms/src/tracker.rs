@@ -6,20 +6,24 @@
 //! *unit*.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     time::Duration,
 };
 
 use minipod_proto::alarms::Alarm;
 
-use crate::{Moment, TargetProblems};
+use crate::{
+    Moment, TargetProblems,
+    findings::{CRITICAL, WARNING},
+    reminders::Reminders,
+};
 
 /// An alert is resolved once its problem has been absent from the list for this many units.
 const RESOLVE_UNITS: u32 = 6;
 /// A problem that returns within this many units after being resolved is *flapping*. It must then be absent for as
 /// long.
 const FLAP_UNITS: u32 = 180;
-/// The units between two messages about one kind of problem, after one, two and more such messages.
+/// The units between two messages about one [`Topic`], after one, two and more such messages.
 const BACKOFF_UNITS: [u32; 5] = [3, 9, 27, 81, 90];
 /// A message counts towards the back-off for this many units.
 const BACKOFF_WINDOW_UNITS: u32 = 360;
@@ -28,6 +32,21 @@ const BACKOFF_WINDOW_UNITS: u32 = 360;
 pub(crate) const MAX_INDIVIDUAL_ALERTS: usize = 30;
 /// The maximum number of ids in an overflow alert. Problems beyond that are announced once there is space.
 const MAX_OVERFLOW_IDS: usize = 2_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Warning,
+    Critical,
+    /// Escalations and reminders. They are rare for each alert, and so need no back-off.
+    Immediate,
+}
+
+/// The changes that share a back-off.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Topic {
+    kind: String,
+    lane: Lane,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct AlertTracker {
@@ -38,10 +57,13 @@ pub(crate) struct AlertTracker {
     ended: HashMap<String, Duration>,
     /// By id: the latest description of an individual alert. A changed cause alone is not worth a write.
     newest: HashMap<String, Alarm>,
-    /// By kind: since when there have been unsent changes.
-    changes: BTreeMap<String, Duration>,
-    /// The kinds in the messages of the last [`BACKOFF_WINDOW_UNITS`], the oldest first.
-    notified: Vec<(String, Duration)>,
+    /// The ids of the listed problems that are critical and not silenced.
+    critical: HashSet<String>,
+    reminders: Reminders,
+    /// Since when there have been unsent changes.
+    changes: BTreeMap<Topic, Duration>,
+    /// The topics of the messages of the last [`BACKOFF_WINDOW_UNITS`], the oldest first.
+    notified: Vec<(Topic, Duration)>,
 }
 
 impl AlertTracker {
@@ -55,16 +77,87 @@ impl AlertTracker {
     }
 
     /// Fires and resolves alerts.
-    pub fn observe(&mut self, findings: &TargetProblems, now: Moment, unit: Duration) {
+    pub fn observe(&mut self, findings: &TargetProblems, now: Moment, unit: Duration, reminder_interval: Duration) {
         let age = |then: Duration| now.running.saturating_sub(then);
         self.ended.retain(|_, at| age(*at) < unit * FLAP_UNITS);
         self.notified.retain(|(_, at)| age(*at) < unit * BACKOFF_WINDOW_UNITS);
+
+        let critical = findings.wanted.iter().filter(|alert| alert.severity == CRITICAL);
+        self.critical = critical.map(|alert| alert.id.clone()).collect();
         self.begin(findings, now);
         self.end(findings, now, unit, false);
         self.note_newest(findings);
-        let kinds = self.alarms.iter().filter(|alert| alert.is_news()).map(|alert| &alert.kind);
-        self.changes =
-            kinds.map(|kind| (kind.clone(), self.changes.get(kind).copied().unwrap_or(now.running))).collect();
+        self.apply_silences(findings);
+        self.remind(now, reminder_interval);
+
+        let mut changes = BTreeMap::new();
+        for topic in self.topics() {
+            let since = self.changes.get(&topic).copied().unwrap_or(now.running);
+            changes.insert(topic, since);
+        }
+        self.changes = changes;
+    }
+
+    /// The topics with unsent changes.
+    fn topics(&self) -> BTreeSet<Topic> {
+        let topic = |alert: &Alarm| Some(Topic { lane: self.lane(alert)?, kind: alert.kind.clone() });
+        self.alarms.iter().filter_map(topic).collect()
+    }
+
+    /// `None` if the receiver knows the alert's current state.
+    fn lane(&self, alert: &Alarm) -> Option<Lane> {
+        let has_risen = has_risen(alert, &self.critical);
+        if alert.reminder_due || alert.escalated_at.is_some() || (has_risen && was_delivered(alert)) {
+            Some(Lane::Immediate)
+        } else if !alert.is_news() {
+            None
+        } else if has_risen || alert.severity == CRITICAL {
+            Some(Lane::Critical)
+        } else {
+            Some(Lane::Warning)
+        }
+    }
+
+    /// Withdraws the unsent changes of silenced problems, and repeats an alert when its silence ends.
+    fn apply_silences(&mut self, findings: &TargetProblems) {
+        let is_silenced = |alert: &Alarm| {
+            let ids = problem_ids(alert);
+            !ids.is_empty() && ids.iter().all(|id| findings.silenced.contains(id))
+        };
+        self.alarms.retain(|alert| was_delivered(alert) || !is_silenced(alert));
+
+        let wanted: HashSet<&String> = findings.wanted.iter().map(|alert| &alert.id).collect();
+        for alert in &mut self.alarms {
+            if is_silenced(alert) {
+                if alert.escalated_at.take().is_some() {
+                    WARNING.clone_into(&mut alert.severity);
+                }
+                alert.silenced = true;
+                alert.announced = true;
+                alert.reminder_due = false;
+                alert.ended_at = None;
+            } else if problem_ids(alert).iter().any(|id| wanted.contains(id)) {
+                alert.reminder_due |= std::mem::take(&mut alert.silenced);
+            } else if findings.is_certain {
+                alert.reminder_due = false;
+            }
+        }
+    }
+
+    /// One reminder covers all critical alerts, so that a target gets at most one per interval.
+    fn remind(&mut self, now: Moment, interval: Duration) {
+        let critical = &self.critical;
+        let needs_reminder = |alert: &Alarm| alert.announced && is_critical(alert, critical);
+        let mut is_due = false;
+        for alert in self.alarms.iter().filter(|alert| alert.severity == CRITICAL && needs_reminder(alert)) {
+            is_due |= self.reminders.is_due(alert, now, interval);
+        }
+
+        if is_due {
+            for alert in &mut self.alarms {
+                alert.reminder_due |= needs_reminder(alert);
+            }
+        }
     }
 
     fn note_newest(&mut self, findings: &TargetProblems) {
@@ -78,6 +171,12 @@ impl AlertTracker {
     pub fn refresh(&mut self, findings: &TargetProblems, now: Moment, unit: Duration, has_failed: bool) {
         let is_old = |since: &Duration| now.running.saturating_sub(*since) >= unit * RESOLVE_UNITS;
         self.end(findings, now, unit, has_failed || self.changes.values().any(is_old));
+
+        for alert in self.alarms.iter_mut().filter(|alert| has_risen(alert, &self.critical)) {
+            alert.escalated_at = was_delivered(alert).then_some(now.wall);
+            alert.announced = false;
+            CRITICAL.clone_into(&mut alert.severity);
+        }
         self.take_newest();
     }
 
@@ -87,9 +186,11 @@ impl AlertTracker {
             if !alert.further.is_empty() {
                 alert.cause = overflow_cause(alert.further.len());
             } else if let Some(newest) = self.newest.get(&alert.id) {
-                (alert.cause, alert.command) = (newest.cause.clone(), newest.command.clone());
+                alert.cause.clone_from(&newest.cause);
+                alert.remedy.clone_from(&newest.remedy);
+                alert.command.clone_from(&newest.command);
                 // A webhook identifies an alert by its labels, and the severity is one of them.
-                if !alert.announced {
+                if !was_delivered(alert) {
                     alert.severity.clone_from(&newest.severity);
                 }
             }
@@ -98,13 +199,40 @@ impl AlertTracker {
 
     /// Silently drops the alerts that `keeps` rejects.
     pub fn retain(&mut self, keeps: impl Fn(&Alarm) -> bool) {
-        self.alarms.retain(keeps);
-        self.changes.retain(|kind, _| self.alarms.iter().any(|alert| alert.kind == *kind && alert.is_news()));
+        for dropped in self.alarms.extract_if(.., |alert| !keeps(alert)) {
+            self.reminders.forget(&dropped);
+        }
+
+        let topics = self.topics();
+        self.changes.retain(|topic, _| topics.contains(topic));
+    }
+
+    /// Whether a problem can get an individual alert. Warnings do not use up the space of critical problems.
+    fn has_space_for(&self, alert: &Alarm) -> bool {
+        let named = || self.alarms.iter().filter(|known| known.kind == alert.kind && !known.id.is_empty());
+        if alert.severity == CRITICAL {
+            named().filter(|known| known.severity == CRITICAL).count() < MAX_INDIVIDUAL_ALERTS
+                && named().count() < 2 * MAX_INDIVIDUAL_ALERTS
+        } else {
+            named().count() < MAX_INDIVIDUAL_ALERTS
+        }
+    }
+
+    /// Takes the problems that have become critical out of overflow warnings, so that they fire individually. If no
+    /// other problem would remain, the overflow alert itself becomes critical.
+    fn release_critical_overflow(&mut self) {
+        for alert in self.alarms.iter_mut().filter(|alert| alert.severity != CRITICAL) {
+            if alert.further.iter().any(|id| !self.critical.contains(id)) {
+                alert.further.retain(|id| !self.critical.contains(id));
+            }
+        }
     }
 
     fn begin(&mut self, findings: &TargetProblems, now: Moment) {
+        self.release_critical_overflow();
+
         let open = self.alarms.iter().filter(|alert| alert.ended_at.is_none());
-        let mut known: HashSet<&String> = open.flat_map(|alert| alert.further.iter().chain([&alert.id])).collect();
+        let mut known: HashSet<&String> = open.flat_map(problem_ids).collect();
         let new: Vec<&Alarm> = findings.wanted.iter().filter(|alert| known.insert(&alert.id)).collect();
         for alert in new {
             if let Some(ended) = self.alarms.iter_mut().find(|known| known.id == alert.id) {
@@ -113,8 +241,7 @@ impl AlertTracker {
                 continue;
             }
 
-            let named = self.alarms.iter().filter(|known| known.kind == alert.kind && !known.id.is_empty()).count();
-            if named < MAX_INDIVIDUAL_ALERTS {
+            if self.has_space_for(alert) {
                 let since = alert.since.or(Some(now.wall));
                 let flapping = self.ended.contains_key(&alert.id);
                 self.alarms.push(Alarm { since, flapping, ..alert.clone() });
@@ -178,13 +305,12 @@ impl AlertTracker {
 
     /// When the next message is due. `None` if there is nothing to send.
     pub fn due(&self, unit: Duration) -> Option<Duration> {
-        let of_kind = |(kind, since): (&String, &Duration)| {
-            let last = self.notified.iter().filter(|(notified, _)| notified == kind).enumerate().last();
-            let backoff_end =
-                last.map(|(index, (_, at))| *at + unit * BACKOFF_UNITS[index.min(BACKOFF_UNITS.len() - 1)]);
-            (*since + unit).max(backoff_end.unwrap_or_default())
-        };
-        self.changes.iter().map(of_kind).min()
+        self.changes.iter().map(|(topic, since)| (*since + unit).max(self.backoff_end(topic, unit))).min()
+    }
+
+    fn backoff_end(&self, topic: &Topic, unit: Duration) -> Duration {
+        let last = self.notified.iter().filter(|(notified, _)| notified == topic).enumerate().last();
+        last.map_or(Duration::ZERO, |(index, (_, at))| *at + unit * BACKOFF_UNITS[index.min(BACKOFF_UNITS.len() - 1)])
     }
 
     /// Whether a problem is absent but its alert is not resolved yet.
@@ -193,11 +319,37 @@ impl AlertTracker {
     }
 
     /// Records that the receiver accepted a message with all alerts.
-    pub fn mark_notified(&mut self, now: Duration) {
-        self.notified.extend(std::mem::take(&mut self.changes).into_keys().map(|kind| (kind, now)));
+    pub fn mark_notified(&mut self, now: Moment) {
+        let limited = std::mem::take(&mut self.changes).into_keys().filter(|topic| topic.lane != Lane::Immediate);
+        self.notified.extend(limited.map(|topic| (topic, now.running)));
+
+        for alert in self.alarms.iter_mut().filter(|alert| alert.is_news()) {
+            self.reminders.forget(alert);
+            alert.announced = true;
+            alert.reminder_due = false;
+            alert.escalated_at = None;
+            alert.notified_at = Some(now.wall);
+        }
         self.alarms.retain(|alert| alert.ended_at.is_none());
-        self.alarms.iter_mut().for_each(|alert| alert.announced = true);
     }
+}
+
+/// The ids of the problems that an alert stands for.
+fn problem_ids(alert: &Alarm) -> &[String] {
+    if alert.id.is_empty() { &alert.further } else { std::slice::from_ref(&alert.id) }
+}
+
+/// Whether the receiver has this alert open, even if a change is still unsent.
+fn was_delivered(alert: &Alarm) -> bool {
+    alert.announced || alert.notified_at.is_some() || alert.escalated_at.is_some()
+}
+
+fn is_critical(alert: &Alarm, critical: &HashSet<String>) -> bool {
+    problem_ids(alert).iter().any(|id| critical.contains(id))
+}
+
+fn has_risen(alert: &Alarm, critical: &HashSet<String>) -> bool {
+    alert.severity != CRITICAL && is_critical(alert, critical)
 }
 
 fn overflow_cause(count: usize) -> String {

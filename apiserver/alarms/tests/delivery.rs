@@ -22,13 +22,13 @@ pub fn receiver(values: &[(&str, &str)]) -> Result<Receiver, String> {
     Receiver::read(|key| values.iter().find(|pair| pair.0 == key).map_or("", |pair| pair.1).to_owned())
 }
 
-async fn send(receiver: &Receiver, format: AlarmFormat) -> Delivery {
+pub async fn send(receiver: &Receiver, format: AlarmFormat) -> Delivery {
     let mut target = AlarmTarget::default();
     (target.spec.format, target.spec.cluster_name) = (format, "Büro".to_owned());
     receiver.send(AlertMessage::test(&target, Time::default()).request()).await
 }
 
-fn reason(delivery: &Delivery) -> &str {
+pub fn reason(delivery: &Delivery) -> &str {
     delivery.failure.as_ref().map_or("", |failure| &failure.reason)
 }
 
@@ -85,7 +85,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
     assert!(elsewhere.requests().is_empty());
     server.set_behavior(ReceiverBehavior::Hanging);
     let delivery = send(&receiver.with_timeout(Duration::from_millis(50)), AlarmFormat::Slack).await;
-    assert!(reason(&delivery).starts_with("the receiver gives no answer within"), "{delivery:?}");
+    assert!(reason(&delivery).starts_with("the receiver gives no response within"), "{delivery:?}");
 }
 
 #[tokio::test]
@@ -152,8 +152,50 @@ fn a_wrong_secret_is_refused_without_its_values() {
         (&[("url", "https://hidden.example"), ("token", "Bearer hidden")], "the key token"),
         (&[("url", "https://me:hidden@a.example"), ("token", "hidden")], "either"),
         (&[("url", "https://hidden.example"), ("ca.crt", "hidden")], "the key ca.crt"),
+        (&[("url", "smtp://hidden.test?from=a@b.test")], "to=ADDRESS"),
+        (&[("url", "smtp://hidden.test?to=a@b.test")], "after from="),
+        (&[("url", "smtp://hidden.test?from=a@b.test&to=a@b.test%0D%0ABcc:c@d.test")], "after to="),
+        (&[("url", "smtp://a@b.test@hidden.test?to=a@b.test")], "--password-file"),
     ] {
         let fault = receiver(values).err().expect("refused");
         assert!(fault.contains(wanted) && !fault.contains("hidden"), "{fault}");
     }
+}
+
+#[tokio::test]
+async fn a_login_page_is_not_a_delivery() {
+    let server = AlertReceiver::start().await;
+    let receiver = receiver(&[("url", &server.url())]).expect("valid");
+    for (format, body, is_failure) in [
+        (AlarmFormat::Ntfy, "\n<!DOCTYPE html><title>Sign in</title>", true),
+        (AlarmFormat::Slack, "ok", false),
+        (AlarmFormat::Heartbeat, "<html>Thanks</html>", false),
+        (AlarmFormat::Alertmanager, r#"<html><input type="password"></html>"#, true),
+    ] {
+        server.set_behavior(ReceiverBehavior::Answering("200 OK\r\nContent-Type: text/html".into(), body.into()));
+        assert_eq!(reason(&send(&receiver, format).await).contains("web page"), is_failure, "{format:?}");
+    }
+}
+
+#[tokio::test]
+async fn telegram_discord_and_gotify_get_their_credentials_and_delays() {
+    let server = AlertReceiver::start().await;
+    let body = r#"{"ok":false,"description":"123:hidden","parameters":{"retry_after":17}}"#;
+    server.set_behavior(ReceiverBehavior::Answering("429 No\r\nRetry-After: 6457".into(), body.into()));
+
+    for (format, path, token, delay_s) in [
+        (AlarmFormat::Telegram, "/bot123:hidden/sendMessage?chat_id=-1", "", 17),
+        (AlarmFormat::Discord, "/hidden?thread_id=1", "", 60),
+        (AlarmFormat::Gotify, "/message", "hidden", 6_457),
+    ] {
+        let receiver = receiver(&[("url", &(server.url() + path)), ("token", token)]).expect("valid");
+        let delivery = send(&receiver, format).await;
+        assert!(!format!("{delivery:?}").contains("hidden"), "{delivery:?}");
+        assert_eq!(delivery.failure.expect("a failure").retry_after.as_secs(), delay_s);
+    }
+
+    let [telegram, discord, gotify] = &server.requests()[..] else { panic!("three requests") };
+    assert!(telegram.line.contains("/bot123:hidden/sendMessage?chat_id=-1 "), "{}", telegram.line);
+    assert!(discord.line.contains("?thread_id=1&wait=true "), "{}", discord.line);
+    assert_eq!(gotify.headers["x-gotify-key"], "hidden");
 }

@@ -8,3 +8,4 @@ mod alarm_receiver;
 // Tests.
 mod alertmanager;
 mod delivery;
+mod email;

@@ -10,6 +10,7 @@ use minipod_proto::alarms::Alarm;
 use serde::Serialize;
 
 use super::{AlertMessage, text};
+use crate::findings::WARNING;
 
 /// Go's zero time, which Alertmanager sends as the end of a firing alert.
 const NO_END: &str = "0001-01-01T00:00:00Z";
@@ -55,7 +56,7 @@ fn pairs<const N: usize>(all: [(&'static str, String); N]) -> Pairs {
 }
 
 fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
-    let Alarm { kind, severity, namespace, object, cause, command, since, ended_at, .. } = alert.clone();
+    let Alarm { kind, severity, namespace, object, cause, remedy, command, since, ended_at, .. } = alert.clone();
     let cluster = message.cluster.clone();
     let labels = pairs([
         ("alertname", kind),
@@ -66,8 +67,13 @@ fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
     ]);
 
     let log = message.logs.get(&alert.id).map(|lines| lines.join("\n")).unwrap_or_default();
-    let annotations =
-        pairs([("summary", text::subject(alert)), ("description", cause), ("command", command), ("log", log)]);
+    let annotations = pairs([
+        ("summary", text::subject(alert)),
+        ("description", cause),
+        ("remedy", remedy),
+        ("command", command),
+        ("log", log),
+    ]);
 
     // Prometheus hashes the sorted names and values, each followed by the byte 255.
     let words = labels.iter().flat_map(|(name, value)| [*name, value.as_str()]);
@@ -94,7 +100,16 @@ fn common(alerts: &[Alert], part: fn(&Alert) -> &Pairs) -> Pairs {
 }
 
 pub(super) fn body(message: &AlertMessage) -> String {
-    let alerts: Vec<Alert> = message.alarms.iter().map(|alarm| alert(message, alarm)).collect();
+    let mut alerts = Vec::new();
+    for alarm in &message.alarms {
+        // The severity is part of an alert's identity, so an escalation resolves one alert and fires another.
+        if alarm.escalated_at.is_some() {
+            let warning = Alarm { severity: WARNING.to_owned(), ended_at: alarm.escalated_at, ..alarm.clone() };
+            alerts.push(alert(message, &warning));
+        }
+        alerts.push(alert(message, alarm));
+    }
+
     let common_labels = common(&alerts, |alert| &alert.labels);
     let mut group_labels = common_labels.clone();
     group_labels.retain(|name, _| message.is_standalone || *name == "cluster");

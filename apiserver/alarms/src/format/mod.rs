@@ -1,20 +1,19 @@
-//! Renders an alert message as an HTTP request in its target's format: Alertmanager webhook, Slack, ntfy or heartbeat.
+//! Renders an alert message as an HTTP request or an e-mail, in its target's format.
 //! The API calls an alert an `Alarm`. Each alert is about a *problem*, a lasting bad state in the cluster.
 
 mod alertmanager;
+mod log;
+mod services;
 mod text;
 
 use std::collections::BTreeMap;
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use minipod_component_base::log_line;
 use minipod_proto::{
     alarms::{Alarm, AlarmFormat, AlarmTarget},
     v1::Time,
 };
-use serde_json::json;
 
-use crate::{LogSource, TargetProblems, clipped, findings::CRITICAL};
+use crate::{LogSource, TargetProblems, clipped};
 
 /// The command that shows the problems that a message leaves out.
 pub(crate) const LIST_COMMAND: &str = "minictl problems";
@@ -24,10 +23,6 @@ const LOG_LINES: usize = 5;
 const LOG_LINE_BYTES: usize = 160;
 /// Logs are requested for at most this many containers, since some have no output.
 const MAX_LOG_REQUESTS: usize = 30;
-/// ntfy turns a body of 4,096 bytes or more into an attachment.
-const NTFY_BYTES: usize = 4_000;
-/// Slack advises at most 4,000 characters. Some other receivers of its format reject more than 2,000.
-const SLACK_BYTES: usize = 2_000;
 
 /// A message for one target.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,12 +39,14 @@ pub struct AlertMessage {
     logs: BTreeMap<String, Vec<String>>,
 }
 
-/// An HTTP request without its URL.
+/// An HTTP request without its URL, or an e-mail without its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertRequest {
-    /// The values are ASCII.
+    /// The kind of receiver.
+    pub format: AlarmFormat,
+    /// For HTTP, the values are ASCII.
     pub headers: Vec<(&'static str, String)>,
-    /// The body of a POST; `None` for a GET.
+    /// The body of a POST or an e-mail; `None` for a GET.
     pub body: Option<String>,
 }
 
@@ -84,20 +81,28 @@ impl AlertMessage {
             severity: "info".to_owned(),
             object: format!("alarmtarget/{}", target.metadata.name),
             since: Some(now),
-            cause: "this is a test, and the cluster's alarms will arrive here".to_owned(),
+            cause: "this is a test, and the cluster's alerts will arrive here".to_owned(),
             command: LIST_COMMAND.to_owned(),
             ..Alarm::default()
         };
         AlertMessage::standalone(target, vec![alert])
     }
 
+    /// The message that resolves this test alert. `None` unless the receiver keeps track of firing alerts.
+    #[must_use]
+    pub fn test_resolution(mut self, now: Time) -> Option<AlertMessage> {
+        for alert in &mut self.alarms {
+            alert.ended_at = Some(now);
+        }
+        (self.format == AlarmFormat::Alertmanager).then_some(self)
+    }
+
     /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). Only the first few non-empty logs are
     /// kept.
     pub fn add_log(&mut self, alert_id: &str, log: &[u8]) {
         let log = String::from_utf8_lossy(log);
-        let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);
-        let shown = |line: &str| clipped(&log_line::escape(&line.replace('\t', "  ")), LOG_LINE_BYTES);
-        let mut lines: Vec<String> = last.map(shown).collect();
+        let last = log.lines().rev().map(log::clean).filter(|line| !line.trim().is_empty()).take(LOG_LINES);
+        let mut lines: Vec<String> = last.map(|line| clipped(&line, LOG_LINE_BYTES)).collect();
         lines.reverse();
         self.logs.extend((!lines.is_empty() && self.logs.len() < LOGS).then(|| (alert_id.to_owned(), lines)));
     }
@@ -105,63 +110,18 @@ impl AlertMessage {
     /// The request in the target's format.
     #[must_use]
     pub fn request(&self) -> AlertRequest {
-        let of_json =
-            |body| AlertRequest { headers: vec![("content-type", "application/json".to_owned())], body: Some(body) };
-        match self.format {
-            AlarmFormat::Alertmanager => of_json(alertmanager::body(self)),
-            AlarmFormat::Slack => of_json(self.slack_body()),
-            AlarmFormat::Ntfy => self.ntfy_request(),
+        let json = |body: String| (vec![("content-type", "application/json".to_owned())], Some(body));
+        let (headers, body) = match self.format {
+            AlarmFormat::Alertmanager => json(alertmanager::body(self)),
+            AlarmFormat::Slack => json(services::slack_body(self)),
+            AlarmFormat::Discord => json(services::discord_body(self)),
+            AlarmFormat::Telegram => json(services::telegram_body(self)),
+            AlarmFormat::Gotify => json(services::gotify_body(self)),
+            AlarmFormat::Ntfy => (services::ntfy_headers(self), Some(services::ntfy_body(self))),
+            AlarmFormat::Email => (services::email_headers(self), Some(services::long_text(self))),
             // Older releases of Uptime Kuma accept only GET.
-            AlarmFormat::Heartbeat => AlertRequest { headers: Vec::new(), body: None },
-        }
-    }
-
-    fn slack_body(&self) -> String {
-        let title = clipped(&slack_escape(&text::title(self)), SLACK_BYTES / 4);
-        let text = format!("{title}\n\n{}", text::body(self, SLACK_BYTES - title.len() - 2, slack_escape));
-        let body = json!({
-            "text": text, "mrkdwn": false, "parse": "none", "link_names": false, "unfurl_links": false,
-            "unfurl_media": false,
-        });
-        body.to_string()
-    }
-
-    fn ntfy_request(&self) -> AlertRequest {
-        let title = text::title(self);
-        // Headers must be ASCII. ntfy decodes RFC 2047 encoded words, including any that a user wrote.
-        let title = match title.is_ascii() && !title.contains("=?") {
-            true => title,
-            false => format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(title)),
+            AlarmFormat::Heartbeat => (Vec::new(), None),
         };
-
-        let mut begun = self.alarms.iter().filter(|alert| !alert.announced && alert.ended_at.is_none()).peekable();
-        let (priority, tag) = match begun.peek() {
-            None => ("low", "white_check_mark"),
-            Some(alert) if alert.kind == text::TEST_KIND => ("default", "wave"),
-            Some(_) => match begun.any(|alert| alert.severity == CRITICAL) {
-                true => ("high", "rotating_light"),
-                false => ("default", "warning"),
-            },
-        };
-        let fixed = [("content-type", "text/plain; charset=utf-8"), ("x-priority", priority), ("x-tags", tag)];
-        let headers = fixed.map(|(name, value)| (name, value.to_owned())).into_iter().chain([("x-title", title)]);
-        AlertRequest { headers: headers.collect(), body: Some(text::body(self, NTFY_BYTES, str::to_owned)) }
+        AlertRequest { format: self.format, headers, body }
     }
-}
-
-/// Slack builds links and mentions from `<`, `>` and `&`. Other receivers of its format also ping for a plain `@all`,
-/// so an invisible character follows an `@` at the start of a word.
-fn slack_escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '@' if !escaped.ends_with(|before: char| before.is_ascii_alphanumeric()) => escaped.push_str("@\u{2060}"),
-            _ => escaped.push(letter),
-        }
-    }
-
-    escaped
 }

@@ -1,4 +1,4 @@
-//! Renders an alert message as human-readable text, for Slack and ntfy. The API calls an alert an `Alarm`. It is
+//! Renders an alert message as text, for people. The API calls an alert an `Alarm`. It is
 //! `announced` once the receiver has been told that it is firing.
 
 use std::collections::HashMap;
@@ -15,6 +15,45 @@ pub(super) const TEST_KIND: &str = "AlarmTest";
 const SHOWN_ALERTS: usize = 10;
 /// The space reserved for the last paragraph, which counts the remaining alerts.
 const FOOTER_BYTES: usize = 120;
+
+/// The maximum number of alerts that a title names, and its maximum size.
+const TITLE_ALERTS: usize = 2;
+const TITLE_BYTES: usize = 400;
+
+/// What a message says about an alert, the most important first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Escalated,
+    Fired,
+    Reminder,
+    Resolved,
+}
+
+impl Change {
+    fn of(alert: &Alarm) -> Change {
+        if alert.ended_at.is_some() {
+            Change::Resolved
+        } else if alert.escalated_at.is_some() {
+            Change::Escalated
+        } else if alert.announced {
+            Change::Reminder
+        } else {
+            Change::Fired
+        }
+    }
+}
+
+/// How a receiver's text is kept from being interpreted.
+#[derive(Clone, Copy)]
+pub(super) struct Markup {
+    pub escape: fn(&str) -> String,
+    /// Added before and after a log.
+    pub log_fence: &'static str,
+}
+
+impl Markup {
+    pub const PLAIN: Markup = Markup { escape: str::to_owned, log_fence: "" };
+}
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
 pub(super) fn subject(alert: &Alarm) -> String {
@@ -35,26 +74,31 @@ fn count<'a>(alerts: impl Iterator<Item = &'a Alarm>) -> usize {
     alerts.map(|alert| alert.further.len().max(1)).sum()
 }
 
-/// The message's one-line title.
+/// The message's one-line title. It names the most important changes, because a phone may show nothing else.
 pub(super) fn title(message: &AlertMessage) -> String {
-    let changes: Vec<&Alarm> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
-    let ended = changes.iter().filter(|alert| alert.ended_at.is_some()).count();
-    let open = count(message.alarms.iter().filter(|alert| alert.ended_at.is_none()));
-    let summary = match changes.as_slice() {
-        [only] if ended == 1 => format!("ended: {}", subject(only)),
-        [only] => subject(only),
-        _ if open == 0 => "all problems have ended".to_owned(),
-        _ if ended == changes.len() => format!("problems have ended; {open} still open"),
-        _ => format!("new problems; {open} open"),
+    let mut changes = changes_in_order(message);
+    let first = changes.iter().map(|alert| Change::of(alert)).min().unwrap_or(Change::Fired);
+    changes.retain(|alert| Change::of(alert) == first);
+
+    let prefix = match first {
+        Change::Escalated => "now critical: ",
+        Change::Fired => "",
+        Change::Reminder => "still open: ",
+        Change::Resolved => "ended: ",
     };
-    format!("{}: {summary}", log_line::escape(&message.cluster))
+    let subjects: Vec<String> = changes.iter().take(TITLE_ALERTS).map(|alert| subject(alert)).collect();
+    let more = match count(changes.into_iter().skip(TITLE_ALERTS)) {
+        0 => String::new(),
+        others => format!(" and {others} more"),
+    };
+    clipped(&format!("{}: {prefix}{}{more}", log_line::escape(&message.cluster), subjects.join(", ")), TITLE_BYTES)
 }
 
 /// The changed alerts, with the first of each kind at the top, so that many alerts of one kind do not crowd out the
 /// others.
 pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alarm> {
     let mut changes: Vec<&Alarm> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
-    changes.sort_by_key(|alert| (alert.ended_at.is_some(), alert.severity != CRITICAL));
+    changes.sort_by_key(|alert| (alert.ended_at.is_some(), alert.severity != CRITICAL, Change::of(alert)));
     let mut seen = HashMap::new();
     let mut ranked = Vec::new();
     for alert in changes {
@@ -72,10 +116,19 @@ fn paragraph(alert: &Alarm) -> String {
     let cause = log_line::escape(&alert.cause);
     let since = alert.since.unwrap_or_default();
     let Some(end) = alert.ended_at else {
-        let again = if alert.flapping { " (again)" } else { "" };
+        let note = match Change::of(alert) {
+            Change::Escalated => " (was a warning)",
+            Change::Reminder => " (still open)",
+            _ if alert.flapping => " (again)",
+            _ => "",
+        };
+        let remedy = match alert.remedy.as_str() {
+            "" => String::new(),
+            remedy => format!("\nFix: {}", log_line::escape(remedy)),
+        };
         let severity = log_line::escape(&alert.severity.to_uppercase());
         let command = log_line::escape(&alert.command);
-        return format!("{severity}{again} {subject}, since {since}\n{cause}\n$ {command}");
+        return format!("{severity}{note} {subject}, since {since}\n{cause}{remedy}\n$ {command}");
     };
 
     // A clock jump can put the end before the start.
@@ -86,8 +139,9 @@ fn paragraph(alert: &Alarm) -> String {
     }
 }
 
-/// One paragraph per changed alert. The result has at most `limit_bytes` after `escape`.
-pub(super) fn body(message: &AlertMessage, limit_bytes: usize, escape: fn(&str) -> String) -> String {
+/// One paragraph per changed alert. The result has at most `limit_bytes` after escaping.
+pub(super) fn body(message: &AlertMessage, limit_bytes: usize, markup: Markup) -> String {
+    let Markup { escape, log_fence } = markup;
     let changes = changes_in_order(message);
     let mut bytes_left = limit_bytes - FOOTER_BYTES;
     let mut paragraphs = Vec::new();
@@ -100,8 +154,9 @@ pub(super) fn body(message: &AlertMessage, limit_bytes: usize, escape: fn(&str) 
 
     // Logs get only the space that the alerts leave. The prefix keeps a log line from posing as an alert.
     for (text, alert) in paragraphs.iter_mut().zip(&changes) {
-        let lines = message.logs.get(&alert.id).into_iter().flatten();
-        let log: String = lines.map(|line| escape(&format!("\n| {line}"))).collect();
+        let Some(lines) = message.logs.get(&alert.id) else { continue };
+        let log: String = lines.iter().map(|line| escape(&format!("\n| {line}"))).collect();
+        let log = format!("{log_fence}{log}{log_fence}");
         if let Some(left) = bytes_left.checked_sub(log.len()) {
             bytes_left = left;
             text.push_str(&log);

@@ -100,7 +100,7 @@ fn a_server_that_loses_its_store_sends_the_alert_itself() {
     world.target.spec.namespaces = vec!["shop".to_owned()];
     world.run(1);
     world.servers[0].is_cut_off = true;
-    assert_eq!(world.run(600), SILENCE, "the store is no matter of a team");
+    assert_eq!(world.run(600), SILENCE, "the datastore is no matter of a team");
 }
 
 #[test]
@@ -172,10 +172,10 @@ fn a_late_message_has_the_newest_description_and_announces_no_fixed_problem_as_o
     world.have(&newer, 490);
     assert_eq!(world.writes, writes, "a new cause needs no write");
     world.refusal = None;
-    assert_eq!(world.have(&newer[..2], 30), ["+open ±mended"]);
+    assert_eq!(world.have(&newer[..2], 30), ["+told +open ±mended"]);
     let alerts = &world.received[1].1.alarms;
     assert!(alerts.iter().all(|alert| alert.cause == "new" && alert.command == "new"), "{alerts:?}");
-    assert_eq!(Vec::from_iter(alerts.iter().map(|alert| &alert.severity)), ["warning", "critical", "critical"]);
+    assert_eq!(Vec::from_iter(alerts.iter().map(|alert| &alert.severity)), ["critical"; 3]);
 
     let mut world = World::new(1);
     (world.target.spec.min_severity, world.refusal) = (minipod_proto::alarms::MinSeverity::Critical, refusal(0));
@@ -195,4 +195,20 @@ fn a_new_annotation_ends_the_backoff_after_a_failure() {
     world.target.metadata.annotations.insert("tested".to_owned(), "now".to_owned());
     assert_eq!(world.run(1), ["+a"]);
     assert_eq!(world.target.status.failing_since, None);
+}
+
+#[test]
+fn a_sender_that_is_too_old_for_a_new_format_is_replaced() {
+    let mut world = World::new(3);
+    world.run(20);
+    let old = world.sender();
+    world.target.spec.format = AlarmFormat::Telegram;
+
+    // The old server stays alive, but cannot read the target.
+    world.servers[old].is_frozen = true;
+    for _ in 0..60 {
+        world.servers[old].summary_at = world.seconds;
+        world.have(&[problem("NodeLost", "a")], 1);
+    }
+    assert_eq!(world.received.len(), 1);
 }

@@ -62,7 +62,7 @@ $ minictl why web
 Other open problems: 1
 $ minictl problems
 --
-home: all problems have ended [low]
+home: ended: NodeLost node/a, PodCrashing deployment/web in shop and 1 more [low]
 ENDED NodeLost node/a, after 10m
 
 ENDED PodCrashing deployment/web in shop, after 10m
@@ -109,7 +109,7 @@ fn user_text_is_escaped_in_messages() {
 fn no_text_exceeds_the_limit_of_its_receiver() {
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..60 {
-        let letter = random.choice(["&", "🔥", "\u{1}", "a", " @"]).expect("a letter");
+        let letter = random.choice(["&", "🔥", "\u{1}", "a", " @", "`"]).expect("a letter");
         let name = |number| format!("{number}{}", "n".repeat(number * 97 % 250));
         let count = random.usize(1..80);
         let mut problems: Vec<_> = (0..count).map(|n| crash(&name(n), &letter.repeat(random.usize(..700)))).collect();
@@ -122,7 +122,12 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
         let ntfy = message(AlarmFormat::Ntfy).request();
         assert!(ntfy.headers.iter().all(|(_, value)| value.is_ascii() && !value.contains(char::is_control)));
 
-        for (text, limit) in [(slack, 2_000), (ntfy.body.expect("a body"), 4_095)] {
+        let discord = json_of(&message(AlarmFormat::Discord))["content"].as_str().expect("a text").to_owned();
+        let telegram = json_of(&message(AlarmFormat::Telegram))["text"].as_str().expect("a text").to_owned();
+        assert_eq!(discord.matches("```").count(), 2, "{discord}");
+
+        for (text, limit) in [(slack, 2_000), (discord, 2_000), (telegram, 4_096), (ntfy.body.expect("a body"), 4_095)]
+        {
             assert!(text.len() <= limit && text.contains("the cause of lost"), "{} bytes: {text}", text.len());
         }
     }
@@ -183,4 +188,28 @@ fn a_message_counts_the_resolved_alerts_that_it_omits() {
         let text = world.received[1].1.request().body.expect("a body");
         assert!(text.ends_with(wanted), "{text}");
     }
+}
+
+#[test]
+fn chat_and_push_messages_have_the_remedy_and_no_markup() {
+    let problems = [Problem { remedy: "raise the limit".into(), ..crash("web", "@all 🔥") }];
+    let body = |format| json_of(&first_message(format, "home", &problems, b"\x1b[31m# db://a:b@c\n\x1b[0m\n"));
+    let title = "home: PodCrashing deployment/web in shop";
+    let details = "WARNING PodCrashing deployment/web in shop, since 2027-01-15T08:00:00Z\n@all 🔥\n\
+        Fix: raise the limit\n$ minictl why web\n| # db://a:***@c";
+    let text = format!("{title}\n\n{details}");
+
+    let discord = json!({"content": format!("```\n{text}\n```"), "allowed_mentions": {"parse": []}});
+    assert_eq!(body(AlarmFormat::Discord), discord);
+
+    let telegram = body(AlarmFormat::Telegram);
+    assert!(telegram["text"] == text && telegram["parse_mode"].is_null(), "{telegram}");
+    assert_eq!(telegram["entities"][0]["length"], text.chars().count() + 1, "the emoji has two UTF-16 units");
+
+    let gotify = body(AlarmFormat::Gotify);
+    assert!(gotify["title"] == title && gotify["message"] == details && gotify["priority"] == 5, "{gotify}");
+
+    let slack = body(AlarmFormat::Slack);
+    assert!(slack["text"].as_str().expect("a text").ends_with("web\n```\n| # db://a:***@\u{2060}c\n```"), "{slack}");
+    assert_eq!(body(AlarmFormat::Alertmanager)["alerts"][0]["annotations"]["remedy"], "raise the limit");
 }

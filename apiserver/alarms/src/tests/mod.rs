@@ -2,10 +2,12 @@
 //! receiver. The API calls an alert an `Alarm`. The *sender* is the one server that delivers a target's alerts, and a
 //! *summary* is the record that each server writes periodically to show that it is alive.
 
+mod escalation;
 mod failures;
 mod formats;
 mod messages;
 mod random;
+mod silences;
 
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use minipod_proto::{
 use crate::*;
 
 const GRACE: Duration = Duration::from_secs(15);
+const DAY: u64 = 86_400;
 const START: i64 = 1_800_000_000;
 
 fn problem(kind: &str, name: &str) -> Problem {
@@ -35,6 +38,10 @@ fn problem(kind: &str, name: &str) -> Problem {
     }
 }
 
+fn critical(name: &str) -> Problem {
+    Problem { severity: "critical".to_owned(), ..problem("PodCrashing", name) }
+}
+
 fn target(format: AlarmFormat) -> AlarmTarget {
     let mut target = AlarmTarget::default();
     (target.metadata.name, target.spec.format, target.spec.cluster_name) = ("ops".into(), format, "home".into());
@@ -46,11 +53,13 @@ fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
     problem.affected_pods.contains_key(namespace).then_some(seen)
 }
 
-/// The changes in a message: `+OBJECT` for firing, `-OBJECT` for resolved, and `±OBJECT` for both.
+/// The changes in a message: `+OBJECT` for firing, `-OBJECT` for resolved, `±OBJECT` for both, and `*OBJECT` for a
+/// reminder.
 fn changes(message: &AlertMessage) -> String {
     let changes = message.alarms.iter().filter(|alert| alert.is_news()).map(|alert| {
         let sign = match (alert.announced, alert.ended_at) {
-            (_, None) => '+',
+            (false, None) => '+',
+            (true, None) => '*',
             (true, Some(_)) => '-',
             (false, Some(_)) => '±',
         };
@@ -191,6 +200,17 @@ impl World {
         }
 
         self.received[before..].iter().map(|(_, message)| changes(message)).collect()
+    }
+
+    /// Like [`World::run`], but jumps over all except the last minute.
+    fn skip(&mut self, seconds: u64) -> Vec<String> {
+        self.seconds += seconds - 60;
+        self.servers.iter_mut().for_each(|server| server.summary_at = self.seconds);
+        self.run(60)
+    }
+
+    fn last_body(&self) -> String {
+        self.received.last().expect("a message").1.request().body.expect("a body")
     }
 
     fn tick(&mut self, index: usize) {

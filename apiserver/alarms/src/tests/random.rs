@@ -45,7 +45,8 @@ fn history(seed: u64) {
     let mut repeats = 0;
     for (at, message) in &world.received {
         let mut is_repeat = false;
-        for word in changes(message).split(' ') {
+        // A new sender sends a reminder after a clock jump.
+        for word in changes(message).split(' ').filter(|word| !word.starts_with('*')) {
             let name = word.trim_start_matches(['+', '-', '±']).to_owned();
             assert!(!word.starts_with('+') || !ended.contains_key(&name), "seed {seed}: {word} after its end");
             assert!(!word.starts_with('-') || begun.contains_key(&name), "seed {seed}: {word} before its beginning");

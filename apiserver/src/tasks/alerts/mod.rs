@@ -11,6 +11,7 @@ use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_alarms::Receiver;
 use minipod_apiserver_cache::Cache;
+use minipod_apiserver_problems::TimeScale;
 use minipod_apiserver_tunnels::{Tunnels, sessions::Identity};
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{Kind, data_kinds::SECRETS_NAMESPACE, v1::object};
@@ -27,6 +28,8 @@ pub(crate) struct AlertsTask {
     pub identity: Identity,
     /// Another server takes over a target when the sending server has been unreachable for this long.
     pub grace: Duration,
+    /// Shortens the interval between reminders in tests.
+    pub time_scale: TimeScale,
     /// A local directory that this server has with either datastore backend; empty if it has none.
     pub dir: PathBuf,
 }

@@ -45,12 +45,20 @@ impl AlertsApi {
         let receiver = match receiver {
             Ok(receiver) => receiver,
             Err(failure) => {
-                let advice = "give the right URL, token and CA to minictl alarms add".to_owned();
+                let advice = "give the right URL, token and CA to minictl alerts add".to_owned();
                 return Ok(Response::new(AlarmTestResult { failure, advice, ..AlarmTestResult::default() }));
             }
         };
-        let Delivery { status, answer, failure } =
-            receiver.send(AlertMessage::test(&target, self.0.now()).request()).await;
+
+        let message = AlertMessage::test(&target, self.0.now());
+        let mut delivery = receiver.send(message.request()).await;
+        if delivery.failure.is_none()
+            && let Some(resolution) = message.test_resolution(self.0.now())
+        {
+            delivery = receiver.send(resolution.request()).await;
+        }
+
+        let Delivery { status, answer, failure } = delivery;
         let failure = failure.unwrap_or_default();
         let (failure, advice, status) = (failure.reason, failure.advice.to_owned(), status.into());
         Ok(Response::new(AlarmTestResult { failure, advice, status, answer }))

@@ -8,7 +8,8 @@ use std::{
 
 use futures_util::future::join_all;
 use minipod_apiserver_alarms::{
-    AlertMessage, Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
+    AlertMessage, Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, REMINDER_INTERVAL, SaveOutcome,
+    TargetProblems,
 };
 use minipod_apiserver_kinds::set_status;
 use minipod_apiserver_nodes::last_lines;
@@ -57,6 +58,7 @@ impl TargetView {
                 let unconfirmed = &found.unconfirmed[..];
                 let is_certain = found.is_certain();
                 TargetProblems::new(&self.target, ProblemSnapshot { problems, unconfirmed, is_certain, in_namespace })
+                    .with_silences_of(&found.pending)
             });
             self.found = found;
         }
@@ -98,7 +100,9 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
         view.follow_list();
         let target = &view.target;
         let courier = cached_courier.get_or_insert_with(|| {
-            Notifier::new(&identity.id, address, *grace, target, now()).with_outage(outage.alarms.clone())
+            Notifier::new(&identity.id, address, *grace, target, now())
+                .with_reminder_interval(task.time_scale.shorten(REMINDER_INTERVAL))
+                .with_outage(outage.alarms.clone())
         });
         outage.keep(courier.outage()).await;
 
@@ -126,7 +130,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
                 let failure = receiver.send(with_logs(&task, message).await.request()).await.failure;
                 let reason = failure.as_ref().map_or("", |failure| failure.reason.as_str());
                 if reason != logged && !reason.is_empty() {
-                    tracing::warn!(alarmtarget = name, reason, "a target takes no alarms");
+                    tracing::warn!(alarmtarget = name, reason, "a target takes no alerts");
                 }
                 reason.clone_into(&mut logged);
                 courier.delivered(failure.as_ref(), now());
@@ -163,7 +167,7 @@ async fn save(
         Ok(true) => SaveOutcome::Stored,
         Ok(false) => SaveOutcome::Overtaken,
         Err(error) => {
-            tracing::debug!(alarmtarget = target.metadata.name, %error, "the alarms are not stored");
+            tracing::debug!(alarmtarget = target.metadata.name, %error, "the alerts are not stored");
             SaveOutcome::Unwritten
         }
     }

@@ -33,11 +33,12 @@ pub struct AddTargetArgs {
     /// Read the URL from a file.
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
-    /// Payload format. Detected automatically for Slack, ntfy.sh, healthchecks.io and Uptime Kuma URLs.
+    /// Payload format. Detected automatically for SMTP, Discord, Slack, Telegram, ntfy.sh, healthchecks.io and Uptime
+    /// Kuma URLs.
     #[arg(long, value_enum)]
     format: Option<FormatName>,
-    /// File with a token to send in the `Authorization: Bearer` header.
-    #[arg(long, value_name = "FILE")]
+    /// File with the bearer token, the Gotify application token or the SMTP password.
+    #[arg(long, visible_alias = "password-file", value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// File with the certificate of the receiver's private CA.
     #[arg(long, value_name = "FILE")]
@@ -74,8 +75,31 @@ enum FormatName {
     Slack,
     /// ntfy topic.
     Ntfy,
+    /// E-mail over SMTP with TLS: `smtp://USER@HOST?to=ADDRESS`.
+    Email,
+    /// Telegram bot: `https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID`.
+    Telegram,
+    /// Discord webhook.
+    Discord,
+    /// Gotify server: `https://HOST/message`.
+    Gotify,
     /// Periodic pings while the cluster is working, instead of alerts (a dead man's switch).
     Heartbeat,
+}
+
+impl From<FormatName> for AlarmFormat {
+    fn from(name: FormatName) -> AlarmFormat {
+        match name {
+            FormatName::Alertmanager => AlarmFormat::Alertmanager,
+            FormatName::Slack => AlarmFormat::Slack,
+            FormatName::Ntfy => AlarmFormat::Ntfy,
+            FormatName::Email => AlarmFormat::Email,
+            FormatName::Telegram => AlarmFormat::Telegram,
+            FormatName::Discord => AlarmFormat::Discord,
+            FormatName::Gotify => AlarmFormat::Gotify,
+            FormatName::Heartbeat => AlarmFormat::Heartbeat,
+        }
+    }
 }
 
 fn whole_seconds(text: &str) -> Result<u32, String> {
@@ -115,22 +139,47 @@ fn read_text(path: &Path) -> Result<String, CliError> {
 
 /// The requested format, or the one that the URL unambiguously implies. The error does not include the URL.
 fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliError> {
-    let parsed = url.parse::<http::Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-    let hint = "want one URL that begins with https:// or http://, such as https://ntfy.sh/TOPIC";
-    let uri = parsed.ok_or_else(|| CliError::usage("the URL is invalid", hint))?;
-    let host = uri.host().unwrap_or_default().to_ascii_lowercase();
-    Ok(match (wanted, host.as_str()) {
-        (Some(FormatName::Alertmanager), _) => AlarmFormat::Alertmanager,
-        (Some(FormatName::Slack), _) => AlarmFormat::Slack,
-        (Some(FormatName::Ntfy), _) | (None, "ntfy.sh") => AlarmFormat::Ntfy,
-        (Some(FormatName::Heartbeat), _) | (None, "hc-ping.com") => AlarmFormat::Heartbeat,
-        // Slack's other URLs start workflows, which expect a different payload.
-        (None, "hooks.slack.com") if uri.path().starts_with("/services/") => AlarmFormat::Slack,
-        (None, _) if uri.path().contains("/api/push/") => AlarmFormat::Heartbeat,
-        (None, _) => {
-            let hint = "add --format alertmanager, slack, ntfy or heartbeat";
-            return Err(CliError::usage("the URL does not show which format its receiver takes", hint));
+    // The API server validates the rest of such a URL.
+    let is_mail = url.starts_with("smtp://") || url.starts_with("smtps://");
+    match (is_mail, wanted) {
+        (true, None | Some(FormatName::Email)) => return Ok(AlarmFormat::Email),
+        (true, _) | (_, Some(FormatName::Email)) => {
+            let hint = "e-mail needs a URL such as smtp://USER@HOST?to=ADDRESS, and the other formats an HTTP URL";
+            return Err(CliError::usage("the URL does not match the format", hint));
         }
+        _ => {}
+    }
+
+    let parsed = url.parse::<http::Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    let hint = "want one URL that begins with https:// or http://, such as https://ntfy.sh/TOPIC, or with smtp://";
+    let uri = parsed.ok_or_else(|| CliError::usage("the URL is invalid", hint))?;
+    let Some(format) = wanted.map(AlarmFormat::from).or_else(|| implied_format(&uri)) else {
+        let hint = "add --format alertmanager, discord, gotify, ntfy, slack, telegram or heartbeat";
+        return Err(CliError::usage("the URL does not show which format its receiver takes", hint));
+    };
+
+    let has_chat = uri.query().unwrap_or_default().split('&').any(|pair| pair.starts_with("chat_id="));
+    // Telegram's other methods would report success without sending anything.
+    if format == AlarmFormat::Telegram && !(has_chat && uri.path().ends_with("/sendMessage")) {
+        let hint = "want https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID";
+        return Err(CliError::usage("the Telegram URL is incomplete", hint));
+    }
+
+    Ok(format)
+}
+
+fn implied_format(uri: &http::Uri) -> Option<AlarmFormat> {
+    let path = uri.path();
+    Some(match uri.host()?.to_ascii_lowercase().as_str() {
+        "ntfy.sh" => AlarmFormat::Ntfy,
+        "hc-ping.com" => AlarmFormat::Heartbeat,
+        "api.telegram.org" => AlarmFormat::Telegram,
+        // Slack's other URLs start workflows, which expect a different payload.
+        "hooks.slack.com" if path.starts_with("/services/") => AlarmFormat::Slack,
+        "discord.com" | "discordapp.com" if path.ends_with("/slack") => AlarmFormat::Slack,
+        "discord.com" | "discordapp.com" if path.contains("/webhooks/") => AlarmFormat::Discord,
+        _ if path.contains("/api/push/") => AlarmFormat::Heartbeat,
+        _ => return None,
     })
 }
 
@@ -247,7 +296,7 @@ pub(super) async fn run(connection: &Connection, options: &AddTargetArgs) -> Res
     print(&format!("alarmtarget/{name} {verb}: it {tested}, and gets {gets}\n"))?;
     if !is_heartbeat && all.is_empty() {
         print_note!(
-            "a dead cluster sends nothing; add a heartbeat too: minictl alarms add alive URL --format heartbeat"
+            "a dead cluster sends nothing; add a heartbeat too: minictl alerts add alive URL --format heartbeat"
         );
     }
     Ok(())
@@ -283,6 +332,13 @@ mod tests {
             ("https://ntfy.sh@example.org/topic", None),
             ("https://hc-ping.com/1234", Some(AlarmFormat::Heartbeat)),
             ("http://[2001:db8::1]:3001/api/push/x?status=up&ping=", Some(AlarmFormat::Heartbeat)),
+            ("smtps://me@example.org@mail.example.org?to=me@example.org", Some(AlarmFormat::Email)),
+            ("https://api.telegram.org/bot1:x/sendMessage?chat_id=-1", Some(AlarmFormat::Telegram)),
+            ("https://api.telegram.org/bot1:x/getUpdates?chat_id=-1", None),
+            ("https://api.telegram.org/bot1:x/sendMessage", None),
+            ("https://discord.com/api/webhooks/1/x", Some(AlarmFormat::Discord)),
+            ("https://discord.com/api/webhooks/1/x/slack", Some(AlarmFormat::Slack)),
+            ("https://discord.com/channels/1/2", None),
             ("ntfy.sh/topic", None),
             ("ntfy://ntfy.sh/topic", None),
             ("https://ntfy.sh/a b", None),

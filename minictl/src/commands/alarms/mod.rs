@@ -2,6 +2,7 @@
 //! target's URL is a secret, so no command prints it.
 
 mod add;
+mod json;
 
 use clap::Subcommand;
 use minipod_client::{ClientError, Query};
@@ -9,11 +10,12 @@ use minipod_proto::alarms::{
     AlarmFormat, AlarmTarget, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
 };
 use minipod_proto::data_kinds::SECRETS_NAMESPACE;
-use minipod_proto::v1::{AlarmTestRequest, Secret, Time};
+use minipod_proto::v1::{AlarmTestRequest, AlarmTestResult, Secret, Time};
 use minipod_proto::{Kind, Resource};
 
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_table_or, print_warning};
+use crate::console::{print, print_json, print_json_items, print_table_or, print_warning};
 use crate::error::CliError;
 use crate::operations::{self, find_system_secret};
 use crate::view::{age, table::Table, text};
@@ -28,11 +30,13 @@ pub enum AlertsCommand {
     Add(add::AddTargetArgs),
     /// List alert targets with their last delivery and failures.
     #[command(visible_alias = "ls")]
-    List,
+    List(JsonArgs),
     /// Send a test alert from the API server and show the receiver's response.
     Test {
         /// Name of the alert target.
         target: String,
+        #[command(flatten)]
+        output: JsonArgs,
     },
     /// Delete an alert target and its URL. The receiver is not notified when open problems resolve.
     #[command(visible_aliases = ["rm", "delete"])]
@@ -46,8 +50,13 @@ pub enum AlertsCommand {
 pub async fn run(connection: &Connection, command: &AlertsCommand) -> Result<(), CliError> {
     match command {
         AlertsCommand::Add(options) => add::run(connection, options).await,
-        AlertsCommand::List => list(&targets(connection).await?),
-        AlertsCommand::Test { target } => test_stored(connection, find(&targets(connection).await?, target)?).await,
+        AlertsCommand::List(output) if output.is_json() => {
+            print_json_items(targets(connection).await?.iter().map(json::ListedTarget::of))
+        }
+        AlertsCommand::List(_) => list(&targets(connection).await?),
+        AlertsCommand::Test { target, output } => {
+            test_stored(connection, find(&targets(connection).await?, target)?, *output).await
+        }
         AlertsCommand::Remove { target } => remove(connection, target).await,
     }
 }
@@ -102,13 +111,23 @@ fn backoff_reset_annotation(target: &AlarmTarget) -> Option<(String, String)> {
     target.status.failing_since.map(|_| (TESTED_AT.to_owned(), Time::from(minipod_clock::now()).to_string()))
 }
 
-async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<(), CliError> {
+async fn test_stored(connection: &Connection, target: &AlarmTarget, output: JsonArgs) -> Result<(), CliError> {
     let name = &target.metadata.name;
-    let response = test(connection, &AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() }).await?;
-    print(&format!("alarmtarget/{name} has taken the test: {response}\n"))?;
+    let request = AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() };
+    let result = send_test(connection, &request).await?;
+    if output.is_json() {
+        print_json(&json::TestReport::of(name, &result))?;
+    }
+
+    let response = accepted_response(&request, &result)?;
+    if !output.is_json() {
+        print(&format!("alarmtarget/{name} has taken the test: {response}\n"))?;
+    }
+
     let Some((key, time)) = backoff_reset_annotation(target) else { return Ok(()) };
     let patch = serde_json::json!({"metadata": {"annotations": {key: time}}}).to_string();
     match connection.client.patch_object(Kind::AlarmTarget, "", name, &patch).await {
+        Ok(_) if output.is_json() => {}
         Ok(_) => return print("the API server repeats the failed delivery now; see: minictl alerts list\n"),
         Err(error) => print_warning!("the failed delivery waits for its next attempt: {error}"),
     }
@@ -118,10 +137,17 @@ async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<()
 
 /// Returns the status and the start of the receiver's response.
 async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<String, CliError> {
-    let result = connection.client.test_alarm_target(request).await.map_err(|error| match error {
+    accepted_response(request, &send_test(connection, request).await?)
+}
+
+async fn send_test(connection: &Connection, request: &AlarmTestRequest) -> Result<AlarmTestResult, CliError> {
+    connection.client.test_alarm_target(request).await.map_err(|error| match error {
         ClientError::Unsupported { .. } => explain_old_server(error),
         other => other.into(),
-    })?;
+    })
+}
+
+fn accepted_response(request: &AlarmTestRequest, result: &AlarmTestResult) -> Result<String, CliError> {
     let response = text::line(&result.answer);
     if result.failure.is_empty() {
         return Ok(format!("{} {response}", result.status).trim_end().to_owned());
@@ -133,15 +159,18 @@ async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<Str
     Err(CliError::failed(format!("target {} {outcome}: {failure}{quoted}", request.name), text::line(&result.advice)))
 }
 
+fn open_problems(target: &AlarmTarget) -> usize {
+    let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
+    open.map(|alarm| alarm.further.len().max(1)).sum()
+}
+
 fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
     let now: Time = minipod_clock::now().into();
     let mut table = Table::new(&["NAME", "FORMAT", "GETS", "OPEN", "STATE"]);
     for target in all {
-        let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
-        let open: usize = open.map(|alarm| alarm.further.len().max(1)).sum();
         let name = target.metadata.name.clone();
         let format = format!("{:?}", target.spec.format).to_lowercase();
-        table.row([name, format, scope(target), open.to_string(), state(target, now)]);
+        table.row([name, format, scope(target), open_problems(target).to_string(), state(target, now)]);
     }
 
     print_table_or(&table, &format!("there are no alert targets; add one: {HOW_TO_ADD}"))?;

@@ -88,6 +88,7 @@ pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Po
     }
     if keep.keep_annotations {
         made.meta_mut().annotations.clone_from(&pod.meta().annotations);
+        made.meta_mut().annotations.retain(|key, _| minipod_proto::silences::parse_key(key).is_none());
     }
 
     let mut spec = pod.spec().clone();

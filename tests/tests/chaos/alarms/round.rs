@@ -129,7 +129,10 @@ impl Round {
 
         for (index, request) in requests.iter().enumerate() {
             let has_news = transitions_in(&requests[..=index]).len() > transitions_in(&requests[..index]).len();
-            assert!(has_news, "a message has no news: {}", request.body);
+            // A rise in severity resolves the warning, but is no transition.
+            let is_rise = request.body.contains(r#""status":"resolved""#)
+                && requests[..index].iter().all(|earlier| earlier.body != request.body);
+            assert!(has_news || is_rise, "a message has no news: {}", request.body);
         }
         heard
     }

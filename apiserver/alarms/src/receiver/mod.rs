@@ -2,14 +2,18 @@
 //!
 //! The URL is a secret, so these types have no `Debug` that shows it, and its parts are redacted from every message.
 
+mod email;
+mod response;
+
 use std::time::Duration;
 
 use minipod_apiserver_certificates::http;
 use minipod_component_base::log_line;
-use minipod_proto::alarms::{CA_KEY, TOKEN_KEY, URL_KEY};
+use minipod_proto::alarms::{AlarmFormat, CA_KEY, TOKEN_KEY, URL_KEY};
 use percent_encoding::percent_decode_str;
-use reqwest::{Response, StatusCode, Url};
+use reqwest::{Response, Url};
 
+use self::email::MailAccount;
 use crate::{AlertRequest, clipped};
 
 /// The timeout for connecting, sending the request and receiving the response headers.
@@ -20,13 +24,13 @@ const READ_BYTES: usize = 16 << 10;
 const SHOWN_BYTES: usize = 300;
 /// Shorter parts of a URL are not redacted: they are not secret, and would match within most words.
 const LEAST_HIDDEN_BYTES: usize = 3;
-/// healthchecks.io has been seen to send this response, with the status 200, for a check that does not exist.
-const UNKNOWN_CHECK: &str = "OK (not found)";
 
 /// The contents of a target's Secret.
 pub struct Receiver {
     url: Url,
     token: String,
+    /// `None` for an HTTP URL.
+    mail: Option<MailAccount>,
     /// Additional CA certificates, as PEM.
     ca_bundle: String,
     timeout: Duration,
@@ -35,12 +39,19 @@ pub struct Receiver {
 /// The result of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Delivery {
-    /// The HTTP status; 0 if there was no response.
+    /// The HTTP status or SMTP reply code; 0 if there was no response.
     pub status: u16,
     /// The start of the response body, as one line.
     pub answer: String,
     /// `None` if the receiver has accepted the message.
     pub failure: Option<DeliveryFailure>,
+}
+
+impl Delivery {
+    fn failed(reason: String, advice: &'static str) -> Delivery {
+        let failure = DeliveryFailure { reason, advice, retry_after: Duration::ZERO };
+        Delivery { failure: Some(failure), ..Delivery::default() }
+    }
 }
 
 /// Why a receiver has not accepted a message.
@@ -50,7 +61,7 @@ pub struct DeliveryFailure {
     pub reason: String,
     /// What an administrator can do about it.
     pub advice: &'static str,
-    /// The value of the `Retry-After` header.
+    /// The delay that the receiver requests before the next attempt.
     pub retry_after: Duration,
 }
 
@@ -64,19 +75,25 @@ impl Receiver {
         let [url, token, ca_bundle] =
             [URL_KEY, TOKEN_KEY, CA_KEY].map(|key| value(key).trim_start_matches('\u{feff}').trim().to_owned());
         let is_one_word = !url.contains(char::is_whitespace);
-        let url = Url::parse(&url).ok().filter(|url| is_one_word && matches!(url.scheme(), "http" | "https"));
-        let url =
-            url.ok_or_else(|| format!("want the key {URL_KEY} with one URL that begins with https:// or http://"))?;
+        let has_known_scheme = |url: &Url| matches!(url.scheme(), "http" | "https" | "smtp" | "smtps");
+        let url = Url::parse(&url).ok().filter(|url| is_one_word && has_known_scheme(url)).ok_or_else(|| {
+            format!("want the key {URL_KEY} with one URL that begins with https://, http://, smtp:// or smtps://")
+        })?;
 
-        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let mut mail = None;
+        if url.scheme().starts_with("smtp") {
+            mail = Some(MailAccount::parse(&url, &token)?);
+        } else if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!("want one word of ASCII in the key {TOKEN_KEY}, without the word Bearer"));
         } else if !token.is_empty() && (!url.username().is_empty() || url.password().is_some()) {
             return Err(format!("want either the key {TOKEN_KEY} or a password in the URL"));
-        } else if !ca_bundle.is_empty() && http::roots(&ca_bundle).is_none() {
+        }
+
+        if !ca_bundle.is_empty() && http::roots(&ca_bundle).is_none() {
             return Err(format!("want certificates as PEM in the key {CA_KEY}"));
         }
 
-        Ok(Receiver { url, token, ca_bundle, timeout: REQUEST_TIMEOUT })
+        Ok(Receiver { url, token, mail, ca_bundle, timeout: REQUEST_TIMEOUT })
     }
 
     /// Shortens the request timeout, for tests.
@@ -87,26 +104,28 @@ impl Receiver {
 
     /// Sends one request on a new connection, and follows no redirect. The client exists only for this request.
     pub async fn send(&self, request: AlertRequest) -> Delivery {
+        let mismatch = |advice| Delivery::failed("the URL does not match the target's format".to_owned(), advice);
+        match (&self.mail, request.format) {
+            (Some(account), AlarmFormat::Email) => Box::pin(self.send_mail(account, request)).await,
+            (Some(_), _) => mismatch("use the format Email for an SMTP server"),
+            (None, AlarmFormat::Email) => mismatch(email::URL_ADVICE),
+            (None, _) => self.send_http(request).await,
+        }
+    }
+
+    async fn send_http(&self, request: AlertRequest) -> Delivery {
+        let format = request.format;
         let response = match self.exchange(request).await {
             Ok(response) => response,
             Err(failure) => return Delivery { failure: Some(failure), ..Delivery::default() },
         };
         let status = response.status();
-        let retry_after = Duration::from_secs(http::retry_after_seconds(response.headers()));
+        let retry_after_s = http::retry_after_seconds(response.headers());
         let body = start_of_body(response).await;
         let answer = self.shown(&body);
-        let failure = if !status.is_success() {
-            // Slack names the error in one such word. Any other text may differ each time, or quote the request.
-            let is_word =
-                (1..=40).contains(&answer.len()) && answer.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
-            let word = if is_word { format!(" ({answer})") } else { String::new() };
-            let name = status.canonical_reason().map(|name| format!(" {name}")).unwrap_or_default();
-            Some((format!("the receiver answers with {}{name}{word}", status.as_u16()), advice_for(status)))
-        } else if body.trim() == UNKNOWN_CHECK {
-            Some(("the receiver does not know this check".to_owned(), advice_for(StatusCode::NOT_FOUND)))
-        } else {
-            None
-        };
+
+        let retry_after = response::retry_after(format, retry_after_s, &body);
+        let failure = response::failure(format, status, &body, &answer);
         let failure = failure.map(|(reason, advice)| DeliveryFailure { reason, advice, retry_after });
         Delivery { status: status.as_u16(), answer, failure }
     }
@@ -115,21 +134,31 @@ impl Receiver {
         let roots = (self.url.scheme() == "https").then(|| http::machine_roots_with(&self.ca_bundle));
         let client = http::client(&self.url, roots.unwrap_or_else(http::no_roots));
         let client = client.map_err(|error| self.unreachable(&error.to_string()))?;
+
+        let mut url = self.url.clone();
+        if request.format == AlarmFormat::Discord && !url.query_pairs().any(|(name, _)| name == "wait") {
+            // Otherwise Discord reports success before it has saved the message.
+            url.query_pairs_mut().append_pair("wait", "true");
+        }
+
         let mut builder = match request.body {
-            Some(body) => client.post(self.url.clone()).body(body),
-            None => client.get(self.url.clone()),
+            Some(body) => client.post(url).body(body),
+            None => client.get(url),
         };
         for (name, value) in request.headers {
             builder = builder.header(name, value);
         }
         if !self.token.is_empty() {
-            builder = builder.bearer_auth(&self.token);
+            builder = match request.format {
+                AlarmFormat::Gotify => builder.header("x-gotify-key", &self.token),
+                _ => builder.bearer_auth(&self.token),
+            };
         }
 
         match tokio::time::timeout(self.timeout, builder.send()).await {
             Ok(sent) => sent.map_err(|error| self.unreachable(&http::cause_of(error))),
             Err(_) => Err(DeliveryFailure {
-                reason: format!("the receiver gives no answer within {} s", self.timeout.as_secs()),
+                reason: format!("the receiver gives no response within {} s", self.timeout.as_secs()),
                 advice: "check that the receiver runs, and that no firewall stands before the API server's machine",
                 retry_after: Duration::ZERO,
             }),
@@ -163,7 +192,8 @@ impl Receiver {
         let url = &self.url;
         let whole =
             [url.host_str().unwrap_or_default(), url.username(), url.password().unwrap_or_default(), &self.token];
-        let fragments = url.path().split('/').chain(url.query().unwrap_or_default().split(['&', '=']));
+        // A Telegram path has the segment `botID:SECRET`.
+        let fragments = url.path().split(['/', ':']).chain(url.query().unwrap_or_default().split(['&', '=']));
         let both_forms = |part: &str| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()];
         let mut parts: Vec<String> = whole.into_iter().chain(fragments).flat_map(both_forms).collect();
         parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES);
@@ -189,15 +219,4 @@ async fn start_of_body(mut response: Response) -> String {
     // A body that never finishes is not a failure, because the receiver has the message.
     let _ = tokio::time::timeout(BODY_TIMEOUT, read).await;
     String::from_utf8_lossy(&body[..body.len().min(READ_BYTES)]).into_owned()
-}
-
-fn advice_for(status: StatusCode) -> &'static str {
-    match status.as_u16() {
-        300..400 => "minipod follows no redirect: give the final URL, which often begins with https://",
-        401 | 403 => "check the URL, and give the receiver's token with --token-file",
-        404 | 410 => "check the URL: the receiver does not know it, or its channel or check is gone",
-        429 => "the receiver limits the number of requests: try again later",
-        400..500 => "check that --format is one that the receiver takes; Alertmanager itself takes none of them",
-        _ => "the fault is at the receiver: look into its log",
-    }
 }
