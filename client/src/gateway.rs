@@ -4,7 +4,10 @@
 
 use minipod_proto::Kind;
 use minipod_proto::v1::gateway_client::GatewayClient;
-use minipod_proto::v1::{AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation};
+use minipod_proto::v1::traffic_client::TrafficClient;
+use minipod_proto::v1::{
+    AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation, TrafficReport, TrafficRequest,
+};
 
 use crate::calls::subject;
 use crate::client::Client;
@@ -29,6 +32,15 @@ impl Client {
         let object = if url.is_empty() { route_subject(kind, namespace, name) } else { "the URL".to_owned() };
         let call = |channel| async { GatewayClient::new(channel).explain(request.clone()).await };
         self.call(Operation::new("explain", object), Retry::Always, call).await
+    }
+
+    /// Reads the last hour's request counts of the Ingresses and routes that the caller may read.
+    ///
+    /// # Errors
+    /// `Invalid`, `Unsupported` from an older API server, and the errors common to all calls.
+    pub async fn traffic(&self, request: TrafficRequest) -> Result<TrafficReport, ClientError> {
+        let call = |channel| async { TrafficClient::new(channel).history(request.clone()).await };
+        self.call(Operation::new("read", "the traffic history".to_owned()), Retry::Always, call).await
     }
 
     /// Reads the newest requests that the nodes' gateways have served for an Ingress or a route.

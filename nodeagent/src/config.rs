@@ -227,6 +227,10 @@ pub struct Config {
     /// must be stopped. Pass the same other flags as to the agent.
     #[arg(long, value_enum, value_name = "EXTENT")]
     pub reset: Option<ResetExtent>,
+
+    /// For tests: divides the time after which the gateway's failed requests are forgotten.
+    #[arg(long, env = "MINIPOD_PROBLEM_HASTE", hide = true, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub problem_haste: u32,
 }
 
 /// How much `--reset` removes.

@@ -184,6 +184,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.run_sleep_manager() => {}
         // Never returns.
         () = agent.warnings.run() => {}
+        // Never returns.
+        () = agent.warnings.watch_backends(config.problem_haste) => {}
         () = until_end => {}
     }
 

@@ -250,6 +250,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 let logs = of_pod("get", "log", namespace.clone(), String::new());
                 Ok(vec![of_route(&kind, namespace, name), logs])
             }),
+            // The service leaves out each route that the caller may not read.
+            "Traffic/History" => Authentication,
 
             "Usage/Nodes" => Permissions(|_| Ok(vec![Permission::new("list", "", "nodes")])),
             "Usage/Pods" => {

@@ -16,7 +16,7 @@
 //! | [`hosts`] | decides which namespace owns each hostname |
 //! | [`sites`] | merges the Ingresses into table rows |
 //! | [`table`] | maintains the table, recomputing only the hosts that a change affects |
-//! | [`explain`] | traces a request from the nodes to the pods, for `minictl why` |
+//! | [`explain`] | traces a request from the nodes to the pods, for `minictl why` and problem detection |
 //! | [`preview`] | computes the notes for Ingresses before they are stored |
 //! | [`endpoints`] | decides which addresses receive a Service's requests |
 //! | [`own_service`] | the Service in front of the gateways |

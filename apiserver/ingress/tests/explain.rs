@@ -22,17 +22,17 @@ use minipod_routing::{
     table::{Backend, Certificate, Row, Site},
 };
 
-const URL: &str = "https://Shop.example:8443/cart/../cart/1?a=b";
+pub const URL: &str = "https://Shop.example:8443/cart/../cart/1?a=b";
 const HOST: &str = "shop.example";
-const KEY: &str = "a/shop";
-const BACKEND: &str = "a/web:80";
+pub const KEY: &str = "a/shop";
+pub const BACKEND: &str = "a/web:80";
 /// 2027-01-15.
 const NOW_S: i64 = 1_800_000_000;
 
 #[derive(Default)]
-struct World {
+pub struct World {
     objects: BTreeMap<(Kind, String), SharedObject>,
-    table: GatewayTable,
+    pub table: GatewayTable,
     /// The one namespace that the caller may read; `None`: all.
     home: Option<&'static str>,
 }
@@ -58,7 +58,7 @@ impl ClusterView for World {
 }
 
 impl World {
-    fn healthy() -> World {
+    pub fn healthy() -> World {
         let mut world = World::default();
         for name in ["a", "kube-system"] {
             world.put(Kind::Namespace, name, &format!("metadata: {{labels: {{kubernetes.io/metadata.name: {name}}}}}"));
@@ -86,7 +86,7 @@ impl World {
         self.objects.insert((object.kind_of().expect("a kind"), object.key()), SharedObject::from(object));
     }
 
-    fn put(&mut self, kind: Kind, key: &str, yaml: &str) {
+    pub fn put(&mut self, kind: Kind, key: &str, yaml: &str) {
         let mut json = manifest::parse_value(yaml).expect("YAML");
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         json["kind"] = kind.name().into();
@@ -100,16 +100,16 @@ impl World {
     }
 
     /// Stores the Ingress with another class, and removes its routes.
-    fn reclass(&mut self, class: &str) {
+    pub fn reclass(&mut self, class: &str) {
         self.ingress(KEY, class);
         self.table = GatewayTable::default();
     }
 
-    fn policy(&mut self, key: &str, fields: &str) {
+    pub fn policy(&mut self, key: &str, fields: &str) {
         self.put(Kind::NetworkPolicy, key, &format!("spec: {{{fields}}}"));
     }
 
-    fn node(&mut self, change: impl FnOnce(&mut Node)) {
+    pub fn node(&mut self, change: impl FnOnce(&mut Node)) {
         let mut node = Node::default();
         minipod_proto::Resource::meta_mut(&mut node).name = "n".into();
         let status = node.status_mut();
@@ -137,9 +137,9 @@ impl World {
         }));
     }
 
-    fn endpoints(&mut self, endpoints: &[&str]) {
+    pub fn endpoints(&mut self, endpoints: &[&str]) {
         let endpoints = endpoints.iter().map(|text| text.parse().expect("an address")).collect();
-        self.row(&Row::Backend(Backend { name: BACKEND.into(), endpoints, wake: None, ignored: None }));
+        self.row(&Row::Backend(Backend { name: BACKEND.into(), endpoints, ..Default::default() }));
     }
 
     fn certificate(&mut self, name: &str, last_year: i32) {
@@ -149,7 +149,7 @@ impl World {
         self.row(&Row::Certificate(Certificate { name: "a/tls".into(), chain, key: String::new() }));
     }
 
-    fn fatal(&mut self, key: &str, stage: Stage, backend: Option<&str>, message: &str) {
+    pub fn fatal(&mut self, key: &str, stage: Stage, backend: Option<&str>, message: &str) {
         let backend = backend.map(str::to_owned);
         let note = Note { stage, host: None, backend, reason: "Test", message: message.into(), is_fatal: true };
         self.table.notes.entry(key.into()).or_default().push(note);
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    fn first_wrong(&self, subject: &str) -> String {
+    pub fn first_wrong(&self, subject: &str) -> String {
         let wrong = self.explain(subject).into_iter().find(|step| step.is_wrong);
         wrong.map(|step| format!("{}: {}", step.name, step.text)).unwrap_or_default()
     }
@@ -345,7 +345,7 @@ fn a_caller_learns_no_name_of_another_namespace() {
     let is_discreet = |text: &str| ["a/", "c/", "cart", "10.0.0.5", "secret-name"].iter().all(|it| !text.contains(it));
     let text = world.text(URL);
     assert!(text.contains("you may not read") && is_discreet(&text), "{text}");
-    assert_eq!(world.text("https://shop.example/nothing"), text, "the answer shows which paths exist");
+    assert_eq!(world.text("https://shop.example/nothing"), text, "the response shows which paths exist");
 
     world.ingress("b/late", "ingressClassName: minipod");
     world.fatal("b/late", Stage::Route, None, "another namespace has the host");

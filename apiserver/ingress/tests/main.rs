@@ -11,6 +11,7 @@ mod authentication;
 mod certificates;
 mod endpoints;
 mod explain;
+mod faults;
 mod gateways;
 mod hosts;
 mod locations;

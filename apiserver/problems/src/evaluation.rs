@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
+use minipod_decisions::route_fault::RouteFault;
 use minipod_proto::v1::Time;
 
 use crate::{Problem, ProblemId, ProblemKind, ProblemObject, TimeScale, data::DataFacts};
@@ -25,6 +26,8 @@ pub struct ClusterFacts {
     pub is_mere_restart: bool,
     /// The datastore, API servers, certificates, clocks and volume usage.
     pub data: DataFacts,
+    /// The faults of routes and Services. Of one route's faults, those without a ready pod come last.
+    pub routes: Vec<RouteFault>,
 }
 
 /// A bad state that an evaluation found, or could not rule out.

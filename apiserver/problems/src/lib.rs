@@ -21,6 +21,8 @@
 //! | `dependencies` | the rules for autoscalers, admission webhooks, unbound PVCs and load balancers |
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
+//! | `silences` | marks the problems that must not alert |
+//! | `routes.rs` | the rules for Ingresses, Gateway API routes and Services |
 //! | `data` | the rules for volumes, backups, certificates, images, clocks and the datastore |
 #![forbid(unsafe_code)]
 
@@ -36,7 +38,9 @@ mod node_services;
 mod nodes;
 mod pods;
 mod problem;
+mod routes;
 mod schedules;
+mod silences;
 #[cfg(test)]
 mod tests;
 mod tracker;

@@ -18,7 +18,9 @@ use crate::{
     findings::{self, Finding},
     nodes,
     pods::SuspectPod,
+    routes,
     schedules::Schedules,
+    silences,
     warnings::Warnings,
 };
 
@@ -95,6 +97,8 @@ impl ProblemTracker {
         ProblemTracker::notes(kind)
             || kind == Kind::PersistentVolumeClaim
             || data::follows(kind)
+            || routes::follows(kind)
+            || silences::follows(kind)
             || dependencies::KINDS.contains(&kind)
     }
 
@@ -178,6 +182,7 @@ impl ProblemTracker {
         self.schedules.find(&mut evaluation);
         dependencies::find(&mut evaluation);
         data::find(&mut evaluation);
+        routes::find(&mut evaluation);
         evaluation.linger();
         if evaluation.found.values().any(|found| !found.has_begun) {
             evaluation.is_due_or_requeue_ms(warm_up_until_ms);
@@ -200,7 +205,7 @@ impl ProblemTracker {
         let undated = self.observations.iter().filter(|(_, found)| found.delay == Delay::Undated && !found.has_begun);
         let unproven =
             undated.filter(|(_, found)| found.since_ms <= self.first_evaluation_ms).map(|(id, _)| id.clone());
-        ProblemReport {
+        let mut report = ProblemReport {
             problems,
             pending,
             early_reports,
@@ -209,6 +214,8 @@ impl ProblemTracker {
             is_settled,
             holds_back,
             reevaluate_at,
-        }
+        };
+        silences::apply(&mut report, view, timers.now_ms);
+        report
     }
 }

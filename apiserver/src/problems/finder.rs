@@ -139,6 +139,7 @@ impl ProblemFinder {
     async fn follow(self: &Arc<Self>) {
         let mut data = self.sources.data.clone();
         let mut scheduler = self.sources.scheduler.clone();
+        let mut gateway = self.sources.gateway.clone();
         loop {
             let revision = self.cache().revision();
             let (found, lasts) = self.current().await;
@@ -152,6 +153,7 @@ impl ProblemFinder {
                 () = self.cache().wait_past_revision(revision) => {}
                 Ok(()) = data.changed() => {}
                 Ok(()) = scheduler.changed() => {}
+                Ok(()) = gateway.changed() => {}
             }
         }
     }
@@ -175,8 +177,15 @@ mod tests {
         let time_scale = TimeScale::USUAL;
         let data = data.subscribe();
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
-        let sources =
-            ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), time_scale, restarted_ms: None };
+        let sources = ProblemSources {
+            gateway: watch::channel(None).1,
+            cache,
+            sessions,
+            data,
+            scheduler: scheduler.subscribe(),
+            time_scale,
+            restarted_ms: None,
+        };
         let finder = ProblemFinder::new(sources);
         tokio::spawn(Arc::clone(&finder).run());
         tokio::task::yield_now().await;

@@ -10,6 +10,8 @@ use std::{
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_grpc::explaining::SchedulerLink;
+use minipod_apiserver_ingress::explain;
+use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_problems::{
     ClusterFacts, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale, data::DataFacts,
 };
@@ -108,6 +110,7 @@ pub struct ProblemSources {
     pub sessions: Arc<Sessions>,
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
+    pub gateway: GatewayTables,
     pub time_scale: TimeScale,
     /// See [`ProblemSources::restart_ms`].
     pub restarted_ms: Option<i64>,
@@ -140,6 +143,8 @@ struct ScanInputs {
     changed_at: i64,
     data: Arc<DataFacts>,
     scheduler: SchedulerLink,
+    /// The number of changes to the routing table and its diagnostics.
+    routing_version: Option<usize>,
 }
 
 impl ScanInputs {
@@ -154,6 +159,7 @@ impl ScanInputs {
             changed_at,
             data: Arc::clone(&sources.data.borrow()),
             scheduler: *sources.scheduler.borrow(),
+            routing_version: sources.gateway.borrow().as_ref().map(|table| table.history.version + table.notes_version),
         }
     }
 
@@ -164,7 +170,10 @@ impl ScanInputs {
             SchedulerLink::LeftAt(time) => (Some(false), Some(time)),
         };
         let is_mere_restart = sources.restarted_ms == Some(self.steady_since_ms);
-        ClusterFacts { has_scheduler, scheduler_left_at, is_mere_restart, data: DataFacts::clone(&self.data) }
+        let table = sources.gateway.borrow().clone();
+        let routes =
+            table.map_or_else(Vec::new, |table| explain::faults(&*sources.cache, &table, minipod_clock::now().into()));
+        ClusterFacts { routes, has_scheduler, scheduler_left_at, is_mere_restart, data: DataFacts::clone(&self.data) }
     }
 }
 

@@ -48,8 +48,8 @@ use minipod_proto::{
         node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, problems_server::ProblemsServer,
         relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
-        versions_server::VersionsServer, workloads_server::WorkloadsServer,
+        stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
+        usage_server::UsageServer, versions_server::VersionsServer, workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -125,7 +125,12 @@ pub fn services(
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
     let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: components.image_replicas.clone() };
     let stores = StoresApi { registry: registry(), members: components.members.clone() };
-    let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: components.gateway.subscribe() };
+    let gateway = GatewayApi {
+        chain: chain(),
+        tunnels: tunnels(),
+        tables: components.gateway.subscribe(),
+        problem_haste: config.problem_time_scale.divisor(),
+    };
     let inspections = InspectionsApi { registry: registry(), members: components.members.clone(), tunnels: tunnels() };
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
@@ -148,6 +153,7 @@ pub fn services(
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
     services
         .add_service(KeptLogsServer::new(RetainedLogsApi(DeletedPodLogs { registry: registry(), tunnels: tunnels() })));
+    services.add_service(TrafficServer::new(gateway.clone()));
     services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&components.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));

@@ -272,7 +272,9 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     let data_facts = watch::Sender::default();
     let scheduler_link = watch::Sender::default();
+    let gateway = watch::Sender::new(None);
     let problems = ProblemFinder::new(ProblemSources {
+        gateway: gateway.subscribe(),
         restarted_ms: ProblemSources::restart_ms(),
         cache: Arc::clone(&registry.cache),
         sessions: Arc::clone(&sessions),
@@ -293,7 +295,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         data_facts,
         own_failures: Arc::default(),
         addresses: watch::Sender::new(None),
-        gateway: watch::Sender::new(None),
+        gateway,
         begun_sessions,
         chain,
         outbound,
@@ -524,7 +526,8 @@ impl Components {
         let problems = Arc::clone(&self.problems);
         let identity = sessions().identity().clone();
         let dir = config.pki.dir.clone();
-        let alerts = AlertsTask { registry: registry(), tunnels, problems, identity, grace, dir };
+        let time_scale = config.problem_time_scale;
+        let alerts = AlertsTask { registry: registry(), tunnels, problems, identity, grace, time_scale, dir };
         tasks::spawn(Arc::new(alerts).run(), shutdown);
 
         tasks::spawn(tasks::memory::run(cache()), shutdown);

@@ -11,6 +11,8 @@ pub const CHAIN_KEY: &str = "tls.crt";
 pub const PRIVATE_KEY: &str = "tls.key";
 /// Secret data key: the JSON of a `Row::Challenge`. It exists only during an ACME order.
 pub const CHALLENGE_KEY: &str = "challenge";
+/// Secret data key: the state of the issuance, as JSON.
+pub const NOTES_KEY: &str = "notes";
 /// Secret annotation: the host name; empty for the default certificate.
 pub const HOST_ANNOTATION: &str = "minipod.dev/host";
 /// Secret annotation: a one-sentence summary of the certificate's state.
@@ -40,6 +42,18 @@ pub fn secret_name(host: &str) -> String {
     // With 128 bits, one tenant cannot find a host name that collides with another tenant's.
     let hash = digest(&SHA256, host.as_bytes()).as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes);
     format!("{SECRET_PREFIX}{}-{hash:032x}", shown.trim_matches('-'))
+}
+
+/// Whether no route needs a certificate, according to the value of its [`NOTES_KEY`].
+#[must_use]
+pub fn is_unused(notes: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Usage {
+        unused_since: Option<i64>,
+    }
+
+    serde_json::from_slice::<Usage>(notes).is_ok_and(|usage| usage.unused_since.is_some())
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 //! | [`certificate_names`] | the names of the Secrets with cluster-managed certificates |
 //! | [`pool`] | the pool of virtual IPs |
 //! | [`control`] | the queries that an agent sends to its gateway |
+//! | [`traffic`] | what a gateway reports about recent requests |
 //!
 //! During an upgrade, a gateway may be older than the API server, and it must not ignore an access rule that it does
 //! not know. The access rule types therefore reject unknown fields, and a gateway serves nothing for a row that it
@@ -30,6 +31,7 @@ pub mod path;
 pub mod pool;
 pub mod route;
 pub mod table;
+pub mod traffic;
 
 /// The controller of the IngressClasses and GatewayClasses that the gateway serves.
 pub const CONTROLLER: &str = "minipod.dev/gateway";

@@ -33,6 +33,19 @@ pub struct Route {
     pub action: Action,
 }
 
+impl Route {
+    /// The names of all backends that a request may need, including the auth server and the canary.
+    #[must_use]
+    pub fn backends(&self) -> Vec<&str> {
+        let mut names = Vec::from_iter(self.guards.external.iter().map(|auth| auth.backend.as_str()));
+        for forward in self.action.forwards() {
+            names.push(&forward.backend);
+            names.extend(forward.canary.iter().map(|canary| canary.backend.as_str()));
+        }
+        names
+    }
+}
+
 /// Header edits, with [variables](VARIABLES) in their values. An empty value is not sent. A gateway skips hop-by-hop
 /// headers, and `Content-Length`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

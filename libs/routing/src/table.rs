@@ -162,6 +162,10 @@ pub struct Backend {
     /// Set if some requests do not count as activity of a workload that can sleep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignored: Option<Box<IgnoredTraffic>>,
+    /// Changes with the NetworkPolicies between the gateway and the endpoints, so that a gateway knows when its
+    /// earlier failures have become meaningless. `None` without such policies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_digest: Option<u64>,
 }
 
 /// The source ports from which the gateway sends requests that do not count as activity, so that the pod's node can

@@ -66,7 +66,7 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
     let port = destination.port.filter(|_| !sites::is_localhost(&destination.host));
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let url = format!("{}://{}{port}{path}", if destination.is_https { "https" } else { "http" }, destination.host);
-    let RouteExplanation { mut steps, addresses } =
+    let RouteExplanation { mut steps, addresses, .. } =
         request_explanation(connection, ExplainRouteRequest { url, ..ExplainRouteRequest::default() }).await?;
     let nodes = connection.client.list::<Node>(&Query::all()).await.ok().map(|list| list.items);
     let first = match SitePorts::of_cluster(&connection.client.servers()) {

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts, uri::PathAndQuery};
 use minipod_routing::{
     conditions,
-    route::{Action, Forward, Protocol, Route},
+    route::{Action, Forward, Protocol},
+    traffic::FailureReason,
 };
 
 use crate::{
@@ -32,9 +33,10 @@ use crate::{
     report::{
         log_buffer::LogDetails,
         stats::{RequestOutcome, RequestRecord, Stats},
+        streaks::{BackendCall, CallResult},
     },
     response::{self, BodyContent, ResponseBody},
-    table::Table,
+    table::{CountedRoute, Table},
     upstream::{
         balancing,
         exchange::{Exchange, MAX_TIMEOUT_MS, Timeouts},
@@ -87,6 +89,7 @@ pub async fn handle(
                 began: Instant::now(),
                 stats: &shared.unrouted,
                 outcome: RequestOutcome::CLIENT_GONE,
+                call: None,
                 details: table.settings.access_log.map(|_| Box::new(LogDetails::of(&head))),
             };
             let result = context.route(&mut head, body).await;
@@ -148,6 +151,7 @@ struct RequestContext<'a> {
     began: Instant,
     stats: &'a Arc<Stats>,
     outcome: RequestOutcome,
+    call: Option<BackendCall<'a>>,
     details: Option<Box<LogDetails>>,
 }
 
@@ -159,6 +163,7 @@ impl Drop for RequestContext<'_> {
             id: self.id.to_str().unwrap_or_default(),
             outcome: self.outcome,
             duration: self.began.elapsed(),
+            call: self.call.as_ref(),
         };
         self.worker.shared.record(self.table, self.stats, &record, self.details.as_deref());
     }
@@ -278,7 +283,8 @@ impl<'a> RequestContext<'a> {
         }
 
         // The box keeps the state of this rare step out of each connection's memory.
-        let new_cookies = if must_authenticate { Box::pin(self.authenticate(route, head)).await? } else { None };
+        let new_cookies =
+            if must_authenticate { Box::pin(self.authenticate(found.counted, head)).await? } else { None };
         if let Some(auth) = route.guards.external.as_ref().filter(|_| new_cookies.is_none()) {
             external::remove_identity_headers(auth, &mut head.headers);
         }
@@ -297,7 +303,13 @@ impl<'a> RequestContext<'a> {
         }
 
         let result = match action {
-            Action::Forward(forward) => self.forward(found, forward, head, body, upgrade).await,
+            Action::Forward(forward) => {
+                let result = self.forward(found, forward, head, body, upgrade).await;
+                if let Some(call) = &mut self.call {
+                    call.result = CallResult::of(&result);
+                }
+                result
+            }
             Action::Redirect { status, location } => {
                 Err(LocalReply::redirect(*status, &self.values().expand(location), "the route redirects"))
             }
@@ -329,7 +341,12 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Checks basic authentication, and calls the auth server. Returns that server's cookies if it made the decision.
-    async fn authenticate(&mut self, route: &Route, head: &mut Parts) -> Result<Option<Vec<HeaderValue>>, LocalReply> {
+    async fn authenticate(
+        &mut self,
+        counted: &'a CountedRoute,
+        head: &mut Parts,
+    ) -> Result<Option<Vec<HeaderValue>>, LocalReply> {
+        let route = &counted.route;
         let shared = &self.worker.shared;
         let mut challenge = None;
         if let Some(basic) = &route.guards.basic {
@@ -349,6 +366,11 @@ impl<'a> RequestContext<'a> {
         let auth_request =
             external::AuthRequest { auth, backend, proxy_authorization, values: self.values(), stats: self.stats };
         let cookies = auth_request.authorize(&self.worker.pools, head).await;
+        if let Err(local_reply) = &cookies {
+            let result = local_reply.failure.map_or(CallResult::Responded, CallResult::Failed);
+            self.call = backend.map(|backend| BackendCall::new(counted, backend, self.began, result));
+        }
+
         cookies
             .map(Some)
             .map_err(|local_reply| challenge.filter(|_| local_reply.status.is_client_error()).unwrap_or(local_reply))
@@ -400,6 +422,12 @@ impl<'a> RequestContext<'a> {
         let hashed = row
             .filter(|_| !forward.hash_by.is_empty())
             .and_then(|row| balancing::hashed(&row.endpoints, &forward.hash_by, &self.values(), &head.headers));
+
+        // This result stands if the client leaves. It may have waited for its own upload, or for a wake-up.
+        let upload = Upload::new(body, max_bytes, protocol);
+        let result = if upload.is_none() && woken.is_none() { CallResult::Abandoned } else { CallResult::Inconclusive };
+        self.call = row.map(|row| BackendCall::new(found.counted, row, self.began, result));
+
         let mut exchange = Exchange {
             pools: &self.worker.pools,
             backend: row,
@@ -411,7 +439,7 @@ impl<'a> RequestContext<'a> {
             path,
             headers: &mut head.headers,
             upgrade,
-            upload: Upload::new(body, max_bytes, protocol),
+            upload,
             interim: self.interim,
         };
         let (mut response, endpoint) = match forward.answer_timeout_ms {
@@ -419,7 +447,7 @@ impl<'a> RequestContext<'a> {
             limit_ms => {
                 let deadline =
                     self.began + Duration::from_millis(limit_ms.unwrap_or(MAX_TIMEOUT_MS).min(MAX_TIMEOUT_MS));
-                let late = LocalReply::new(StatusCode::GATEWAY_TIMEOUT, "the route's timeout has passed");
+                let late = LocalReply::timeout(FailureReason::ResponseTimeout, "the route's timeout has passed");
                 let run = async {
                     if is_ignored {
                         return Box::pin(ignored::run(&mut exchange, &shared.table, backend)).await;
@@ -432,7 +460,8 @@ impl<'a> RequestContext<'a> {
         self.outcome.endpoint = Some(endpoint.address);
         self.outcome.reason = "";
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let broken = LocalReply::new(StatusCode::BAD_GATEWAY, "the endpoint has not completed the upgrade");
+            let broken =
+                LocalReply::bad_gateway(FailureReason::InvalidResponse, "the endpoint has not completed the upgrade");
             self.client.tunnel.set(Some(response.body_mut().take_tunnel(timeouts.stream).ok_or(broken)?));
             self.client.slot.set(self.slot.take());
         }

@@ -3,7 +3,7 @@
 //! old one.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     hash::{BuildHasher, RandomState},
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, PoisonError, RwLock, atomic::AtomicUsize},
@@ -24,7 +24,10 @@ use rustls::{
 use tokio::sync::Notify;
 use x509_parser::extensions::GeneralName;
 
-use crate::report::stats::{Registry, Stats};
+use crate::report::{
+    stats::{Registry, Stats},
+    streaks::hash_of,
+};
 
 /// The latest routing table, for all threads.
 #[derive(Default)]
@@ -128,6 +131,8 @@ impl Site {
 
 /// A route with the counters of its Ingresses.
 pub struct CountedRoute {
+    /// A hash of the host and of everything that decides where a request goes.
+    pub id: u64,
     /// The route.
     pub route: Route,
     /// The counters of its Ingress.
@@ -145,6 +150,11 @@ impl CountedRoute {
 
 /// The endpoints of a Service's port.
 pub struct Backend {
+    /// A hash of its name.
+    pub id: u64,
+    /// Changes when an endpoint leaves or a NetworkPolicy changes. Earlier failures then predict nothing.
+    pub epoch: u64,
+    policy_digest: Option<u64>,
     /// The endpoints.
     pub endpoints: Vec<Endpoint>,
     /// Counts the requests for the round robin. All versions of the row share it.
@@ -216,6 +226,14 @@ impl Table {
         site_for(host, |host| self.sites.get(host).map(|site| &**site))
     }
 
+    /// All routes, each after its host.
+    pub fn routes(&self) -> impl Iterator<Item = (&str, &CountedRoute)> {
+        let sites = self.sites.iter().filter_map(|(key, site)| Some((key.rsplit('/').next()?, site.row.as_ref()?)));
+        sites.flat_map(|(host, site)| {
+            site.routes.iter().chain(site.passthrough.as_deref()).map(move |route| (host, route))
+        })
+    }
+
     /// The backend with this name.
     pub fn backend(&self, name: &str) -> Option<&Backend> {
         self.backends.get(name)?.row.as_ref()
@@ -275,7 +293,10 @@ fn site(row: Row, registry: &Arc<Registry>) -> Result<Site, RowError> {
             Action::Forward(forward) => forward.canary.as_ref().map(|canary| registry.stats_of(&canary.source)),
             _ => None,
         };
-        CountedRoute { stats: registry.stats_of(&route.source), canary_stats, route }
+        let identity =
+            (&site.host, &route.source, &route.path, &route.conditions, &route.guards.external, &route.action);
+        let id = hash_of(serde_json::to_vec(&identity).unwrap_or_default());
+        CountedRoute { id, stats: registry.stats_of(&route.source), canary_stats, route }
     };
     let routes = site.routes.into_iter().map(counted).collect();
     let passthrough = site.passthrough.map(|route| Box::new(counted(*route)));
@@ -296,7 +317,20 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
     };
     let round_robin = old.map(|old| Arc::clone(&old.round_robin)).unwrap_or_default();
     let endpoints = backend.endpoints.iter().map(endpoint).collect();
-    Ok(Backend { endpoints, round_robin, wake: backend.wake, ignored: backend.ignored })
+    Ok(Backend {
+        id: hash_of(&backend.name),
+        epoch: old.filter(|old| keeps_epoch(old, &backend)).map_or_else(|| fastrand::u64(..), |old| old.epoch),
+        policy_digest: backend.policy_digest,
+        endpoints,
+        round_robin,
+        wake: backend.wake,
+        ignored: backend.ignored,
+    })
+}
+
+fn keeps_epoch(old: &Backend, new: &rows::Backend) -> bool {
+    let addresses: HashSet<&SocketAddr> = new.endpoints.iter().collect();
+    old.policy_digest == new.policy_digest && old.endpoints.iter().all(|endpoint| addresses.contains(&endpoint.address))
 }
 
 fn certificate(row: Row) -> Result<Certificate, RowError> {
@@ -344,8 +378,7 @@ mod tests {
             let backend = Row::Backend(rows::Backend {
                 name: "b".into(),
                 endpoints: vec![([10; 4], port).into()],
-                wake: None,
-                ignored: None,
+                ..rows::Backend::default()
             });
             String::from_utf8(rows::to_file([site, backend].map(|row| (row.key(), row.to_json())))).expect("JSON")
         };

@@ -20,8 +20,13 @@ fn checks(is_asleep: bool) -> IgnoredTraffic {
 fn rows(ignored: IgnoredTraffic, endpoints: &[SocketAddr], wake: Option<Wake>) -> [Row; 2] {
     let mut closed: Route = route("/status/closed", web());
     closed.guards.allowed = vec![range("192.0.2.0/24")];
-    let backend =
-        table::Backend { name: web().backend, endpoints: endpoints.into(), wake, ignored: Some(Box::new(ignored)) };
+    let backend = table::Backend {
+        name: web().backend,
+        endpoints: endpoints.into(),
+        wake,
+        ignored: Some(Box::new(ignored)),
+        policy_digest: None,
+    };
     [site(HOST, [closed, route("/", web())]), Row::Backend(backend)]
 }
 

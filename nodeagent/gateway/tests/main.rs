@@ -16,3 +16,4 @@ mod sites;
 mod support;
 mod timeouts;
 mod tls;
+mod traffic;

@@ -4,6 +4,7 @@
 //!
 //! Each change costs a datastore write, so the thresholds have hysteresis.
 
+mod backends;
 mod clock;
 mod daemons;
 mod space;
@@ -20,6 +21,7 @@ use prost::Message;
 
 use self::clock::ClockComparison;
 use self::space::{FreeSpaceLimits, WatchedFileSystem};
+use crate::node::gateway;
 use crate::node::pressure::thresholds::Threshold;
 use crate::pod::host::PodHost;
 use crate::stats::disks::{Disks, MeasuredDisk};
@@ -27,6 +29,8 @@ use crate::stats::disks::{Disks, MeasuredDisk};
 /// The delay before each measurement. The first delay gives the pods recovered after an agent restart time to find
 /// their volumes.
 const MEASURE_EVERY: Duration = Duration::from_secs(30);
+/// How often to ask the gateway for its failing backends.
+const ASK_GATEWAY_EVERY: Duration = Duration::from_secs(2);
 
 /// Tracks the node's warnings.
 #[derive(Debug)]
@@ -88,6 +92,27 @@ impl WarningMonitor {
     pub fn record_daemon_failures(&self, failures: Vec<DaemonFailure>) {
         let now = Time::from(minipod_clock::now());
         self.change(|warnings| warnings.daemons = daemons::to_report(failures, &warnings.daemons, now));
+    }
+
+    /// Keeps the list of the gateway's failing backends up to date. `haste` divides the time after which a failure is
+    /// forgotten. Never returns.
+    pub async fn watch_backends(&self, haste: u32) {
+        loop {
+            tokio::time::sleep(ASK_GATEWAY_EVERY).await;
+            // A node without a gateway keeps no thread alive for this.
+            let streaks = if gateway::has_control_socket(&self.host.paths) {
+                let paths = self.host.paths.clone();
+                tokio::task::spawn_blocking(move || gateway::failure_streaks(&paths)).await.unwrap_or_default()
+            } else {
+                Vec::new()
+            };
+
+            let now = minipod_clock::now().into();
+            self.change(|warnings| {
+                warnings.failing_backends =
+                    backends::failing_backends(&streaks, &warnings.failing_backends, now, haste);
+            });
+        }
     }
 
     /// Periodically checks the disks, the volumes and the client certificate. Never returns.

@@ -39,7 +39,7 @@ pub fn minipod(setting: &Setting, routes: usize) -> Vec<u8> {
         let action = Action::Forward(Box::new(Forward { backend: name.clone(), ..Forward::default() }));
         let route = Route { source: format!("bench/site-{number}"), action, ..Route::default() };
         rows.push(Row::Site(Site { host: host(number), routes: vec![route], ..Site::default() }));
-        rows.push(Row::Backend(Backend { name, endpoints: vec![setting.backend], wake: None, ignored: None }));
+        rows.push(Row::Backend(Backend { name, endpoints: vec![setting.backend], ..Default::default() }));
     }
 
     table::to_file(rows.iter().map(|row| (row.key(), row.to_json())))

@@ -5,43 +5,21 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use minipod_api_types::ClusterView;
-use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
-use minipod_proto::{
-    Kind, Resource,
-    v1::{AccessLogResponse, open_stream, tunnel_frame::Frame},
-};
+use minipod_proto::v1::AccessLogResponse;
 use minipod_routing::control::{AccessLog, AccessLogEntry, GatewayQuery};
-use tokio::time::{Instant, timeout_at};
-use tonic::Status;
+use tokio::time::Instant;
+
+use super::nodes::{GatewayNode, NODES_AT_ONCE};
 
 /// Timeout for querying all nodes. It is shorter than the client timeout.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes queried concurrently.
-const NODES_AT_ONCE: usize = 32;
-/// Maximum size of one node's response, in bytes.
-const NODE_BYTES: usize = 8 << 20;
 /// Maximum total size of the entries in the merged response, in bytes. gRPC limits a message to 4 MiB.
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
 /// Maximum length of a cursor, in bytes. The cursor travels on the node agent's control stream, which a large message
 /// would break.
 const CURSOR_BYTES: usize = 200;
-
-/// A node that runs a gateway.
-pub(super) struct GatewayNode {
-    name: String,
-    is_ready: bool,
-}
-
-pub(super) fn nodes(view: &dyn ClusterView, table: &GatewayTable) -> Vec<GatewayNode> {
-    let all = view.list(Kind::Node, "");
-    let chosen = all.iter().filter_map(|node| node.as_node()).filter(|node| table.is_for(node.name()));
-    let running =
-        chosen.filter(|node| node.status().gateway.as_ref().is_some_and(|gateway| !gateway.address.is_empty()));
-    running.map(|node| GatewayNode { name: node.name().to_owned(), is_ready: node.is_ready() }).collect()
-}
 
 /// Queries the nodes for the log entries after their cursors. `source` identifies the object that defines the routes.
 pub(super) async fn collect(
@@ -54,20 +32,14 @@ pub(super) async fn collect(
         return Err(ApiError::Invalid(format!("cursors: one has {} bytes, want at most {CURSOR_BYTES}", long.len())));
     }
 
-    let deadline = Instant::now() + TIMEOUT;
+    let start = Instant::now();
     let mut queries = Vec::new();
     for node in nodes {
         let cursor = cursors.get(&node.name).cloned().unwrap_or_default();
         let query = GatewayQuery::AccessLog { source: source.to_owned(), cursor };
         let tunnels = Arc::clone(tunnels);
         queries.push(async move {
-            if !node.is_ready {
-                return (node.name, Err("it is not ready".to_owned()));
-            }
-            let response = match timeout_at(deadline, query_node(&tunnels, &node.name, &query)).await {
-                Ok(response) => response.map_err(|status| status.message().to_owned()),
-                Err(_) => Err(format!("it did not respond within {} s", TIMEOUT.as_secs())),
-            };
+            let response = node.query(&tunnels, &query, start, TIMEOUT).await.and_then(|json| parse_log(&json));
             (node.name, response)
         });
     }
@@ -91,20 +63,8 @@ pub(super) async fn collect(
     Ok(AccessLogResponse { entries: newest.entries.into_values().collect(), cursors, problems })
 }
 
-async fn query_node(tunnels: &Tunnels, node: &str, query: &GatewayQuery) -> Result<AccessLog, Status> {
-    let query = serde_json::to_vec(query).map_err(|error| Status::internal(error.to_string()))?;
-    let mut tunnel = tunnels.open(node, open_stream::Request::GatewayQuestion(query.into()), "").await?;
-    let mut json = Vec::new();
-    while let Some(frame) = tunnel.next().await? {
-        if let Frame::Data(data) = frame {
-            json.extend_from_slice(&data);
-        }
-        if json.len() > NODE_BYTES {
-            return Err(Status::resource_exhausted(format!("its response has more than {NODE_BYTES} bytes")));
-        }
-    }
-
-    match serde_json::from_slice::<AccessLog>(&json) {
+fn parse_log(json: &[u8]) -> Result<AccessLog, String> {
+    match serde_json::from_slice::<AccessLog>(json) {
         Ok(log) if log.cursor.len() <= CURSOR_BYTES => Ok(log),
         _ => Err(Status::internal("its response is not an access log")),
     }

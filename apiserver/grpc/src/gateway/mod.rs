@@ -1,14 +1,16 @@
-//! The `Gateway` gRPC service: route explanations and access logs for the built-in proxy that serves Ingresses and
-//! Gateways. [`minipod_apiserver_ingress::explain`] builds the explanations for `minictl why`.
+//! The `Gateway` and `Traffic` gRPC services: route explanations, access logs and request counts of the built-in proxy
+//! that serves Ingresses and Gateways. [`minipod_apiserver_ingress::explain`] builds the explanations for `minictl why`.
 
 mod access_log;
+mod nodes;
+mod traffic;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{caller::Caller, permissions::Permission};
 use minipod_apiserver_ingress::{
-    explain::{self, ExplanationInputs, IngressSummary, RequestUrl},
+    explain::{self, ExplanationInputs, IngressSummary, MatchedRule, RequestTrace, RequestUrl},
     table::GatewayTable,
 };
 use minipod_apiserver_nodes::gateway::GatewayTables;
@@ -16,14 +18,21 @@ use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::grpc_service;
+use minipod_identity::User;
 use minipod_proto::{
     Kind,
-    v1::{AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation, gateway_server::Gateway},
+    v1::{
+        AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation, TrafficReport, TrafficRequest,
+        gateway_server::Gateway, traffic_server::Traffic,
+    },
 };
 use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
 use tonic::{Request, Response, Status};
 
-/// The `Gateway` gRPC service.
+use self::traffic::ClusterTraffic;
+
+/// The `Gateway` and `Traffic` gRPC services.
+#[derive(Clone)]
 pub struct GatewayApi {
     /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
@@ -31,6 +40,8 @@ pub struct GatewayApi {
     pub tunnels: Arc<Tunnels>,
     /// The gateways' current routing table.
     pub tables: GatewayTables,
+    /// The factor by which tests shorten the time limits of problem detection.
+    pub problem_haste: u32,
 }
 
 impl GatewayApi {
@@ -71,7 +82,80 @@ grpc_service! {
     }
 }
 
+grpc_service! {
+    impl Traffic for GatewayApi {
+        fn history(TrafficRequest) -> TrafficReport;
+    }
+}
+
+/// Whether a user may read an object. For [`Kind::Custom`] the key is a formatted [`Source`].
+fn may_read(chain: &WriteChain, user: &User, kind: Kind, key: &str) -> bool {
+    let source = if kind == Kind::Custom { Source::parse(key) } else { None };
+    let permission = match source {
+        Some(Source { kind, namespace, name }) => {
+            Permission { namespace, name, ..Permission::new("get", GROUP, kind.plural()) }
+        }
+        None => {
+            let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+            let permission = Permission::new("get", kind.group(), kind.plural());
+            Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..permission }
+        }
+    };
+    chain.access.check(user, &[permission]).is_ok()
+}
+
+/// Whether a request asks for the Ingress or route with this source, and its caller may read that object.
+fn is_requested(facts: &ExplanationInputs, request: &TrafficRequest, source: &str) -> bool {
+    let subject = explain::subject_of(source);
+    let filters =
+        [(&request.kind, &subject.kind), (&request.namespace, &subject.namespace), (&request.name, &subject.name)];
+    let kind = if subject.kind == Kind::Ingress.name() { Kind::Ingress } else { Kind::Custom };
+
+    filters.iter().all(|(wanted, actual)| wanted.is_empty() || wanted == actual) && (facts.may_read)(kind, source)
+}
+
 impl GatewayApi {
+    /// Runs `work` on another thread, because it reads thousands of objects in a large cluster.
+    async fn with_inputs<T: Send + 'static>(
+        &self,
+        user: &User,
+        table: &Arc<GatewayTable>,
+        work: impl FnOnce(&ExplanationInputs) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let chain = Arc::clone(&self.chain);
+        let table = Arc::clone(table);
+        let user = user.clone();
+        let result = tokio::task::spawn_blocking(move || {
+            work(&ExplanationInputs {
+                view: &*chain.registry.cache,
+                table: &table,
+                now: minipod_clock::now().into(),
+                may_read: &|kind, key| may_read(&chain, &user, kind, key),
+            })
+        });
+        result.await.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn history(&self, request: Request<TrafficRequest>) -> Result<Response<TrafficReport>, Status> {
+        let user = Caller::of(&request).user;
+        let request = request.into_inner();
+        let kind = request.kind.as_str();
+        if !["", Kind::Ingress.name()].contains(&kind) && !ApiKind::ROUTES.map(ApiKind::name).contains(&kind) {
+            let message = format!("kind: {kind:?}, want Ingress, HTTPRoute, GRPCRoute or TLSRoute");
+            return Err(ApiError::Invalid(message).into());
+        }
+
+        let table = self.table().await?;
+        let sources = self.with_inputs(&user, &table, move |facts| {
+            facts.table.notes.keys().filter(|source| is_requested(facts, &request, source)).cloned().collect()
+        });
+        let sources: BTreeSet<String> = sources.await?;
+        let nodes = nodes::with_gateway(&*self.chain.registry.cache, &table);
+        drop(table);
+
+        Ok(Response::new(ClusterTraffic::collect(&self.tunnels, nodes, &sources).await.into_report()))
+    }
+
     async fn explain(&self, request: Request<ExplainRouteRequest>) -> Result<Response<RouteExplanation>, Status> {
         let user = Caller::of(&request).user;
         let ExplainRouteRequest { namespace, name, url, kind } = request.into_inner();
@@ -82,38 +166,24 @@ impl GatewayApi {
         let table = self.table().await?;
         let source = self.api_object(&kind, &namespace, &name)?;
         let ingress = if name.is_empty() || source.is_some() { None } else { Some(self.ingress(&namespace, &name)?) };
-        let chain = Arc::clone(&self.chain);
-
-        // In a large cluster, the explanation reads thousands of objects.
-        let response = tokio::task::spawn_blocking(move || {
-            let may_read = |kind: Kind, key: &str| {
-                let permission = match Source::parse(key).filter(|_| kind == Kind::Custom) {
-                    Some(Source { kind, namespace, name }) => {
-                        Permission { namespace, name, ..Permission::new("get", GROUP, kind.plural()) }
-                    }
-                    None => {
-                        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
-                        let permission = Permission::new("get", kind.group(), kind.plural());
-                        Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..permission }
-                    }
-                };
-                chain.access.check(&user, &[permission]).is_ok()
+        let trace = self.with_inputs(&user, &table, move |facts| {
+            let (steps, source) = match (source, ingress) {
+                (Some(source), _) => (explain::api_object(facts, &source), source.to_string()),
+                (None, Some(ingress)) => (explain::ingress(facts, &IngressSummary::read(&ingress)), ingress.key()),
+                (None, None) => return RequestUrl::parse(&url).map(|url| explain::url(facts, &url)),
             };
-
-            let view = &*chain.registry.cache;
-            let context =
-                ExplanationInputs { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
-            let steps = match (source, ingress) {
-                (Some(source), _) => explain::api_object(&context, &source),
-                (None, Some(ingress)) => explain::ingress(&context, &IngressSummary::read(&ingress)),
-                (None, None) => {
-                    let url = RequestUrl::parse(&url).map_err(|error| ApiError::Invalid(error.to_string()));
-                    return url.map(|url| explain::url(&context, &url));
-                }
-            };
-            Ok(RouteExplanation { steps, addresses: Vec::new() })
+            Ok(RequestTrace { steps, rules: vec![MatchedRule { source, rule: None }], ..RequestTrace::default() })
         });
-        Ok(Response::new(response.await.map_err(|error| Status::internal(error.to_string()))??))
+        let RequestTrace { mut steps, addresses, rules, objects } =
+            trace.await?.map_err(|error| ApiError::Invalid(error.to_string()))?;
+
+        let sources: BTreeSet<String> = rules.iter().map(|rule| rule.source.clone()).collect();
+        let nodes = nodes::with_gateway(&*self.chain.registry.cache, &table);
+        let traffic = ClusterTraffic::collect(&self.tunnels, nodes, &sources).await;
+        let haste = self.problem_haste;
+        steps.extend(self.with_inputs(&user, &table, move |facts| traffic.steps(facts, &rules, haste)).await?);
+
+        Ok(Response::new(RouteExplanation { steps, addresses, objects }))
     }
 
     async fn access_log(&self, request: Request<AccessLogRequest>) -> Result<Response<AccessLogResponse>, Status> {
@@ -137,7 +207,7 @@ impl GatewayApi {
             return Err(ApiError::Precondition(format!("the gateway has no log: {problem}")).into());
         }
 
-        let nodes = access_log::nodes(cache, &table);
+        let nodes = nodes::with_gateway(cache, &table);
         drop(table);
         Ok(Response::new(access_log::collect(&self.tunnels, nodes, &source, cursors).await?))
     }

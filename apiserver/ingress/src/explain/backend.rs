@@ -18,12 +18,15 @@ use minipod_routing::{
     table::{BACKEND_PREFIX, Backend, Row},
 };
 
-use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
+use super::{
+    inputs::{ExplanationInputs, StepResult, Steps, listed, service_and_port},
+    selection::{ServiceSelection, WorkloadLists},
+};
 use crate::note::{Note, Stage};
 
 /// The maximum numbers of endpoints and gateways whose connections the `policy` step checks.
 const MAX_ENDPOINTS: usize = 50;
-const MAX_GATEWAYS: usize = 10;
+pub(super) const MAX_GATEWAYS: usize = 10;
 /// Every namespace has this label with its name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
@@ -67,7 +70,7 @@ fn check(
     gateways: &[Ipv4Addr],
     steps: &mut Steps,
 ) {
-    let (service, port) = backend.rsplit_once(':').unwrap_or((backend, ""));
+    let (service, port) = service_and_port(backend);
     let (namespace, name) = service.split_once('/').unwrap_or(("", service));
     let is_fatal = |stage| notes.iter().any(|note| note.stage == stage && note.is_fatal);
     steps.notes(notes, Stage::Service, StepResult::Fails);
@@ -99,6 +102,13 @@ fn check(
         _ => Vec::new(),
     };
     if endpoints.is_empty() {
+        if (facts.may_read)(Kind::Service, service)
+            && let Some(selection) = ServiceSelection::read(facts.view, service)
+            && let Some(mistake) = selection.mistake(Some(port), &mut WorkloadLists::default())
+        {
+            steps.wrong("endpoints", format!("{}. Fix: {}", mistake.text, mistake.remedy));
+        }
+
         steps.notes(notes, Stage::Endpoints, StepResult::Fails);
         let verdict = if is_fatal(Stage::Endpoints) { StepResult::Warning } else { StepResult::Fails };
         return steps.add("endpoints", verdict, format!("without a ready pod, the gateway answers 503. See: {advice}"));
@@ -138,7 +148,7 @@ impl<'a> PolicyDenials<'a> {
     }
 }
 
-fn policy(
+pub(super) fn policy(
     facts: &ExplanationInputs,
     namespace: &str,
     endpoints: &[SocketAddr],

@@ -32,7 +32,7 @@ const STAGES: [Stage; 5] = [Stage::Listener, Stage::Certificate, Stage::Route, S
 
 impl ExplanationInputs<'_> {
     /// The rows whose keys begin with `start`.
-    fn rows_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Row> + 's {
+    pub(super) fn rows_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Row> + 's {
         let rows = self.table.rows.range::<str, _>((Bound::Included(start), Bound::Unbounded));
         rows.take_while(move |(key, _)| key.starts_with(start)).filter_map(|(_, json)| Row::from_json(json).ok())
     }
@@ -42,11 +42,11 @@ impl ExplanationInputs<'_> {
         self.rows_below(&format!("{PORT_PREFIX}{start}")).filter_map(port).collect()
     }
 
-    fn sites_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Site> + 's {
+    pub(super) fn sites_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Site> + 's {
         self.rows_below(start).filter_map(|row| if let Row::Site(site) = row { Some(site) } else { None })
     }
 
-    fn api_object(&self, source: &Source) -> Option<ApiObject> {
+    pub(super) fn api_object(&self, source: &Source) -> Option<ApiObject> {
         self.view.get(Kind::Custom, &source.stored_key()).map(|stored| ApiObject::of(source.kind, &stored))
     }
 
@@ -285,6 +285,7 @@ fn unserved_routes(facts: &ExplanationInputs, url: &RequestUrl, steps: &mut Step
             if found < MAX_OBJECTS && names_host && (facts.may_read)(Kind::Custom, &route.source.to_string()) {
                 steps.warning("route", format!("the {} {} names this host:", kind.name(), route.source.key()));
                 object(facts, &route.source, steps);
+                steps.unserved.push(route.source.to_string());
                 found += 1;
             }
         }
@@ -331,6 +332,7 @@ fn through_port(facts: &ExplanationInputs, port: &Port, url: &RequestUrl, shared
             }
             Ok(RouteMatch::Route(index)) if (facts.may_read)(Kind::Custom, &site.routes[index].source) => {
                 let chosen = &site.routes[index];
+                steps.matches(&site, chosen);
                 route::check(&site, chosen, &[], steps);
                 backend::check_all(facts, chosen, &site.host, &nodes::callers(facts), &mut BTreeSet::new(), steps);
                 if site.routes[..index].iter().any(|route| route.conditions.is_some()) {

@@ -7,7 +7,11 @@ use minipod_proto::{
     Kind,
     v1::{Time, route_explanation::Step},
 };
-use minipod_routing::table::{Row, SITE_PREFIX, Site};
+use minipod_routing::{
+    route::Route,
+    table::{BACKEND_PREFIX, Backend, Row, SITE_PREFIX, Site},
+    traffic::{FailureStreak, rule_name},
+};
 
 use crate::{
     note::{Note, Stage},
@@ -46,10 +50,48 @@ impl<'a> ExplanationInputs<'a> {
         }
     }
 
+    pub(super) fn backend(&self, name: &str) -> Option<Backend> {
+        match self.row(&format!("{BACKEND_PREFIX}{name}"))? {
+            Row::Backend(backend) => Some(backend),
+            _ => None,
+        }
+    }
+
     /// The notes (diagnostics) of an Ingress that apply to one of its hosts.
     pub(super) fn notes(&self, key: &str, host: &str) -> Vec<&'a Note> {
         let all = self.table.notes.get(key).into_iter().flatten();
         all.filter(|note| note.host.as_deref().is_none_or(|its| its == host)).collect()
+    }
+}
+
+/// Splits a backend's name into the Service's key, and the name or number of its port.
+pub(super) fn service_and_port(backend: &str) -> (&str, &str) {
+    backend.rsplit_once(':').unwrap_or((backend, ""))
+}
+
+/// Why requests fail. A step and a problem show the same text.
+pub(super) struct Cause {
+    /// The code for programs.
+    pub reason: &'static str,
+    pub text: String,
+    /// What to change. Empty if the text says it.
+    pub remedy: &'static str,
+}
+
+/// The part of an Ingress or a route that an explanation is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MatchedRule {
+    /// See [`Route::source`].
+    pub source: String,
+    /// See [`rule_name`]. `None`: all rules.
+    pub rule: Option<String>,
+}
+
+impl MatchedRule {
+    /// Whether these failures belong to the rule.
+    #[must_use]
+    pub fn covers(&self, streak: &FailureStreak) -> bool {
+        self.source == streak.source && self.rule.as_ref().is_none_or(|rule| *rule == streak.rule)
     }
 }
 
@@ -65,6 +107,10 @@ pub(super) enum StepResult {
 #[derive(Default)]
 pub(super) struct Steps {
     pub list: Vec<Step>,
+    /// The rules that get the request.
+    pub matched: Vec<MatchedRule>,
+    /// The sources of the Ingresses and routes that list the request's host, but do not get the request.
+    pub unserved: Vec<String>,
     /// The messages of the notes in the list. A note about a whole Ingress must appear only once.
     reported: HashSet<String>,
 }
@@ -80,6 +126,19 @@ impl Steps {
             let is_warning = verdict == StepResult::Warning;
             self.list.push(Step { name: name.to_owned(), text, is_wrong, is_warning });
         }
+    }
+
+    /// Records the route that gets the request.
+    pub fn matches(&mut self, site: &Site, route: &Route) {
+        let matched = MatchedRule { source: route.source.clone(), rule: Some(rule_name(&site.host, &route.path)) };
+        if !self.matched.contains(&matched) {
+            self.matched.push(matched);
+        }
+    }
+
+    /// The text of the first step at which a request fails.
+    pub fn first_wrong(self) -> Option<String> {
+        self.list.into_iter().find(|step| step.is_wrong).map(|step| step.text)
     }
 
     pub fn passes(&mut self, name: &str, text: impl Into<String>) {

@@ -12,13 +12,20 @@
 //! | `route` | route, guard (access rules) |
 //! | `backend` | service, endpoints, policy |
 //! | `gateways` | all steps for Gateways and their routes |
+//! | `responses` | responses |
+//! | `selection` | none: it finds the mistakes in a Service's selector and target ports |
+//! | `faults`, `blocked` | none: they find the first failing step of all routes, for problem detection |
 
 mod backend;
+mod blocked;
 mod certificate;
+mod faults;
 mod gateways;
 mod inputs;
 mod nodes;
+mod responses;
 mod route;
+mod selection;
 mod summary;
 
 use std::collections::BTreeSet;
@@ -26,7 +33,7 @@ use std::collections::BTreeSet;
 use http::Uri;
 use minipod_proto::{
     Kind,
-    v1::{RouteExplanation, route_explanation::Step},
+    v1::{ProblemSubject, route_explanation::Step},
 };
 use minipod_routing::{
     HTTP_PORT, HTTPS_PORT,
@@ -38,8 +45,10 @@ use minipod_routing::{
     table::Site,
 };
 
-pub use inputs::ExplanationInputs;
+pub use faults::faults;
+pub use inputs::{ExplanationInputs, MatchedRule};
 use inputs::{StepResult, Steps};
+pub use responses::responses;
 pub use summary::IngressSummary;
 
 use crate::note::{Note, Stage};
@@ -91,21 +100,53 @@ impl RequestUrl {
     }
 }
 
+/// The path of one request.
+#[derive(Debug, Default)]
+pub struct RequestTrace {
+    /// All steps except [`responses()`], which needs the gateways' reports.
+    pub steps: Vec<Step>,
+    /// The addresses of the Gateway, if it serves the URL at addresses of its own.
+    pub addresses: Vec<String>,
+    /// The rules that get the request.
+    pub rules: Vec<MatchedRule>,
+    /// The owners of these rules, and the Ingresses and routes that list the host in vain.
+    pub objects: Vec<ProblemSubject>,
+}
+
+impl RequestTrace {
+    fn new(steps: Steps, addresses: Vec<String>) -> RequestTrace {
+        let sources = BTreeSet::from_iter(steps.matched.iter().map(|rule| &rule.source).chain(&steps.unserved));
+        let objects = sources.into_iter().map(|source| subject_of(source)).collect();
+        RequestTrace { steps: steps.list, addresses, rules: steps.matched, objects }
+    }
+}
+
+/// The object that a [`Route::source`] names.
+#[must_use]
+pub fn subject_of(source: &str) -> ProblemSubject {
+    if let Some(Source { kind, namespace, name }) = Source::parse(source) {
+        return ProblemSubject { kind: kind.name().to_owned(), namespace, name };
+    }
+
+    let (namespace, name) = source.split_once('/').unwrap_or_default();
+    ProblemSubject { kind: Kind::Ingress.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+}
+
 /// Traces one request.
-pub fn url(facts: &ExplanationInputs, url: &RequestUrl) -> RouteExplanation {
+pub fn url(facts: &ExplanationInputs, url: &RequestUrl) -> RequestTrace {
     let mut steps = Steps::default();
     let site = matching::site_for(&url.host, |host| facts.site(host));
     if let Some((site, gateway)) = site.as_ref().and_then(|site| Some((site, site.gateway.as_ref()?))) {
         gateways::shared_url(facts, url, site, gateway, &mut steps);
-        return RouteExplanation { steps: steps.list, addresses: Vec::new() };
+        return RequestTrace::new(steps, Vec::new());
     }
 
     let has_ingress = site.as_ref().is_some_and(|site| !site.host.is_empty() && !site.routes.is_empty())
         || route::unserved_claims(facts, &url.host, &BTreeSet::new(), StepResult::Fails, &mut Steps::default());
     let has_default = site.as_ref().is_some_and(|site| !site.routes.is_empty());
     match if has_ingress { None } else { gateways::own_url(facts, url, has_default, &mut steps) } {
-        Some(addresses) => RouteExplanation { steps: steps.list, addresses },
-        None => RouteExplanation { steps: url_of_ingress(facts, url, site), addresses: Vec::new() },
+        Some(addresses) => RequestTrace::new(steps, addresses),
+        None => RequestTrace::new(url_of_ingress(facts, url, site), Vec::new()),
     }
 }
 
@@ -116,7 +157,7 @@ pub fn api_object(facts: &ExplanationInputs, source: &Source) -> Vec<Step> {
     steps.list
 }
 
-fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site>) -> Vec<Step> {
+fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site>) -> Steps {
     let mut steps = Steps::default();
     let routes = site.as_ref().map_or(&[][..], |site| &site.routes);
     let all_sources: BTreeSet<&str> = routes.iter().map(|route| route.source.as_str()).collect();
@@ -130,7 +171,7 @@ fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site
         if !route::unserved_claims(facts, &url.host, &all_sources, StepResult::Fails, &mut steps) {
             route::explain_unknown_host(&url.host, site.as_ref(), &mut steps);
         }
-        return steps.list;
+        return steps;
     };
     if url.is_https {
         check_tls(facts, site, &url.host, &notes, StepResult::Fails, &mut steps);
@@ -145,6 +186,7 @@ fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site
             }
 
             let notes = facts.notes(&route.source, &site.host);
+            steps.matches(site, route);
             route::check(site, route, &notes, &mut steps);
 
             // The notes count as failures only if this route rejects the request. Otherwise they may be about another
@@ -163,7 +205,7 @@ fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site
             route::unserved_claims(facts, &url.host, &all_sources, StepResult::Warning, &mut steps);
         }
     }
-    steps.list
+    steps
 }
 
 fn check_tls(

@@ -234,6 +234,9 @@ pub(super) fn unserved_claims(
         };
         if let Some(reason) = reason {
             steps.add("route", verdict, reason);
+            if verdict == StepResult::Fails {
+                steps.unserved.push(key);
+            }
             found += 1;
         }
     }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::{ClusterView, Ingress, IngressClass, SharedObject};
-use minipod_routing::CLASS;
+use minipod_api_types::{ClusterView, Ingress, IngressClass, IngressSpec, SharedObject};
+use minipod_routing::{CLASS, CONTROLLER};
 
 use crate::ingress::classes_in;
 
@@ -13,6 +13,8 @@ pub struct IngressSummary {
     /// `NAMESPACE/NAME`.
     pub key: String,
     class: Option<String>,
+    /// Whether it has `spec.ingressClassName`, which needs an IngressClass. The older annotation does not.
+    has_class_field: bool,
     /// The empty host stands for rules without a host, and for a default backend without rules.
     pub(super) hosts: BTreeSet<String>,
 }
@@ -28,7 +30,15 @@ impl IngressSummary {
             hosts.insert(String::new());
         }
         let class = spec.and_then(|spec| spec.class(object.meta())).map(str::to_owned);
-        IngressSummary { key: object.key(), class, hosts }
+        let has_class_field = class.is_some() && !object.meta().annotations.contains_key(IngressSpec::CLASS_ANNOTATION);
+        IngressSummary { key: object.key(), class, has_class_field, hosts }
+    }
+
+    /// Whether another ingress controller may be responsible for the Ingress.
+    pub(super) fn may_have_other_controller(&self, view: &dyn ClusterView) -> bool {
+        let classes = view.list_typed::<IngressClass>("");
+        let mut foreign = classes.iter().filter(|class| class.spec.controller != CONTROLLER);
+        foreign.any(|class| !self.has_class_field || self.class.as_deref() == Some(class.name()))
     }
 
     /// Why the built-in gateway is not responsible for the Ingress.

@@ -43,7 +43,7 @@ use crate::{
     hosts::{HostPlan, HostRecords},
     ingress::{HostRules, Ingress, keep_most_important},
     key_pair::{EncodedRow, encode},
-    note::{Note, Stage},
+    note::{CANARY_UNUSED, Note, Stage},
     paths::Rank,
     settings::{Hsts, Settings},
     text::{describe_host, is_host},
@@ -187,7 +187,7 @@ fn add_ingress<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: 
 fn lacking_host(plan: &HostPlan, ingress: &Ingress, host: &str, rules: &HostRules) -> Note {
     let (reason, message) = match plan.refusal(&ingress.namespace, host) {
         _ if ingress.options.canary.is_some() => {
-            (routes::CANARY_UNUSED, format!("the canary needs another Ingress for {}", describe_host(host)))
+            (CANARY_UNUSED, format!("the canary needs another Ingress for {}", describe_host(host)))
         }
         Some(refusal) => refusal,
         None => (HOST_PENDING, format!("the API server has not stored the record for {} yet", describe_host(host))),

@@ -17,13 +17,11 @@ use crate::{
     annotations::{Redirect, SnippetAction, header_bytes, headers},
     endpoints::BackendRef,
     ingress::{Ingress, Target},
-    note::{Note, Stage},
+    note::{CANARY_UNUSED, Note, Stage},
     paths::Rank,
     text::{self, describe_host, quoted},
 };
 
-/// The reason of the note on a canary that gets no requests.
-pub(super) const CANARY_UNUSED: &str = "CanaryUnused";
 /// cert-manager answers ACME challenges below this path, before the host has a valid certificate.
 const ACME_PATH: &str = "/.well-known/acme-challenge/";
 

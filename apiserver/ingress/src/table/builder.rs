@@ -175,6 +175,12 @@ impl TableBuilder {
         self.stale_backends.extend(names_below(&self.backends, format!("{service}:")).cloned());
     }
 
+    /// Records that a NetworkPolicy in this namespace has changed.
+    pub fn note_policies(&mut self, namespace: &str) {
+        let start = if namespace == minipod_routing::NAMESPACE { String::new() } else { format!("{namespace}/") };
+        self.stale_backends.extend(names_below(&self.backends, start).cloned());
+    }
+
     /// Records that a pod gained or lost an address.
     pub fn note_address(&mut self, address: Ipv4Addr) {
         self.stale_backends.extend(self.backends_by_address.get(address).cloned());

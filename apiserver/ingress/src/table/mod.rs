@@ -49,6 +49,8 @@ pub struct GatewayTable {
     /// The notes (diagnostics) of each Ingress that the gateway serves, by its key. An Ingress without findings has an
     /// empty list.
     pub notes: BTreeMap<String, Vec<Note>>,
+    /// The number of changes to `notes` so far.
+    pub notes_version: usize,
     /// The hosts that need a certificate from the cluster, with the keys of the Ingresses that list them. The empty
     /// host stands for the default certificate, which each cluster with a route needs.
     pub uncertified_hosts: Arc<BTreeMap<String, BTreeSet<String>>>,

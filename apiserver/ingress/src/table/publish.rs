@@ -72,7 +72,9 @@ impl TableBuilder {
             let is_used = self.topics.has(topic.clone());
             match topic {
                 Topic::Source(source) => {
+                    let old_notes = table.notes.get(&source).cloned();
                     let new_notes = self.publish_notes(&source, table);
+                    table.notes_version += usize::from(table.notes.get(&source) != old_notes.as_ref());
                     update.sources.push((source, new_notes));
                 }
                 Topic::Row(key) => {

@@ -16,11 +16,12 @@ use scenario::Scenario;
 
 use crate::{Problem, ProblemId, ProblemKind, ProblemObject, problem::minictl};
 
-const SCENARIOS: [&str; 4] = [
+const SCENARIOS: [&str; 5] = [
     include_str!("../../testdata/nodes.txt"),
     include_str!("../../testdata/pods.txt"),
     include_str!("../../testdata/workloads.txt"),
     include_str!("../../testdata/outcomes.txt"),
+    include_str!("../../testdata/routes.txt"),
 ];
 
 /// Runs each paragraph in a new cluster, followed by `last_line`. Returns the kinds that were listed.

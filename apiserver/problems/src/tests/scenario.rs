@@ -16,15 +16,20 @@
 //! | `skew SECONDS`, `scheduler gone\|back` | skews the objects' timestamps, disconnects or reconnects the scheduler |
 //! | `= PROBLEM // PROBLEM` | expects problems, each as substrings of its text between `…` |
 //! | `? PROBLEM // PROBLEM`, `quiet` | expects pending problems, expects that there never was any problem |
+//! | `route KIND misconfigured\|unready\|SPAN\|repaired` | sets the fault of the route or Service `web`; `SPAN` is that of failed requests |
+//! | `concerns KIND` | expects the first problem to be related to an object of this kind |
 //! | `news N` | expects N firing and resolved notifications so far |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_clock::Timers;
-use minipod_decisions::fake::Objects;
+use minipod_decisions::{
+    fake::Objects,
+    route_fault::{FaultEvidence, RouteFault},
+};
 use minipod_proto::{
     Kind, duration, manifest,
-    v1::{Container, Object, PodHelper, Time},
+    v1::{Container, Object, PodHelper, ProblemSubject, Time},
 };
 use serde_json::{Value as Json, json};
 
@@ -81,6 +86,29 @@ fn kind_of(word: &str) -> Kind {
 
 fn milliseconds(text: &str) -> i64 {
     duration::parse(text).expect("a duration").as_millis() as i64
+}
+
+fn route_fault(kind: &str, state: &str, now: Time) -> Option<RouteFault> {
+    let evidence = match state {
+        "repaired" => return None,
+        "misconfigured" => FaultEvidence::Configuration,
+        "unready" => FaultEvidence::NoReadyPod,
+        span => {
+            let span_s = milliseconds(span) / 1_000;
+            FaultEvidence::Requests { since: Some(now.plus_seconds(-span_s)), span_s }
+        }
+    };
+
+    let web = |kind: &str| ProblemSubject { kind: kind.into(), namespace: "shop".into(), name: "web".into() };
+    Some(RouteFault {
+        object: web(kind),
+        reason: "Test",
+        cause: format!("it is {state}"),
+        remedy: String::new(),
+        service: Some(web("Service")),
+        workloads: vec![web("Deployment")],
+        evidence,
+    })
 }
 
 /// Applies a JSON merge patch (RFC 7386).
@@ -187,6 +215,8 @@ impl Scenario {
             ["age", time] => {
                 assert_eq!(self.timers.now_ms - self.report.problems[0].since.unix_ms(), milliseconds(time));
             }
+            ["route", kind, state] => self.facts.routes = Vec::from_iter(route_fault(kind, state, self.now())),
+            ["concerns", kind] => assert!(self.report.problems[0].related.iter().any(|object| object.kind == kind)),
             ["leader"] => self.tracker = self.new_tracker(),
             ["skew", seconds] => self.skew_s = seconds.parse().expect("a number"),
             ["scheduler", state] => self.facts.has_scheduler = Some(state == "back"),

@@ -12,7 +12,7 @@ use minipod_apiserver_ingress::{
 };
 use minipod_controllers::network::slices_of;
 use minipod_proto::{Kind, v1::Object};
-use minipod_routing::table::Row;
+use minipod_routing::{NAMESPACE, table::Row};
 
 /// Records the IP addresses that a pod has gained or lost.
 pub(super) fn follow_pod(builder: &mut TableBuilder, (before, after): &States) {
@@ -26,14 +26,33 @@ pub(super) fn follow_pod(builder: &mut TableBuilder, (before, after): &States) {
 /// Resolves the stale backends.
 pub(super) async fn refresh(builder: &mut TableBuilder, cache: &Cache, network: &Network) {
     let stale = builder.take_stale_backends();
+    let mut digests = HashMap::new();
     for backends in stale.chunk_by(|first, second| first.service == second.service) {
-        resolve(builder, cache, network, backends);
+        let namespace = backends[0].service.split('/').next().unwrap_or_default();
+        let digest = *digests.entry(namespace).or_insert_with(|| policy_digest(cache, namespace));
+        resolve(builder, cache, network, backends, digest);
         tokio::task::coop::consume_budget().await;
     }
 }
 
+/// The sum of the revisions of the NetworkPolicies between the gateways and a namespace. All API servers agree on it.
+fn policy_digest(cache: &Cache, namespace: &str) -> Option<u64> {
+    [namespace, NAMESPACE]
+        .into_iter()
+        .flat_map(|namespace| ClusterView::list(cache, Kind::NetworkPolicy, namespace))
+        .filter_map(|policy| cache.get(Kind::NetworkPolicy, &policy.key()))
+        .map(|entry| entry.revision.unsigned_abs())
+        .reduce(u64::wrapping_add)
+}
+
 /// `backends` are ports of one Service.
-fn resolve(builder: &mut TableBuilder, cache: &Cache, network: &Network, backends: &[BackendRef]) {
+fn resolve(
+    builder: &mut TableBuilder,
+    cache: &Cache,
+    network: &Network,
+    backends: &[BackendRef],
+    policy_digest: Option<u64>,
+) {
     let key = &backends[0].service;
     let slices: Vec<BackendSlice> = slices_of(key, cache).iter().filter_map(|slice| BackendSlice::of(slice)).collect();
     let service = cache.get(Kind::Service, key).map(|entry| BackendService::of(&entry.object.peek()));
@@ -43,10 +62,11 @@ fn resolve(builder: &mut TableBuilder, cache: &Cache, network: &Network, backend
 
     for backend in backends {
         let mut addresses = Vec::new();
-        let (row, note) = endpoints.resolve(backend, &mut |address, pod| {
+        let (mut row, note) = endpoints.resolve(backend, &mut |address, pod| {
             addresses.push(address);
             holders.find(address, pod)
         });
+        row.policy_digest = policy_digest;
         builder.set_backend(&backend.name, ResolvedBackend { row: encode(&Row::Backend(row)).1, note, addresses });
     }
 }

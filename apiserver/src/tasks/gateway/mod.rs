@@ -121,5 +121,5 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
 fn is_followed(kind: Kind, _: bool) -> bool {
     use Kind::{ConfigMap, Custom, EndpointSlice, Ingress, IngressClass, Namespace, Node, Pod, Secret, Service};
     matches!(kind, Ingress | IngressClass | Custom | ConfigMap | Secret | Service | EndpointSlice | Pod | Node)
-        || matches!(kind, Namespace | Kind::ServiceCIDR)
+        || matches!(kind, Namespace | Kind::ServiceCIDR | Kind::NetworkPolicy)
 }

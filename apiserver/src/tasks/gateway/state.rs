@@ -206,6 +206,7 @@ impl GatewayState {
                     self.stale.hosts |= awaits_port;
                 }
             }
+            Kind::NetworkPolicy => self.builder.note_policies(entry.namespace()),
             Kind::ServiceCIDR => self.load_nodes(chain),
             Kind::Namespace => {
                 // The setting that enables the built-in load balancer is on `kube-system`.
@@ -361,9 +362,11 @@ impl GatewayState {
         let mut update = TableUpdate::default();
         outputs.tables.send_if_modified(|table| {
             let is_first = table.is_none();
-            // The table is copied only while an `Explain` request holds a reference to it.
-            update = self.builder.publish(Arc::make_mut(table.get_or_insert_default()));
-            is_first || update.has_changes
+            // The table is copied only while a request or a scan for problems holds a reference to it.
+            let table = Arc::make_mut(table.get_or_insert_default());
+            let notes_version = table.notes_version;
+            update = self.builder.publish(table);
+            is_first || update.has_changes || table.notes_version != notes_version
         });
 
         let mut needs_api_writes = stale.entry_points || stale.api_writes;

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
-use minipod_routing::route::ExternalAuth;
+use minipod_routing::{route::ExternalAuth, traffic::FailureReason};
 
 use crate::{
     message::{edits, hops, local_reply::LocalReply, variables::TemplateValues},
@@ -43,7 +43,6 @@ impl AuthRequest<'_> {
 
         // An auth server may have rules for paths, so it gets the normalized form.
         let normal = TemplateValues { uri: self.values.target.path_and_query(), ..self.values };
-        let failed = || LocalReply::new(StatusCode::INTERNAL_SERVER_ERROR, "the external authentication has failed");
         let mut headers = headers(auth, &normal, head)?;
         headers.extend(self.proxy_authorization.map(|credentials| (header::PROXY_AUTHORIZATION, credentials)));
 
@@ -91,6 +90,12 @@ impl AuthRequest<'_> {
         local_reply.headers.extend(cookies.map(|value| (header::SET_COOKIE, value)));
         Err(local_reply)
     }
+}
+
+/// The reply when the auth server neither allows nor denies a request.
+fn failed() -> LocalReply {
+    let reply = LocalReply::new(StatusCode::INTERNAL_SERVER_ERROR, "the external authentication has failed");
+    LocalReply { failure: Some(FailureReason::AuthServerFailed), ..reply }
 }
 
 /// Whether the backend trusts a header with this name as coming from the auth server.

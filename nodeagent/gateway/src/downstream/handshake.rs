@@ -21,7 +21,10 @@ use crate::{
     client::ConnectionStage,
     lookup,
     message::local_reply::LocalReply,
-    report::stats::{RequestOutcome, RequestRecord},
+    report::{
+        stats::{RequestOutcome, RequestRecord},
+        streaks::{BackendCall, CallResult},
+    },
     socket::Tunnel,
     table::{CountedRoute, Table},
     tls,
@@ -118,14 +121,19 @@ impl Connection {
 
     /// Checks the access rules of a route, and connects to an endpoint of its backend, whose workload may be asleep
     /// (paused or scaled to zero).
-    async fn connect_backend(&self, table: &Table, route: &Route) -> Result<(TcpStream, SocketAddr), LocalReply> {
+    async fn connect_backend(
+        &self,
+        table: &Table,
+        route: &Route,
+        action: &Action,
+    ) -> Result<(TcpStream, SocketAddr), LocalReply> {
         let shared = &self.worker.shared;
         if access::check_ranges(&route.guards, self.client.peer)? {
-            return Err(LocalReply::new(StatusCode::FORBIDDEN, "the gateway cannot check a login inside of TLS"));
+            return Err(LocalReply::new(StatusCode::FORBIDDEN, "the gateway cannot check credentials inside of TLS"));
         }
 
         self.client.slot.set(shared.admit(route, self.client.peer)?);
-        let Action::Forward(forward) = balancing::action(&route.action).0 else {
+        let Action::Forward(forward) = action else {
             return Err(LocalReply::new(StatusCode::INTERNAL_SERVER_ERROR, "the route has no valid backend"));
         };
 
@@ -149,8 +157,18 @@ impl Connection {
     ) -> Option<Box<Tunnel>> {
         let began = Instant::now();
         let shared = &self.worker.shared;
+        let mut call = None;
         let (stats, result) = match found {
-            Ok(found) => (&found.stats, Box::pin(self.connect_backend(table, &found.route)).await),
+            Ok(found) => {
+                let action = balancing::action(&found.route.action).0;
+                let result = Box::pin(self.connect_backend(table, &found.route, action)).await;
+                if let Action::Forward(forward) = action
+                    && let Some(backend) = table.backend(&forward.backend)
+                {
+                    call = Some(BackendCall::new(found, backend, began, CallResult::of(&result)));
+                }
+                (&found.stats, result)
+            }
             Err(local_reply) => (&shared.unrouted, Err(local_reply)),
         };
         let outcome = match &result {
@@ -159,6 +177,7 @@ impl Connection {
         };
         let record = RequestRecord {
             duration: began.elapsed(),
+            call: call.as_ref(),
             ..RequestRecord::brief(self.client.peer, ["TLS", host, ""], outcome)
         };
         shared.record(table, stats, &record, None);

@@ -1,6 +1,7 @@
 //! Hop-by-hop headers (RFC 9110, section 7.6.1) and body framing.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts};
+use minipod_routing::traffic::FailureReason;
 
 use super::{framing::FramingHeaderScanner, local_reply::LocalReply};
 
@@ -141,7 +142,7 @@ pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: 
         return Ok(());
     }
 
-    let bad = |reason| LocalReply::new(StatusCode::BAD_GATEWAY, reason);
+    let bad = |reason| LocalReply::bad_gateway(FailureReason::InvalidResponse, reason);
     if headers.contains_key(header::TRANSFER_ENCODING) {
         if !is_only_chunked(headers) {
             return Err(bad("the endpoint's Transfer-Encoding is not just chunked"));

@@ -1,6 +1,9 @@
-//! The ingress proxy's observability: metrics, access logs, and the control socket that exposes them.
+//! The ingress proxy's observability: metrics, access logs, recent outcomes, and the control socket that exposes them.
 
 pub mod control;
+mod history;
 pub mod log_buffer;
 mod metrics;
 pub mod stats;
+pub mod streaks;
+mod traffic;

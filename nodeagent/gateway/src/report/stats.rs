@@ -11,8 +11,15 @@ use std::{
 };
 
 use minipod_component_base::lock;
-use minipod_routing::control::{AccessLog, AccessLogEntry};
+use minipod_routing::{
+    control::{AccessLog, AccessLogEntry},
+    traffic::RequestCounts,
+};
 
+use super::{
+    history::{History, minute_of},
+    streaks::{BackendCall, Streak, StreakKey, Streaks},
+};
 use crate::{message::local_reply::LocalReply, weak_map::WeakMap};
 
 /// The upper bounds of the duration histogram's buckets, in microseconds.
@@ -66,6 +73,8 @@ struct State {
     counters: Counters,
     log: VecDeque<Entry>,
     log_bytes: usize,
+    history: History,
+    streaks: Streaks,
 }
 
 /// How a request finished.
@@ -82,7 +91,7 @@ pub struct RequestOutcome {
 impl RequestOutcome {
     /// The outcome of a request whose client disconnected before the response. The status is nginx's 499.
     pub const CLIENT_GONE: RequestOutcome =
-        RequestOutcome { status: 499, endpoint: None, reason: "the client has left before the answer" };
+        RequestOutcome { status: 499, endpoint: None, reason: "the client has left before the response" };
 
     /// The outcome of a request that the gateway handled locally.
     pub fn of(local_reply: &LocalReply) -> RequestOutcome {
@@ -102,12 +111,14 @@ pub struct RequestRecord<'a> {
     pub outcome: RequestOutcome,
     /// The time until the response headers.
     pub duration: Duration,
+    /// Set if the request was passed to a backend.
+    pub call: Option<&'a BackendCall<'a>>,
 }
 
 impl<'a> RequestRecord<'a> {
     /// A request without an id or a duration.
     pub fn brief(client: IpAddr, texts: [&'a str; 3], outcome: RequestOutcome) -> RequestRecord<'a> {
-        RequestRecord { client, texts, id: "", outcome, duration: Duration::ZERO }
+        RequestRecord { client, texts, id: "", outcome, duration: Duration::ZERO, call: None }
     }
 
     /// The method, host and path, truncated to their limits.
@@ -206,6 +217,21 @@ impl Stats {
         lock(&self.state).counters
     }
 
+    /// The counts of the last hour, each after its age in minutes.
+    pub fn history(&self, current_minute: u64) -> Vec<(usize, RequestCounts)> {
+        lock(&self.state).history.by_age(current_minute)
+    }
+
+    /// The rules whose latest request has failed.
+    pub fn streaks(&self) -> Vec<Streak> {
+        lock(&self.state).streaks.all.clone()
+    }
+
+    /// Drops a streak that no longer applies.
+    pub fn forget_streak(&self, key: StreakKey) {
+        lock(&self.state).streaks.all.retain(|streak| streak.key != key);
+    }
+
     /// Counts a retry.
     pub fn count_retry(&self) {
         lock(&self.state).counters.retries += 1;
@@ -246,8 +272,14 @@ impl Stats {
         }
         let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let entry = Entry { time: minipod_clock::now(), duration_us, client, request, outcome };
+        let minute = minute_of(entry.time);
 
         let mut state = lock(&self.state);
+        state.history.record(minute, outcome.status, duration_us);
+        if let Some(call) = record.call {
+            state.streaks.record(call, path, outcome.status, duration);
+        }
+
         let counters = &mut state.counters;
         counters.requests += 1;
         counters.by_class[usize::from(outcome.status / 100).clamp(1, 5) - 1] += 1;

@@ -18,7 +18,10 @@ use http::{
 };
 use http_body::Body;
 use hyper::{body::Incoming, client::conn::TrySendError};
-use minipod_routing::route::{Forward, Protocol};
+use minipod_routing::{
+    route::{Forward, Protocol},
+    traffic::FailureReason,
+};
 use tokio::{net::TcpStream, task::unconstrained, time::Instant};
 
 use super::{
@@ -37,7 +40,10 @@ use crate::{
     timer::DeadlineTimer,
 };
 
-const NO_RESPONSE: &str = "the endpoint has closed the connection without an answer";
+const NO_RESPONSE: LocalReply = LocalReply::bad_gateway(
+    FailureReason::ConnectionReset,
+    "the endpoint has closed the connection without a response",
+);
 /// The maximum number of attempts for one request.
 pub(super) const MAX_ATTEMPTS: usize = 6;
 /// The longest timeout that a route can set: a year, in milliseconds. A much longer one would overflow a deadline.
@@ -111,10 +117,6 @@ enum AttemptError {
     Final(LocalReply),
 }
 
-const fn bad_gateway(reason: &'static str) -> LocalReply {
-    LocalReply::new(StatusCode::BAD_GATEWAY, reason)
-}
-
 impl Exchange<'_> {
     /// Sends the request. Returns the response, and the endpoint that sent it.
     pub async fn run(&mut self) -> Result<(Response<Download>, Endpoint), LocalReply> {
@@ -157,7 +159,7 @@ impl Exchange<'_> {
             };
 
             let is_repeatable = self.upload.is_none() && self.method.is_idempotent();
-            local_reply = bad_gateway(NO_RESPONSE);
+            local_reply = NO_RESPONSE;
             match self.attempt(&mut conn, endpoint.address).await {
                 Ok(response) => return Ok((self.finish(response, conn, endpoint, may_upgrade)?, endpoint)),
                 Err(AttemptError::Final(local_reply)) => return Err(local_reply),
@@ -192,7 +194,7 @@ impl Exchange<'_> {
         let mut conn = conn.map_err(|error| not_connected(&error))?;
         let response = self.attempt(&mut conn, endpoint.address).await.map_err(|failure| match failure {
             AttemptError::Final(local_reply) => local_reply,
-            AttemptError::Unprocessed | AttemptError::Closed => bad_gateway(NO_RESPONSE),
+            AttemptError::Unprocessed | AttemptError::Closed => NO_RESPONSE,
         })?;
         let mut response = self.finish(response, conn, endpoint, may_upgrade)?;
         response.body_mut().forbid_reuse();
@@ -280,7 +282,7 @@ impl Exchange<'_> {
                 UploadPhase::Backend => {
                     (timeouts.send, StatusCode::GATEWAY_TIMEOUT, "the endpoint does not take the request")
                 }
-                _ => (timeouts.read, StatusCode::GATEWAY_TIMEOUT, "the endpoint has not answered in time"),
+                _ => (timeouts.read, StatusCode::GATEWAY_TIMEOUT, "the endpoint has not responded in time"),
             };
 
             let deadline = since + limit;
@@ -292,7 +294,8 @@ impl Exchange<'_> {
 
             if timer.poll(next_check, cx).is_ready() {
                 if next_check == deadline {
-                    return Poll::Ready(Err(LocalReply::new(status, reason)));
+                    let failure = status.is_server_error().then_some(FailureReason::ResponseTimeout);
+                    return Poll::Ready(Err(LocalReply { failure, ..LocalReply::new(status, reason) }));
                 }
                 cx.waker().wake_by_ref();
             }
@@ -315,12 +318,14 @@ impl Exchange<'_> {
                 AttemptError::Final(LocalReply::bad("the body of the request is malformed or incomplete"))
             }
             _ if failed.message().is_some() || is_refused => AttemptError::Unprocessed,
-            _ if error.is_parse() => {
-                AttemptError::Final(bad_gateway("the endpoint's answer is malformed or too large"))
-            }
-            _ if h2.is_some_and(h2::Error::is_reset) => {
-                AttemptError::Final(bad_gateway("the endpoint has reset the stream"))
-            }
+            _ if error.is_parse() => AttemptError::Final(LocalReply::bad_gateway(
+                FailureReason::InvalidResponse,
+                "the endpoint's response is malformed or too large",
+            )),
+            _ if h2.is_some_and(h2::Error::is_reset) => AttemptError::Final(LocalReply::bad_gateway(
+                FailureReason::ConnectionReset,
+                "the endpoint has reset the stream",
+            )),
             _ => AttemptError::Closed,
         }
     }
@@ -348,10 +353,14 @@ impl Exchange<'_> {
 pub(super) fn not_connected(error: &io::Error) -> LocalReply {
     match error.kind() {
         io::ErrorKind::TimedOut => {
-            LocalReply::new(StatusCode::GATEWAY_TIMEOUT, "no endpoint has accepted a connection in time")
+            LocalReply::timeout(FailureReason::BackendUnreachable, "no endpoint has accepted a connection in time")
         }
-        io::ErrorKind::ConnectionRefused => bad_gateway("the endpoint has refused the connection"),
-        io::ErrorKind::InvalidData => bad_gateway("the TLS handshake with the endpoint has failed"),
-        _ => bad_gateway("the gateway cannot connect to an endpoint"),
+        io::ErrorKind::ConnectionRefused => {
+            LocalReply::bad_gateway(FailureReason::ConnectionRefused, "the endpoint has refused the connection")
+        }
+        io::ErrorKind::InvalidData => {
+            LocalReply::bad_gateway(FailureReason::BackendTlsFailed, "the TLS handshake with the endpoint has failed")
+        }
+        _ => LocalReply::bad_gateway(FailureReason::BackendUnreachable, "the gateway cannot connect to an endpoint"),
     }
 }

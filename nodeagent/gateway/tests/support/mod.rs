@@ -74,7 +74,7 @@ pub fn site(host: &str, routes: impl Into<Vec<Route>>) -> Row {
 }
 
 pub fn endpoints(name: &str, endpoints: &[SocketAddr]) -> Row {
-    Row::Backend(table::Backend { name: name.into(), endpoints: endpoints.into(), wake: None, ignored: None })
+    Row::Backend(table::Backend { name: name.into(), endpoints: endpoints.into(), ..Default::default() })
 }
 
 /// The rows for [`HOST`] with these routes, and the backend `web`.

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use minipod_proto::v1::{self, GatewayChanges};
 use minipod_routing::control::GatewayQuery;
+use minipod_routing::traffic::FailureStreak;
 use tokio::sync::Notify;
 
 pub use self::launch::Launcher;
@@ -217,6 +218,18 @@ pub fn send_query(paths: &Paths, request: &[u8]) -> io::Result<Vec<u8>> {
 pub(super) fn ping(paths: &Paths, timeout: Duration) -> io::Result<()> {
     let request = serde_json::to_string(&GatewayQuery::Ping)? + "\n";
     control_socket::query(&paths.gateway().join(files::CONTROL), request.as_bytes(), timeout).map(drop)
+}
+
+/// Whether a gateway may be running.
+#[must_use]
+pub fn has_control_socket(paths: &Paths) -> bool {
+    paths.gateway().join(files::CONTROL).exists()
+}
+
+/// The rules whose latest requests have failed; empty if the gateway does not respond. This call blocks.
+#[must_use]
+pub fn failure_streaks(paths: &Paths) -> Vec<FailureStreak> {
+    serde_json::from_str(&query_text(paths, &GatewayQuery::FailureStreaks)).unwrap_or_default()
 }
 
 /// The gateway's metrics in Prometheus format; empty if it does not respond. This call blocks.

@@ -1,0 +1,290 @@
+//! Finds the failing routes and the broken Services of the whole cluster, for problem detection, in the words of
+//! `minictl why`.
+//!
+//! Explaining every route would be too slow. So this starts from the signs of trouble: a fatal note (a diagnostic in
+//! the routing table), an object that the table lacks, a NetworkPolicy, and a node's report of failing requests. The
+//! first cause that is found for a route is its fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_api_types::ClusterView;
+use minipod_decisions::route_fault::{FaultEvidence, RouteFault};
+use minipod_proto::{
+    Kind,
+    v1::{FailingBackend, ProblemSubject, Time},
+};
+use minipod_routing::{
+    NAMESPACE,
+    gateway_api::{ApiKind, GROUP, Source},
+    table::SITE_PREFIX,
+    traffic::{FailureReason, FailureStreak},
+};
+
+use super::{
+    IngressSummary, backend, blocked,
+    inputs::{Cause, ExplanationInputs, Steps, service_and_port},
+    nodes, responses,
+    selection::{ServiceSelection, WorkloadLists},
+    subject_of,
+};
+use crate::{
+    endpoints::NO_ENDPOINTS,
+    gateway_api::ApiObject,
+    note::{CANARY_UNUSED, Note},
+    table::GatewayTable,
+};
+
+/// The faults of all Ingresses, Gateways, routes and Services.
+pub fn faults(view: &dyn ClusterView, table: &GatewayTable, now: Time) -> Vec<RouteFault> {
+    // A problem is visible to everybody in its namespace, so it must not reveal the objects of another one.
+    let facts = ExplanationInputs { view, table, now, may_read: &|_, _| false };
+    let mut search = FaultSearch {
+        facts: &facts,
+        workloads: WorkloadLists::default(),
+        causes: BTreeMap::new(),
+        unready: Vec::new(),
+    };
+
+    search.unserved_ingresses();
+    search.unserved_routes();
+    search.fatal_notes();
+    search.blocking_policies();
+    search.failing_requests();
+
+    let services = search.broken_services();
+    search.causes.into_values().chain(search.unready).chain(services).collect()
+}
+
+struct FaultSearch<'a> {
+    facts: &'a ExplanationInputs<'a>,
+    workloads: WorkloadLists,
+    /// By the route's source.
+    causes: BTreeMap<String, RouteFault>,
+    /// The backends without a ready pod. That is usually their workload's problem, and must not mask another cause.
+    unready: Vec<RouteFault>,
+}
+
+fn fault_of(object: ProblemSubject, cause: Cause) -> RouteFault {
+    RouteFault {
+        object,
+        reason: cause.reason,
+        cause: cause.text,
+        remedy: cause.remedy.to_owned(),
+        service: None,
+        workloads: Vec::new(),
+        evidence: FaultEvidence::Configuration,
+    }
+}
+
+fn service_subject(key: &str) -> ProblemSubject {
+    let (namespace, name) = key.split_once('/').unwrap_or_default();
+    ProblemSubject { kind: Kind::Service.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+}
+
+fn share_namespace(first_key: &str, second_key: &str) -> bool {
+    first_key.split('/').next() == second_key.split('/').next()
+}
+
+impl FaultSearch<'_> {
+    fn add(&mut self, source: &str, backend: Option<&str>, cause: Cause, evidence: FaultEvidence) {
+        let mut fault = RouteFault { evidence, ..fault_of(subject_of(source), cause) };
+        if let Some((service, _)) = backend.filter(|backend| share_namespace(backend, source)).map(service_and_port) {
+            fault.service = Some(service_subject(service));
+            if let Some(selection) = ServiceSelection::read(self.facts.view, service) {
+                fault.workloads = selection.workloads(&mut self.workloads);
+            }
+        }
+
+        if evidence == FaultEvidence::NoReadyPod {
+            self.unready.push(fault);
+        } else {
+            self.causes.entry(source.to_owned()).or_insert(fault);
+        }
+    }
+
+    /// The Ingresses for which no controller is responsible.
+    fn unserved_ingresses(&mut self) {
+        let facts = self.facts;
+        for stored in facts.view.list(Kind::Ingress, "") {
+            if facts.table.notes.contains_key(&stored.key()) {
+                continue;
+            }
+
+            let ingress = IngressSummary::read(&stored);
+            if !ingress.may_have_other_controller(facts.view)
+                && let Some(text) = ingress.class_problem(facts.view)
+            {
+                let remedy = "set spec.ingressClassName to an existing IngressClass";
+                self.add(
+                    &ingress.key,
+                    None,
+                    Cause { reason: "ClassMissing", text, remedy },
+                    FaultEvidence::Configuration,
+                );
+            }
+        }
+    }
+
+    /// The Gateway API routes for which no controller is responsible.
+    fn unserved_routes(&mut self) {
+        let facts = self.facts;
+        for namespace in facts.view.list(Kind::Namespace, "") {
+            for kind in ApiKind::ROUTES {
+                for stored in
+                    facts.view.custom_resources(&format!("{GROUP}/{}/", kind.plural()), &namespace.meta().name)
+                {
+                    let source = Source::new(kind, &stored.meta().namespace, &stored.meta().name).to_string();
+                    if !facts.table.notes.contains_key(&source)
+                        && let Some(cause) = missing_parent(facts, &ApiObject::of(kind, &stored))
+                    {
+                        self.add(&source, None, cause, FaultEvidence::Configuration);
+                    }
+                }
+            }
+        }
+    }
+
+    fn fatal_notes(&mut self) {
+        let facts = self.facts;
+        for (source, notes) in &facts.table.notes {
+            // The visitors of an unused canary are served by the main Ingress.
+            let mut fatal = Vec::from_iter(notes.iter().filter(|note| note.is_fatal && note.reason != CANARY_UNUSED));
+            if fatal.is_empty() || Source::parse(source).is_some_and(|source| !source.kind.has_explanation()) {
+                continue;
+            }
+
+            fatal.sort();
+            for note in fatal {
+                if let Some((cause, evidence)) = self.cause_of_note(source, note) {
+                    self.add(source, note.backend.as_deref(), cause, evidence);
+                }
+            }
+        }
+    }
+
+    /// `None` if the note is about an app that is scaled to zero.
+    fn cause_of_note(&mut self, source: &str, note: &Note) -> Option<(Cause, FaultEvidence)> {
+        let stated = Cause { reason: note.reason, text: note.message.clone(), remedy: "" };
+        if note.reason != NO_ENDPOINTS {
+            return Some((stated, FaultEvidence::Configuration));
+        }
+
+        let (service, port) = service_and_port(note.backend.as_deref()?);
+        let Some(selection) = ServiceSelection::read(self.facts.view, service) else {
+            let remedy = "give the Service a selector, or an EndpointSlice with a ready endpoint";
+            return Some((Cause { remedy, ..stated }, FaultEvidence::Configuration));
+        };
+
+        match selection.mistake(Some(port), &mut self.workloads) {
+            Some(mistake) if share_namespace(service, source) => Some((mistake, FaultEvidence::Configuration)),
+            Some(_) => Some((stated, FaultEvidence::Configuration)),
+            None if selection.workloads(&mut self.workloads).is_empty() => None,
+            None => Some((stated, FaultEvidence::NoReadyPod)),
+        }
+    }
+
+    fn blocking_policies(&mut self) {
+        let facts = self.facts;
+        let blocked = blocked::backends(facts);
+        if blocked.is_empty() {
+            return;
+        }
+
+        let gateways = nodes::callers(facts);
+        for route in facts.sites_below(SITE_PREFIX).flat_map(|site| site.routes) {
+            let Some(row) = route.backends().into_iter().find_map(|name| blocked.get(name)) else { continue };
+            if self.causes.contains_key(&route.source) {
+                continue;
+            }
+
+            let mut steps = Steps::default();
+            if share_namespace(&row.name, &route.source) {
+                let may_read = |_: Kind, key: &str| share_namespace(key, &route.source);
+                let namespace = row.name.split('/').next().unwrap_or_default();
+                let own = ExplanationInputs { may_read: &may_read, ..*facts };
+                backend::policy(&own, namespace, &row.endpoints, &gateways, &mut steps);
+            }
+
+            let text =
+                steps.first_wrong().unwrap_or_else(|| format!("a NetworkPolicy keeps the gateway from {}", row.name));
+            let cause = Cause { reason: "NetworkPolicyDenies", text, remedy: "" };
+            self.add(&route.source, Some(&row.name), cause, FaultEvidence::Configuration);
+        }
+    }
+
+    fn failing_requests(&mut self) {
+        let facts = self.facts;
+        let nodes = facts.view.list(Kind::Node, "");
+        let ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
+        let mut reports: Vec<&FailingBackend> = ready
+            .filter_map(|node| node.status().warnings.as_deref())
+            .flat_map(|warnings| &warnings.failing_backends)
+            .collect();
+        reports.sort_by_key(|report| std::cmp::Reverse(report.span_seconds));
+
+        for report in reports {
+            // A node's report lags behind the table.
+            if self.causes.contains_key(&report.route)
+                || !facts.table.notes.contains_key(&report.route)
+                || facts.backend(&report.backend).is_none_or(|row| row.endpoints.is_empty())
+            {
+                continue;
+            }
+
+            let streak = FailureStreak {
+                source: report.route.clone(),
+                rule: report.rule.clone(),
+                backend: report.backend.clone(),
+                reason: FailureReason::from_name(&report.reason),
+                status: u16::try_from(report.http_status).unwrap_or_default(),
+                ..FailureStreak::default()
+            };
+            let evidence = FaultEvidence::Requests { since: report.since, span_s: report.span_seconds };
+            self.add(&report.route, Some(&report.backend), responses::cause_of(facts, &streak), evidence);
+        }
+    }
+
+    /// The Services with a mistake that is not the fault of a route already.
+    fn broken_services(&mut self) -> Vec<RouteFault> {
+        let view = self.facts.view;
+        let of_routes = self.causes.values().filter_map(|fault| fault.service.as_ref());
+        let reported = BTreeSet::from_iter(of_routes.map(|service| format!("{}/{}", service.namespace, service.name)));
+
+        let mut faults = Vec::new();
+        for stored in view.list(Kind::Service, "") {
+            // Operators keep Services for roles that no pod has yet, and monitoring charts add Services for the pods of
+            // Kubernetes' control plane.
+            let may_be_empty = !stored.meta().owner_references.is_empty() || stored.meta().namespace == NAMESPACE;
+            let key = stored.key();
+            if !may_be_empty
+                && !reported.contains(&key)
+                && let Some(selection) = ServiceSelection::read(view, &key)
+                && let Some(mistake) = selection.mistake(None, &mut self.workloads)
+            {
+                faults.push(fault_of(service_subject(&key), mistake));
+            }
+        }
+        faults
+    }
+}
+
+/// The cause if each Gateway of a route is missing, or has a class that is missing.
+fn missing_parent(facts: &ExplanationInputs, route: &ApiObject) -> Option<Cause> {
+    let mut reasons = Vec::new();
+    for parent in route.parents() {
+        let Some(gateway) = facts.api_object(&parent) else {
+            reasons.push("GatewayMissing");
+            continue;
+        };
+        if facts.api_object(&Source::new(ApiKind::GatewayClass, "", gateway.class()?)).is_some() {
+            return None;
+        }
+        reasons.push(if parent.namespace == route.source.namespace { "ClassMissing" } else { "GatewayMissing" });
+    }
+
+    let reason = *reasons.first()?;
+    let may_read = |_: Kind, key: &str| share_namespace(key, &route.source.namespace);
+    let mut steps = Steps::default();
+    super::gateways::object(&ExplanationInputs { may_read: &may_read, ..*facts }, &route.source, &mut steps);
+    Some(Cause { reason, text: steps.first_wrong()?, remedy: "" })
+}

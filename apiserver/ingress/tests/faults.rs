@@ -1,0 +1,155 @@
+//! Tests the search for failing routes and broken Services, and that `minictl why` uses the same words.
+
+use minipod_apiserver_ingress::{
+    endpoints::NO_ENDPOINTS,
+    explain::{self, ExplanationInputs, RequestUrl},
+    note::{Note, Stage},
+};
+use minipod_decisions::route_fault::{FaultEvidence, RouteFault};
+use minipod_proto::{
+    Kind,
+    v1::{FailingBackend, NodeWarnings, Time},
+};
+use minipod_routing::traffic::{FailureReason, FailureStreak, RequestCounts};
+
+use crate::explain::{BACKEND, KEY, URL, World};
+
+/// A healthy site whose Service selects its pod.
+fn site() -> World {
+    let mut world = World::healthy();
+    put_service(&mut world, "a/web", "web", "8080");
+    world
+}
+
+fn put_service(world: &mut World, key: &str, app: &str, target_port: &str) {
+    let port = format!("{{port: 80, protocol: TCP, targetPort: {target_port}}}");
+    world.put(Kind::Service, key, &format!("spec: {{selector: {{app: {app}}}, ports: [{port}]}}"));
+}
+
+fn put_deployment(world: &mut World, app: &str, replicas: u32) {
+    let spec = format!("spec: {{replicas: {replicas}, template: {{metadata: {{labels: {{app: {app}}}}}}}}}");
+    world.put(Kind::Deployment, &format!("a/{app}"), &spec);
+}
+
+/// Changes the site's Service so that it has no endpoints.
+fn redirect_service(world: &mut World, app: &str, target_port: &str) {
+    put_service(world, "a/web", app, target_port);
+    world.endpoints(&[]);
+    let note = Note::fatal(Stage::Endpoints, NO_ENDPOINTS, "no ready pod".to_owned());
+    world.table.notes.insert(KEY.into(), vec![Note { backend: Some(BACKEND.into()), ..note }]);
+}
+
+fn faults(world: &World) -> Vec<RouteFault> {
+    explain::faults(world, &world.table, Time::default())
+}
+
+fn reasons(world: &World) -> String {
+    let lines = faults(world).into_iter().map(|fault| format!("{} {}", fault.object.kind, fault.reason));
+    lines.collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn a_broken_route_has_one_fault_in_the_words_of_its_first_wrong_step() {
+    type Break = fn(&mut World);
+    let cases: [(Break, &str); 5] = [
+        (|world| world.reclass("ingressClassName: nginx"), "ClassMissing"),
+        (|world| world.fatal(KEY, Stage::Service, Some(BACKEND), "no port 80"), "Test"),
+        (|world| redirect_service(world, "web-v2", "8080"), "SelectorMatchesNothing"),
+        (|world| redirect_service(world, "web", "https"), "TargetPortMissing"),
+        (|world| world.policy("a/closed", "podSelector: {}"), "NetworkPolicyDenies"),
+    ];
+
+    for (damage, reason) in cases {
+        let mut world = site();
+        assert_eq!(reasons(&world), "");
+        damage(&mut world);
+
+        assert_eq!(reasons(&world), format!("Ingress {reason}"));
+        let fault = faults(&world).remove(0);
+        assert_eq!(fault.evidence, FaultEvidence::Configuration);
+        for subject in [URL, KEY] {
+            assert!(world.first_wrong(subject).contains(&fault.cause), "{fault:?}: {}", world.first_wrong(subject));
+        }
+
+        let facts =
+            ExplanationInputs { view: &world, table: &world.table, now: Time::default(), may_read: &|_, _| true };
+        assert_eq!(explain::url(&facts, &RequestUrl::parse(URL).expect("a URL")).objects, [fault.object]);
+    }
+}
+
+#[test]
+fn zero_replicas_an_open_policy_and_another_controller_are_no_faults() {
+    let mut world = site();
+    world.policy("a/open", "podSelector: {}, ingress: [{}]");
+    assert_eq!(reasons(&world), "");
+
+    put_deployment(&mut world, "spare", 0);
+    redirect_service(&mut world, "spare", "8080");
+    assert_eq!(reasons(&world), "");
+
+    put_deployment(&mut world, "spare", 1);
+    let fault = faults(&world).remove(0);
+    assert_eq!((fault.evidence, fault.workloads[0].name.as_str()), (FaultEvidence::NoReadyPod, "spare"));
+
+    world.put(Kind::IngressClass, "other", "spec: {controller: example.org/other}");
+    world.reclass("ingressClassName: other");
+    assert_eq!(reasons(&world), "");
+}
+
+#[test]
+fn a_service_without_a_route_has_its_own_fault() {
+    let mut world = site();
+    put_deployment(&mut world, "spare", 0);
+    for (app, target_port, want) in [
+        ("web", "9999", ""),
+        ("spare", "http", ""),
+        ("typo", "8080", "Service SelectorMatchesNothing"),
+        ("web", "metrics", "Service TargetPortMissing"),
+    ] {
+        put_service(&mut world, "a/internal", app, target_port);
+        assert_eq!(reasons(&world), want, "{app}:{target_port}");
+    }
+}
+
+#[test]
+fn refused_connections_name_the_target_port_and_the_declared_ports() {
+    let mut world = site();
+    world.endpoints(&["10.0.0.5:3000"]);
+    let streak = FailureStreak {
+        source: KEY.into(),
+        rule: "shop.example/cart".into(),
+        backend: BACKEND.into(),
+        reason: FailureReason::ConnectionRefused,
+        status: 502,
+        failures: 1,
+        affects_whole_rule: true,
+        ..FailureStreak::default()
+    };
+    let failing_backends = vec![FailingBackend {
+        route: KEY.into(),
+        rule: streak.rule.clone(),
+        backend: BACKEND.into(),
+        reason: streak.reason.name().into(),
+        http_status: 502,
+        ..FailingBackend::default()
+    }];
+    world.node(|node| {
+        node.status_mut().warnings = Some(Box::new(NodeWarnings { failing_backends, ..Default::default() }))
+    });
+
+    assert_eq!(reasons(&world), "Ingress ConnectionRefused");
+    let cause = faults(&world).remove(0).cause;
+    assert!(cause.ends_with("refused the connection at targetPort 3000; they declare 8080 (http)"), "{cause}");
+
+    let facts = ExplanationInputs { view: &world, table: &world.table, now: Time::default(), may_read: &|_, _| true };
+    let minutes = [RequestCounts { requests: 1, server_errors: 1, ..RequestCounts::default() }];
+    let steps = explain::responses(&facts, &minutes, vec![&streak]);
+    assert!(explain::url(&facts, &RequestUrl::parse(URL).expect("a URL")).rules[0].covers(&streak));
+    assert!(steps[0].is_wrong && steps[0].text.starts_with(&cause) && steps[1].text.contains("1 got 5xx"), "{steps:?}");
+
+    let odd_path = FailureStreak { affects_whole_rule: false, ..streak };
+    assert!(explain::responses(&facts, &minutes, vec![&odd_path]).iter().all(|step| !step.is_wrong));
+
+    world.policy("a/closed", "podSelector: {}");
+    assert_eq!(reasons(&world), "Ingress NetworkPolicyDenies", "an earlier step is the better cause");
+}

@@ -1,0 +1,145 @@
+//! Problem rules for Ingresses, Gateway API routes and Services. The ingress control plane finds their faults, and these
+//! rules decide when a fault alerts, and whether it is only the symptom of a workload's problem.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_decisions::route_fault::{FaultEvidence, RouteFault};
+use minipod_proto::{
+    Kind,
+    v1::{ProblemSubject, Time},
+};
+
+use crate::{Problem, ProblemId, ProblemKind, ProblemObject, Severity, evaluation::Evaluation};
+
+/// A route may lack ready pods for this long, if no other rule finds anything wrong with its workloads.
+const STARTUP_S: i64 = 600;
+
+/// Whether the faults depend on objects of this kind, other than through the routing table.
+pub(crate) fn follows(kind: Kind) -> bool {
+    matches!(kind, Kind::Ingress | Kind::IngressClass | Kind::Service | Kind::NetworkPolicy | Kind::Custom)
+}
+
+/// Applies these rules. They need the results of the rules for workloads and nodes.
+pub(crate) fn find(evaluation: &mut Evaluation) {
+    let facts = evaluation.facts;
+    if facts.routes.is_empty() {
+        return;
+    }
+
+    let known = WorkloadProblems::read(evaluation);
+    for fault in &facts.routes {
+        let namespace = evaluation.view.get(Kind::Namespace, &fault.object.namespace);
+        if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
+            continue;
+        }
+
+        match fault.evidence {
+            FaultEvidence::Configuration => evaluation.report(None, problem_of(fault)),
+            FaultEvidence::NoReadyPod => report_unready(evaluation, fault, &known),
+            FaultEvidence::Requests { since, span_s } => report_requests(evaluation, fault, &known, since, span_s),
+        }
+    }
+}
+
+/// What the other rules have found.
+struct WorkloadProblems {
+    /// The lasting and pending problems that may take each workload down: its own, and critical ones of its nodes.
+    visible: BTreeMap<ProblemObject, Vec<ProblemId>>,
+    /// The objects with any bad state, including new and suppressed ones.
+    observed: BTreeSet<ProblemObject>,
+}
+
+impl WorkloadProblems {
+    fn read(evaluation: &Evaluation) -> WorkloadProblems {
+        let mut visible: BTreeMap<ProblemObject, Vec<ProblemId>> = BTreeMap::new();
+        for problem in evaluation.visible_problems() {
+            let related = if problem.severity == Severity::Critical { &problem.related[..] } else { &[] };
+            for object in related.iter().chain([&problem.id.object]) {
+                visible.entry(object.clone()).or_default().push(problem.id.clone());
+            }
+        }
+
+        WorkloadProblems { visible, observed: evaluation.found.keys().map(|id| id.object.clone()).collect() }
+    }
+
+    fn behind(&self, fault: &RouteFault) -> Vec<&ProblemId> {
+        fault.workloads.iter().filter_map(|workload| self.visible.get(&object_of(workload))).flatten().collect()
+    }
+}
+
+fn report_unready(evaluation: &mut Evaluation, fault: &RouteFault, known: &WorkloadProblems) {
+    let problem = problem_of(fault);
+    let causes = known.behind(fault);
+    attribute(evaluation, fault, &causes);
+    if evaluation.found.contains_key(&problem.id) {
+        return;
+    }
+    if !causes.is_empty() || fault.workloads.iter().any(|workload| known.observed.contains(&object_of(workload))) {
+        return evaluation.hide(problem.id);
+    }
+
+    let since_ms = evaluation.since_ms(&problem.id, None);
+    let since = Some(Time::from_unix_ms(since_ms));
+    if evaluation.has_passed(since_ms, STARTUP_S) {
+        evaluation.report(since, problem);
+    } else {
+        evaluation.wait(problem.id, since);
+    }
+}
+
+fn report_requests(
+    evaluation: &mut Evaluation,
+    fault: &RouteFault,
+    known: &WorkloadProblems,
+    since: Option<Time>,
+    span_s: i64,
+) {
+    // Only a new failure shows that the fault still exists. One burst during a restart must not alert just because no
+    // visitor has come since.
+    let problem = problem_of(fault);
+    let has_lasted = span_s.saturating_mul(1_000) >= evaluation.time_scale.ms(problem.id.kind.lasts_s());
+
+    // These requests went to ready pods, so a pod that cannot start does not explain them, and neither does one crash.
+    let mut causes = known.behind(fault);
+    causes.retain(|id| matches!(id.kind, ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory));
+    causes.retain(|id| !has_lasted || evaluation.is_listed(id));
+
+    if evaluation.has_begun(&problem.id) || (has_lasted && causes.is_empty()) {
+        evaluation.list(since, problem);
+    } else if causes.is_empty() {
+        evaluation.wait(problem.id.clone(), since);
+        evaluation.report_pending(since, problem);
+    } else {
+        attribute(evaluation, fault, &causes);
+        evaluation.hide(problem.id);
+    }
+}
+
+/// Adds the route and its Service to the problems that explain its fault. These take a site down, so they are critical.
+fn attribute(evaluation: &mut Evaluation, fault: &RouteFault, causes: &[&ProblemId]) {
+    for id in causes {
+        let listed = evaluation.found.get_mut(*id).and_then(|observation| observation.listed.as_mut());
+        let Some(problem) = listed.or(evaluation.pending.get_mut(*id)) else { continue };
+
+        // The list is bounded, and may be full of pods.
+        let others = std::mem::take(&mut problem.related);
+        problem.relate([&fault.object].into_iter().chain(&fault.service).map(object_of).chain(others));
+        problem.severity = Severity::Critical;
+    }
+}
+
+fn problem_of(fault: &RouteFault) -> Problem {
+    let object = object_of(&fault.object);
+    let kind = if object.kind == Kind::Service.name() { ProblemKind::ServiceBroken } else { ProblemKind::RouteFailing };
+    let command = object.command("why");
+
+    let mut problem = Problem::new(kind, object, &fault.cause, command);
+    problem.reason = fault.reason.to_owned();
+    problem.remedy.clone_from(&fault.remedy);
+    problem.relate(fault.service.iter().chain(&fault.workloads).map(object_of));
+    problem
+}
+
+fn object_of(subject: &ProblemSubject) -> ProblemObject {
+    ProblemObject { kind: subject.kind.clone(), namespace: subject.namespace.clone(), name: subject.name.clone() }
+}
