@@ -8,6 +8,7 @@ use std::io::{IsTerminal, Write};
 use minipod_proto::manifest;
 use minipod_proto::v1::Object;
 use rustix::termios::tcgetwinsize;
+use serde::Serialize;
 
 use crate::args::{Format, SimpleFormat};
 use crate::error::CliError;
@@ -111,6 +112,31 @@ pub fn print_bytes(data: &[u8]) -> Result<(), CliError> {
 /// cannot move the cursor.
 pub fn print_escaped(data: &str) -> Result<(), CliError> {
     if std::io::stdout().is_terminal() { print(&text::block(data)) } else { print(data) }
+}
+
+/// Prints a report as indented JSON.
+pub fn print_json(report: &impl Serialize) -> Result<(), CliError> {
+    print_serialized(serde_json::to_string_pretty(report))
+}
+
+/// Prints one entry of a stream as a line of JSON.
+pub fn print_json_line(entry: &impl Serialize) -> Result<(), CliError> {
+    print_serialized(serde_json::to_string(entry))
+}
+
+/// Prints a list as `{"items": […]}`, which leaves room for more fields.
+pub fn print_json_items<T: Serialize>(items: impl IntoIterator<Item = T>) -> Result<(), CliError> {
+    #[derive(Serialize)]
+    struct List<T> {
+        items: Vec<T>,
+    }
+
+    print_json(&List { items: Vec::from_iter(items) })
+}
+
+fn print_serialized(serialized: serde_json::Result<String>) -> Result<(), CliError> {
+    let serialized = serialized.map_err(|error| CliError::output(error.into()))?;
+    print(&(text::json(&serialized) + "\n"))
 }
 
 /// Prints a table. For one without rows it prints the message `if_empty` on standard error instead.

@@ -7,6 +7,7 @@ mod support;
 // Tests.
 mod access;
 mod bad_input;
+mod broken_links;
 mod check;
 mod claim_data;
 mod clocks;
@@ -16,6 +17,7 @@ mod encryption;
 mod examples;
 mod gangs_and_preemption;
 mod gateway;
+mod json_output;
 mod local_network;
 mod logins;
 mod lost_claims;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 
 use minipod_columns::jsonpath::{Path, Template};
 
@@ -42,11 +42,13 @@ pub enum ExplanationFormat {
     Json,
 }
 
-/// The `-o` value of commands whose only alternative format is a wide table.
+/// The `-o` value of commands that print a table, a wide table or JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum WideFormat {
     /// More columns.
     Wide,
+    /// JSON.
+    Json,
 }
 
 /// The `-o` value of commands whose only alternative format is JSON.
@@ -54,6 +56,20 @@ pub enum WideFormat {
 pub enum JsonFormat {
     /// JSON.
     Json,
+}
+
+// The `-o` flag of commands whose only alternative format is JSON. A doc comment would become their help text.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct JsonArgs {
+    /// Output format [default: text].
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    output: Option<JsonFormat>,
+}
+
+impl JsonArgs {
+    pub fn is_json(self) -> bool {
+        self.output.is_some()
+    }
 }
 
 impl FromStr for Format {

@@ -9,7 +9,7 @@ mod resource;
 pub use dry_run::{DryRun, dry_run, dry_run_note};
 pub use duration::{duration, duration_or_unlimited, duration_or_week, seconds};
 pub use environment::environment;
-pub use format::{ExplanationFormat, Format, JsonFormat, SimpleFormat, WideFormat};
+pub use format::{ExplanationFormat, Format, JsonArgs, JsonFormat, SimpleFormat, WideFormat};
 pub use resource::ResourceName;
 
 /// Test helper that parses one command's arguments from a string.

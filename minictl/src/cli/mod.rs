@@ -21,15 +21,14 @@ use crate::commands::{
     address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
     cp, create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway,
     get, image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize,
-    rollout, run as run_pod, scale, secrets, store, taint, timeline, token, top, ui, uninstall, up, version, volume,
-    wait, wake, why,
+    rollout, run as run_pod, scale, secrets, silence, store, taint, timeline, token, top, ui, uninstall, up, version,
+    volume, wait, wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
 use crate::error::CliError;
 use crate::local;
 use crate::services::Service;
-use crate::targets::TargetArgs;
 
 /// minictl controls minipod, a Kubernetes-compatible pod orchestrator for Linux machines.
 #[derive(Debug, Parser)]
@@ -66,7 +65,7 @@ enum Command {
     /// List events, newest last.
     Events(events::EventsArgs),
     /// Show details of a resource, including its events.
-    Describe(TargetArgs),
+    Describe(describe::DescribeArgs),
     /// List the API resources that the cluster supports.
     ApiResources(api_resources::ApiResourcesArgs),
     /// Show the documentation of a resource and its fields.
@@ -91,9 +90,12 @@ enum Command {
     Gateway(gateway::GatewayCommand),
     /// List current cluster problems, with their age, cause and suggested fix.
     Problems(problems::ProblemsArgs),
-    /// Send alerts about problems to a webhook, Slack or ntfy, or ping a heartbeat URL.
+    /// Send alerts about problems by e-mail, chat, push or webhook, or ping a heartbeat URL.
     #[command(subcommand, visible_alias = "alerts")]
     Alarms(alarms::AlertsCommand),
+    /// Stop alerts for a known problem, or during planned work.
+    #[command(subcommand)]
+    Silence(silence::SilenceCommand),
     /// Diagnose a pod, workload, Service, Sidecar or URL, or locate the data of a volume.
     Why(why::WhyArgs),
     /// Serve a read-only web dashboard of the cluster, its workloads and its problems.
@@ -309,6 +311,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         }
         Command::Gateway(command) => gateway::run(&connect()?, command).await,
         Command::Problems(options) => problems::run(&connect()?, options).await,
+        Command::Silence(command) => silence::run(&connect()?, command).await,
         Command::Alarms(command) => alarms::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Ui(options) => ui::run(&connect()?, args, options).await,

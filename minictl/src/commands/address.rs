@@ -12,9 +12,11 @@ use minipod_routing::NAMESPACE;
 use minipod_routing::pool::{self, Pool};
 use minipod_routing::table::Range;
 
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, print_warning};
+use crate::console::{print, print_json, print_stderr, print_warning};
 use crate::error::{CliError, if_found};
+use crate::view::json;
 use crate::view::table::Table;
 use crate::view::text;
 use crate::{operations, waiting};
@@ -26,7 +28,7 @@ const NONE: &str = "none";
 pub enum AddressCommand {
     /// List the virtual IPs and the node that owns each.
     #[command(visible_alias = "ls")]
-    List,
+    List(JsonArgs),
     /// Configure virtual IPs from unused addresses on the node network. The value 'none' removes a setting.
     Set(SetArgs),
 }
@@ -57,7 +59,7 @@ pub async fn run(connection: &Connection, command: &AddressCommand) -> Result<()
     let client = &connection.client;
     let nodes = client.list::<Node>(&Query::all()).await?.items;
     match command {
-        AddressCommand::List => list(&read_pool(client).await?, &nodes),
+        AddressCommand::List(output) => list(&read_pool(client).await?, &nodes, *output),
         AddressCommand::Set(options) => set(client, options, &nodes).await,
     }
 }
@@ -71,9 +73,13 @@ async fn stored(client: &Client) -> Result<Option<ConfigMap>, ClientError> {
     if_found(client.get(NAMESPACE, pool::CONFIG_MAP).await)
 }
 
-fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
+fn list(pool: &Pool, nodes: &[Node], output: JsonArgs) -> Result<(), CliError> {
     for problem in &pool.problems {
         print_warning!("{problem}");
+    }
+
+    if output.is_json() {
+        return print_json(&json::addresses::report(pool, nodes));
     }
 
     let mut table = Table::new(&["ADDRESS", "FOR", "HOLDER"]);

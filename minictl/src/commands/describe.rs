@@ -1,22 +1,34 @@
 //! `minictl describe`: shows objects in detail, with their events. A PVC's users include placeholder pods, which
 //! represent sleeping (scaled-to-zero) workloads.
 
+use clap::Args;
 use minipod_client::Query;
-use minipod_proto::Resource;
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Node, Object, Pod, object};
+use minipod_proto::{Resource, claims};
 
 use super::events;
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_json_items, print_stderr};
 use crate::error::CliError;
 use crate::targets::{self, TargetArgs};
 use crate::view::describe;
+use crate::view::json::describe::Description;
 use crate::view::network::NetworkReports;
 use crate::{resources, sleep_workloads};
 
+#[derive(Debug, Args)]
+pub struct DescribeArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
 /// Prints the description of each object.
-pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), CliError> {
+pub async fn run(connection: &Connection, args: &DescribeArgs) -> Result<(), CliError> {
+    let options = &args.target;
     let (mut objects, targets) = match resources::custom(connection, &options.targets).await {
         Some((resource, names)) => (resource.objects(connection, &names, &options.select).await?, Vec::new()),
         None => (Vec::new(), targets::parse(&options.targets)?),
@@ -32,6 +44,13 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
         }
     }
 
+    if args.output.is_json() {
+        let mut descriptions = Vec::new();
+        for object in &objects {
+            descriptions.push(json_description(connection, object).await?);
+        }
+        return print_json_items(descriptions);
+    }
     if objects.is_empty() {
         print_stderr!("nothing found");
     }
@@ -67,6 +86,23 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     }
 
     Ok(())
+}
+
+async fn json_description(connection: &Connection, object: &Object) -> Result<Description, CliError> {
+    let mut description = Description::new(object.clone(), events::readable(connection, object).await?);
+    let pods = if let Some(node) = object.as_node() {
+        readable_pods(connection, &Query::all().with_fields(format!("spec.nodeName={}", node.name()))).await?
+    } else if let Some(claim) = object.as_claim() {
+        description.used_bytes = super::why_claims::measure(connection, claim).await.map(|measured| measured.bytes);
+        let mut pods = readable_pods(connection, &Query::namespace(claim.namespace())).await?;
+        pods.retain(|pod| claims::all_of_pod(pod).contains(claim.name()));
+        pods
+    } else {
+        return Ok(description);
+    };
+
+    description.pods = Some(pods.iter().map(|pod| format!("{}/{}", pod.namespace(), pod.name())).collect());
+    Ok(description)
 }
 
 /// The pods on a node, or those that use a PVC.

@@ -4,10 +4,12 @@ use clap::Args;
 use minipod_client::HttpRequest;
 use minipod_kube_schema::{elements, openapi::prefix, text};
 use minipod_proto::{Kind, problem::near};
+use serde::Serialize;
 use serde_json::Value;
 
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::print_escaped;
+use crate::console::{print_escaped, print_json};
 use crate::error::CliError;
 use crate::resources;
 
@@ -22,6 +24,36 @@ pub struct ExplainArgs {
     /// API group and version, such as example.com/v1 [default: the preferred version].
     #[arg(long, value_name = "VERSION")]
     pub api_version: Option<String>,
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ExplanationJson<'a> {
+    kind: &'a str,
+    api_version: &'a str,
+    path: &'a str,
+    note: Option<&'a str>,
+    #[serde(flatten)]
+    schema: SchemaJson<'a>,
+    fields: Vec<FieldJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaJson<'a> {
+    r#type: String,
+    description: &'a str,
+    allowed_values: Option<&'a Value>,
+}
+
+#[derive(Serialize)]
+struct FieldJson<'a> {
+    name: &'a str,
+    required: bool,
+    #[serde(flatten)]
+    schema: SchemaJson<'a>,
 }
 
 /// Prints the description of the kind or the field, and of the fields in it.
@@ -53,14 +85,25 @@ pub async fn run(connection: &Connection, options: &ExplainArgs) -> Result<(), C
         })?;
     }
 
+    let idle = Kind::from_name(&resource.kind)
+        .filter(|kind| kind.api_version() == resource.api_version)
+        .and_then(Kind::idle_warning);
+    if options.output.is_json() {
+        return print_json(&ExplanationJson {
+            kind: &resource.kind,
+            api_version: &resource.api_version,
+            path,
+            note: idle.as_deref(),
+            schema: schemas.schema_json(field),
+            fields: schemas.fields_json(field),
+        });
+    }
+
     let mut page = format!("KIND:     {}\nVERSION:  {}\n", resource.kind, resource.api_version);
     if !path.is_empty() {
         page += &format!("FIELD:    {path} <{}>\n", schemas.type_name(field));
     }
 
-    let idle = Kind::from_name(&resource.kind)
-        .filter(|kind| kind.api_version() == resource.api_version)
-        .and_then(Kind::idle_warning);
     page += &idle.map(|warning| format!("NOTE:     {warning}\n")).unwrap_or_default();
     print_escaped(&(page + &schemas.describe(field)))
 }
@@ -93,6 +136,26 @@ impl<'a> Schemas<'a> {
             (.., Some(name)) => name.rsplit('.').next().unwrap_or_default().to_owned(),
             _ => field["type"].as_str().unwrap_or("any").to_owned(),
         }
+    }
+
+    fn schema_json(&self, field: &'a Value) -> SchemaJson<'a> {
+        SchemaJson {
+            r#type: self.type_name(field),
+            description: text(&field["description"]),
+            allowed_values: field.get("enum"),
+        }
+    }
+
+    fn fields_json(&self, field: &'a Value) -> Vec<FieldJson<'a>> {
+        let content = self.content(field);
+        let mut fields = Vec::new();
+        for (name, member) in content["properties"].as_object().into_iter().flatten() {
+            let required = elements(&content["required"]).iter().any(|required| required == name);
+            fields.push(FieldJson { name, required, schema: self.schema_json(member) });
+        }
+
+        fields.sort_by_key(|field| field.name);
+        fields
     }
 
     fn describe(&self, field: &'a Value) -> String {

@@ -7,11 +7,13 @@ use clap::{Args, Subcommand};
 use minipod_proto::Kind;
 use minipod_proto::v1::UsageRequest;
 
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, print_warning};
+use crate::console::{print, print_json, print_json_line, print_stderr, print_warning};
 use crate::containers::terminal;
 use crate::error::CliError;
 use crate::targets;
+use crate::view::json;
 use crate::view::usage::{self, Layout, Order};
 
 /// The delay between measurements with `--watch`. A measurement itself takes half a second.
@@ -61,6 +63,8 @@ pub struct TopArgs {
     /// Don't print headers.
     #[arg(long)]
     no_headers: bool,
+    #[command(flatten)]
+    output: JsonArgs,
 }
 
 /// Output that replaces the content of the terminal. It is truncated to the terminal's height, because more lines would
@@ -96,7 +100,14 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
             shown = fit_to_screen(&shown);
         }
 
-        print(&shown)?;
+        if !options.output.is_json() {
+            print(&shown)?;
+        } else if options.watch {
+            print_json_line(&json::usage::report(&report, layout, options.sort_by))?;
+        } else {
+            print_json(&json::usage::report(&report, layout, options.sort_by))?;
+        }
+
         let unreachable: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();
         if let Some(first) = unreachable.first() {
             let more = if unreachable.len() > 1 {

@@ -128,9 +128,20 @@ pub struct DestinationRow<'a> {
 }
 
 impl DestinationRow<'_> {
+    /// The directory or the bucket.
+    pub fn location(&self) -> Option<String> {
+        let spec = &self.destination.spec;
+        let directory = spec.directory.as_ref().map(|directory| format!("{}:{}", directory.node, directory.path));
+        let bucket = spec.s3.as_ref().map(|s3| format!("{}/{}/{}", s3.endpoint, s3.bucket, s3.prefix));
+        Some(directory.or(bucket)?.trim_end_matches('/').to_owned())
+    }
+
+    pub fn used_bytes(&self) -> Option<u64> {
+        Some(self.usage.as_ref()?.iter().map(|repository| repository.used_bytes).fold(0, u64::saturating_add))
+    }
+
     fn used(&self) -> String {
-        let Some(all) = &self.usage else { return "<unknown>".to_owned() };
-        text::size(all.iter().map(|repository| repository.used_bytes).fold(0, u64::saturating_add))
+        self.used_bytes().map_or_else(|| "<unknown>".to_owned(), text::size)
     }
 }
 
@@ -144,9 +155,7 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
     let mut table = Table::new(&titles);
     for row in rows {
         let BackupDestination { metadata, spec, .. } = row.destination;
-        let directory = spec.directory.as_ref().map(|directory| format!("{}:{}", directory.node, directory.path));
-        let bucket = spec.s3.as_ref().map(|s3| format!("{}/{}/{}", s3.endpoint, s3.bucket, s3.prefix));
-        let location = directory.or(bucket).unwrap_or_default().trim_end_matches('/').to_owned();
+        let location = row.location().unwrap_or_default();
         let check = minipod_columns::last_check(&row.destination.care(), now).unwrap_or_default();
         let check = or(&check, if spec.verify == Some(true) { "<none>" } else { "<off>" });
         let mut cells = vec![metadata.name.clone(), location, row.used(), or(&spec.namespace_limit, "<none>"), check];

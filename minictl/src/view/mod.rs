@@ -14,6 +14,7 @@ pub mod gateway;
 pub mod guarded_rollout;
 pub mod images;
 pub mod injected_sidecars;
+pub mod json;
 pub mod network;
 pub mod problems;
 pub mod progress;

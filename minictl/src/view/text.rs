@@ -15,6 +15,19 @@ pub fn block(text: &str) -> Cow<'_, str> {
     clean(text, true)
 }
 
+/// Escapes the characters in serialized JSON that JSON allows, but that a terminal would act on. The value is the same.
+pub fn json(serialized: &str) -> String {
+    let mut escaped = String::with_capacity(serialized.len());
+    for character in serialized.chars() {
+        if character != '\n' && is_dangerous(character) {
+            escaped += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
 fn clean(text: &str, lines: bool) -> Cow<'_, str> {
     let stays = |c: char| (lines && matches!(c, '\n' | '\t')) || !is_dangerous(c);
     if text.chars().all(stays) {

@@ -4,17 +4,20 @@ mod reconcile;
 
 use clap::{Args, Subcommand};
 use minipod_proto::v1::CanIRequest;
+use serde::Serialize;
 
+use crate::args::JsonArgs;
 use crate::args::ResourceName;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_json, print_stderr};
 use crate::error::CliError;
+use crate::view::json;
 use crate::view::text;
 
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// Print your username and groups.
-    Whoami,
+    Whoami(JsonArgs),
     /// Check whether an action is allowed. Exits with 1 if it is not.
     CanI(CanIArgs),
     /// Create RBAC roles and bindings from manifests, or add their missing rules and subjects.
@@ -34,15 +37,33 @@ pub struct CanIArgs {
     #[arg(short = 'A', long)]
     all_namespaces: bool,
     /// Suppress output and only set the exit code.
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "output")]
     quiet: bool,
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+#[derive(Serialize)]
+struct IdentityJson<'a> {
+    user: &'a str,
+    groups: &'a [String],
+}
+
+#[derive(Serialize)]
+struct PermissionJson<'a> {
+    allowed: bool,
+    reason: Option<&'a str>,
 }
 
 /// Runs a subcommand of `auth`.
 pub async fn run(connection: &Connection, command: &AuthCommand) -> Result<(), CliError> {
     match command {
-        AuthCommand::Whoami => {
+        AuthCommand::Whoami(output) => {
             let who = connection.client.who_am_i().await?;
+            if output.is_json() {
+                return print_json(&IdentityJson { user: &who.user, groups: &who.groups });
+            }
+
             let groups: Vec<_> = who.groups.iter().map(|group| text::line(group)).collect();
             print(&format!("user:   {}\ngroups: {}\n", text::line(&who.user), groups.join(", ")))
         }
@@ -54,7 +75,9 @@ pub async fn run(connection: &Connection, command: &AuthCommand) -> Result<(), C
 async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliError> {
     let request = request(options, connection.scope(options.all_namespaces));
     let response = connection.client.can_i(&request).await?;
-    if !options.quiet {
+    if options.output.is_json() {
+        print_json(&PermissionJson { allowed: response.allowed, reason: json::non_empty(&response.reason) })?;
+    } else if !options.quiet {
         print(if response.allowed { "yes\n" } else { "no\n" })?;
         // The reason goes to standard error, because scripts compare standard output with `no`.
         if !response.reason.is_empty() {
@@ -96,6 +119,7 @@ mod tests {
             ("widgets", "/widgets//n"),
         ] {
             let options = CanIArgs {
+                output: JsonArgs::default(),
                 verb: "Get".into(),
                 resource: given.into(),
                 subresource: String::new(),

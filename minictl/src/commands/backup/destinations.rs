@@ -11,10 +11,11 @@ use minipod_proto::v1::BackupName;
 use super::repository::DEFINE;
 use crate::args::WideFormat;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, report_all};
+use crate::console::{print, print_json_items, print_stderr, report_all};
 use crate::error::CliError;
 use crate::operations::named;
 use crate::view::backups::{self, DestinationRow};
+use crate::view::json;
 
 #[derive(Debug, Args)]
 pub struct DestinationsArgs {
@@ -34,7 +35,8 @@ pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<
         listed => (listed?.items.iter().filter_map(BackupDestination::read).collect(), true),
     };
 
-    if all.is_empty() {
+    let is_json = options.output == Some(WideFormat::Json);
+    if all.is_empty() && !is_json {
         print_stderr!("no destinations; an administrator defines one: {DEFINE}");
         return Ok(());
     }
@@ -49,6 +51,11 @@ pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<
     let mut errors = Vec::new();
     for (destination, answer) in all.iter().zip(responses.await) {
         rows.push(DestinationRow { destination, usage: answer.map_err(|error| errors.push(error.into())).ok() });
+    }
+
+    if is_json {
+        let printed = print_json_items(rows.iter().map(json::backups::destination));
+        return report_all(errors, all.len()).and(printed);
     }
 
     let table = match is_whole {

@@ -2,12 +2,14 @@
 //! per namespace and one for the cluster; `--cluster` covers all of them.
 
 use clap::Args;
-use minipod_proto::v1::BackupName;
+use minipod_proto::v1::{BackupName, VerifiedBackups};
 
 use super::repository::{self, RepositoryArgs};
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, report_all};
+use crate::console::{print, print_json_items, print_stderr, report_all};
 use crate::error::CliError;
+use crate::view::json;
 use crate::view::{backups, text};
 
 #[derive(Debug, Args)]
@@ -17,6 +19,8 @@ pub struct VerifyArgs {
     /// Percentage of the stored data to read. 0 only checks that the file for every block exists.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100))]
     percent: u32,
+    #[command(flatten)]
+    output: JsonArgs,
 }
 
 /// The repositories that the options select. The cluster's comes last, because it reports the damage in the others.
@@ -40,24 +44,38 @@ fn print_result(repository: &BackupName, sentence: &str) -> Result<(), CliError>
 pub async fn verify(connection: &Connection, options: &VerifyArgs) -> Result<(), CliError> {
     let all = repositories(connection, &options.repository).await?;
     let mut errors = Vec::new();
+    let mut results = Vec::new();
     for repository in &all {
-        errors.extend(verify_one(connection, repository, options.percent).await.err());
+        print_stderr!("reading the backups of {}", text::line(&repository::describe_location(repository)));
+        match connection.client.verify_backups(repository, options.percent).await {
+            Ok(found) => {
+                let printed = if options.output.is_json() { Ok(()) } else { print_verified(repository, &found) };
+                errors.extend(printed.and(check_undamaged(repository, &found)).err());
+                results.push((repository, Some(found)));
+            }
+            Err(error) => {
+                errors.push(error.into());
+                results.push((repository, None));
+            }
+        }
     }
-    report_all(errors, all.len())
+
+    let items = results.iter().map(|(repository, found)| json::backups::verification(repository, found.as_ref()));
+    let printed = if options.output.is_json() { print_json_items(items) } else { Ok(()) };
+    report_all(errors, all.len()).and(printed)
 }
 
-async fn verify_one(connection: &Connection, repository: &BackupName, percent: u32) -> Result<(), CliError> {
-    let location = repository::describe_location(repository);
-    print_stderr!("reading the backups of {}", text::line(&location));
-    let found = connection.client.verify_backups(repository, percent).await?;
-    print_result(repository, &backups::verified(&found))?;
-    for sentence in found.backups.iter().flat_map(backups::damage) {
-        print_result(repository, &sentence)?;
-    }
+fn print_verified(repository: &BackupName, found: &VerifiedBackups) -> Result<(), CliError> {
+    print_result(repository, &backups::verified(found))?;
+    found.backups.iter().flat_map(backups::damage).try_for_each(|sentence| print_result(repository, &sentence))
+}
+
+fn check_undamaged(repository: &BackupName, found: &VerifiedBackups) -> Result<(), CliError> {
     if !found.backups.iter().any(|backup| backup.is_damaged()) {
         return Ok(());
     }
 
+    let location = repository::describe_location(repository);
     let scope = backups::scope_option(&repository.namespace);
     let create = format!("minictl backup create --to {} {scope}", repository.destination);
     let hint = format!("check the destination's disk. A new backup stores the lost blocks again: {create}");

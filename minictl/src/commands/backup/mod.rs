@@ -20,9 +20,10 @@ use minipod_proto::v1::BackupName;
 
 use crate::args::WideFormat;
 use crate::connection::{self, Connection, ConnectionArgs};
-use crate::console::{print, print_escaped, print_note, print_stderr, print_warning};
+use crate::console::{print, print_escaped, print_json_items, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::view::backups;
+use crate::view::json;
 use repository::RepositoryArgs;
 
 #[derive(Debug, Subcommand)]
@@ -99,6 +100,10 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), C
 async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let repository = options.repository.resolve(connection).await?;
     let all = connection.client.list_backups(&repository).await?;
+    if options.output == Some(WideFormat::Json) {
+        return print_json_items(all.iter().map(json::backups::backup));
+    }
+
     let is_of_cluster = options.repository.cluster;
     let others = if is_of_cluster { "" } else { "; for others, add -n NAMESPACE or --cluster" };
     let location = repository::describe_location(&repository);

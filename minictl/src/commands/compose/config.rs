@@ -3,10 +3,12 @@
 use clap::Args;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::{Kind, manifest};
+use serde::Serialize;
 
 use super::changes::ServiceSelection;
 use super::project;
-use crate::console::{print, print_note};
+use crate::args::JsonArgs;
+use crate::console::{print, print_json, print_json_items, print_note};
 use crate::error::CliError;
 use crate::objects;
 
@@ -25,8 +27,19 @@ pub struct ComposeConfigArgs {
     #[arg(long = "services")]
     lists_services: bool,
     /// Only validate the project.
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "output")]
     quiet: bool,
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+/// A Kubernetes `List`, which `apply` accepts.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ObjectList {
+    api_version: &'static str,
+    kind: &'static str,
+    items: Vec<serde_json::Value>,
 }
 
 pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), CliError> {
@@ -35,10 +48,14 @@ pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), C
     if options.quiet {
         return Ok(());
     }
+    if options.lists_services && options.output.is_json() {
+        return print_json_items(choice.services(&plan).map(|service| &service.name));
+    }
     if options.lists_services {
         return choice.services(&plan).try_for_each(|service| print(&format!("{}\n", service.name)));
     }
 
+    let mut items = Vec::new();
     let mut has_hidden = false;
     for object in choice.objects(&plan) {
         let mut json = objects::json(object);
@@ -47,7 +64,13 @@ pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), C
             data.into_iter().flat_map(|data| data.values_mut()).for_each(|value| *value = HIDDEN.into());
             has_hidden = true;
         }
-        print(&format!("---\n{}", manifest::value_to_yaml(json)))?;
+        items.push(json);
+    }
+
+    if options.output.is_json() {
+        print_json(&ObjectList { api_version: "v1", kind: "List", items })?;
+    } else {
+        items.into_iter().try_for_each(|json| print(&format!("---\n{}", manifest::value_to_yaml(json))))?;
     }
 
     if has_hidden {

@@ -4,10 +4,12 @@
 mod set_context;
 
 use clap::Subcommand;
+use serde::Serialize;
 
+use crate::args::JsonArgs;
 use crate::connection::ConnectionArgs;
-use crate::connection::config_file::ConfigFile;
-use crate::console::print;
+use crate::connection::config_file::{ConfigFile, Context};
+use crate::console::{print, print_json, print_json_items};
 use crate::error::CliError;
 use crate::view::table::Table;
 use set_context::SetContextArgs;
@@ -15,11 +17,11 @@ use set_context::SetContextArgs;
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
     /// Print the configuration file.
-    View,
+    View(JsonArgs),
     /// Print the current context.
-    CurrentContext,
+    CurrentContext(JsonArgs),
     /// List the contexts.
-    GetContexts,
+    GetContexts(JsonArgs),
     /// Set the current context.
     UseContext {
         /// Name of the context.
@@ -34,14 +36,34 @@ pub enum ConfigCommand {
     },
 }
 
+#[derive(Serialize)]
+struct CurrentContextJson<'a> {
+    name: &'a str,
+}
+
+#[derive(Serialize)]
+struct ContextJson<'a> {
+    #[serde(flatten)]
+    context: &'a Context,
+    current: bool,
+}
+
 /// Runs a `config` subcommand. None of them calls an API server.
 pub fn run(args: &ConnectionArgs, command: &ConfigCommand) -> Result<(), CliError> {
     let path = args.config.as_deref();
     let mut config = ConfigFile::load(path)?;
     match command {
-        ConfigCommand::View => print(&config.to_yaml()),
-        ConfigCommand::CurrentContext => print(&format!("{}\n", config.current_name()?)),
-        ConfigCommand::GetContexts => print(&table(&config)),
+        ConfigCommand::View(output) if output.is_json() => print_json(&config),
+        ConfigCommand::View(_) => print(&config.to_yaml()),
+        ConfigCommand::CurrentContext(output) if output.is_json() => {
+            print_json(&CurrentContextJson { name: config.current_name()? })
+        }
+        ConfigCommand::CurrentContext(_) => print(&format!("{}\n", config.current_name()?)),
+        ConfigCommand::GetContexts(output) if output.is_json() => {
+            let contexts = config.contexts.iter();
+            print_json_items(contexts.map(|context| ContextJson { context, current: context.name == config.current }))
+        }
+        ConfigCommand::GetContexts(_) => print(&table(&config)),
         ConfigCommand::UseContext { name } => {
             config.context(name)?;
             config.current.clone_from(name);

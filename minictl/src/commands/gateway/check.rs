@@ -13,9 +13,11 @@ use minipod_clock::Timers;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use minipod_routing::{CLASS, CONTROLLER, class::ADDRESSES};
+use serde::Serialize;
 
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print_escaped, print_note, print_stderr};
+use crate::console::{print_escaped, print_json_items, print_note, print_stderr};
 use crate::error::CliError;
 use crate::manifests;
 
@@ -30,6 +32,62 @@ pub struct CheckArgs {
     /// Don't query the cluster for hostnames, settings, Services and Secrets.
     #[arg(long, requires = "files")]
     offline: bool,
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+/// The result for an Ingress or another controller's route.
+#[derive(Serialize)]
+struct RouteReport {
+    kind: String,
+    /// `NAMESPACE/NAME`.
+    key: String,
+    /// Whether the gateway is known to serve all of it.
+    served: bool,
+    findings: BTreeSet<Finding>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Finding {
+    level: Level,
+    message: String,
+}
+
+/// The worst comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum Level {
+    Error,
+    PossibleError,
+    Warning,
+    MissingObject,
+    Note,
+}
+
+impl RouteReport {
+    fn text(&self) -> String {
+        let verdict = match self.findings.first().map(|worst| worst.level) {
+            Some(Level::Error) => "NOT served as before",
+            Some(Level::PossibleError) => {
+                "not known with your rights. Ask the cluster: minictl apply --dry-run=server, or minictl why"
+            }
+            Some(Level::Warning) => "served, with differences",
+            Some(Level::MissingObject) => "served as before, once its objects exist",
+            Some(Level::Note) | None => "served as before",
+        };
+
+        let mut text = format!("{} {}: {verdict}\n", self.kind, self.key);
+        for Finding { level, message } in &self.findings {
+            let label = match level {
+                Level::Error => "error",
+                Level::PossibleError => "perhaps",
+                Level::Warning => "warning",
+                Level::MissingObject => "needs",
+                Level::Note => "note",
+            };
+            text += &format!("  {label}: {message}\n");
+        }
+        text
+    }
 }
 
 /// The objects by their kind and key; `None` for one that the cluster lacks.
@@ -60,7 +118,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
         checked.extend(of_kind(&known, Kind::Ingress).filter(is_meant).map(Object::key));
     }
 
-    let foreign: Vec<String> = given.iter().filter_map(third_party_route).collect();
+    let foreign: Vec<RouteReport> = given.iter().filter_map(third_party_route).collect();
     for mut object in given {
         let Some(kind) = object.kind_of() else { continue };
         let slot = known.entry((kind, object.key())).or_default();
@@ -87,11 +145,17 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
     let ingresses = served_after_move(&known, &checked);
     let (notes, sees_all) = notes(client, &ingresses, known).await?;
     let meant = ingresses.iter().filter(|it| checked.contains(&it.key));
-    let reports: Vec<(String, bool)> = meant.filter_map(|it| Some(report(it, notes.get(&it.key)?, sees_all))).collect();
-    print_escaped(&reports.iter().map(|(text, _)| text).chain(&foreign).map(String::as_str).collect::<String>())?;
-    match reports.iter().filter(|(_, is_served)| !is_served).count() + foreign.len() {
+    let of_ingresses = meant.filter_map(|ingress| Some(report(ingress, notes.get(&ingress.key)?, sees_all)));
+    let reports: Vec<RouteReport> = of_ingresses.chain(foreign).collect();
+    if args.output.is_json() {
+        print_json_items(&reports)?;
+    } else {
+        print_escaped(&reports.iter().map(RouteReport::text).collect::<String>())?;
+    }
+
+    match reports.iter().filter(|report| !report.served).count() {
         0 => Ok(()),
-        failed => Err(CliError::PartlyFailed { failed, all: reports.len() + foreign.len() }),
+        failed => Err(CliError::PartlyFailed { failed, all: reports.len() }),
     }
 }
 
@@ -165,40 +229,32 @@ async fn notes(
     }
 }
 
-/// The report lines for an Ingress, and whether the gateway serves all of it.
-fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
-    let mut lines = BTreeSet::new();
+fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> RouteReport {
+    let mut findings = BTreeSet::new();
     for note in notes {
-        let (rank, label) = match note {
-            _ if preview::is_about_missing_object(note) => (3, "needs"),
+        let level = match note {
+            _ if preview::is_about_missing_object(note) => Level::MissingObject,
             // A grant, such as permission for an access rule (a "guard") to use another namespace's auth server, may
             // be in an object that the user cannot see.
-            Note { is_fatal: true, .. } if !sees_all && !ingress.notes.contains(note) => (1, "perhaps"),
-            Note { is_fatal: true, .. } => (0, "error"),
-            Note { reason: NEEDLESS, .. } => (4, "note"),
-            _ => (2, "warning"),
+            Note { is_fatal: true, .. } if !sees_all && !ingress.notes.contains(note) => Level::PossibleError,
+            Note { is_fatal: true, .. } => Level::Error,
+            Note { reason: NEEDLESS, .. } => Level::Note,
+            _ => Level::Warning,
         };
-        lines.insert((rank, format!("  {label}: {}\n", note.message)));
+        findings.insert(Finding { level, message: note.message.clone() });
     }
 
-    let worst = lines.first().map(|(rank, _)| *rank);
-    let verdict = match worst {
-        Some(0) => "NOT served as before",
-        Some(1) => "not known with your permissions. Ask the cluster: minictl apply --dry-run=server, or minictl why",
-        Some(2) => "served, with differences",
-        Some(3) => "served as before, once its objects exist",
-        _ => "served as before",
-    };
-    let lines: String = lines.into_iter().map(|(_, line)| line).collect();
-    (format!("Ingress {}: {verdict}\n{lines}", ingress.key), !matches!(worst, Some(0 | 1)))
+    let served = findings.first().is_none_or(|worst| worst.level > Level::PossibleError);
+    RouteReport { kind: Kind::Ingress.name().to_owned(), key: ingress.key.clone(), served, findings }
 }
 
-/// The report lines for a route defined in another controller's custom resource.
-fn third_party_route(object: &Object) -> Option<String> {
+/// The report for a route defined in another controller's custom resource.
+fn third_party_route(object: &Object) -> Option<RouteReport> {
     let kind = &object.as_document()?.kind;
     let is_route = kind.starts_with("IngressRoute") || ["HTTPProxy", "VirtualServer"].contains(&kind.as_str());
     let advice = "write an Ingress or a route of the Gateway API, and for other ports a LoadBalancer";
-    is_route.then(|| format!("{kind} {}: NOT served as before\n  error: {advice}\n", object.key()))
+    let findings = BTreeSet::from([Finding { level: Level::Error, message: advice.to_owned() }]);
+    is_route.then(|| RouteReport { kind: kind.clone(), key: object.key(), served: false, findings })
 }
 
 #[cfg(test)]
@@ -218,8 +274,9 @@ mod tests {
         for (notes, sees_all, want) in
             [(&of_grant, true, "NOT served"), (&of_grant, false, "not known"), (&ingress.notes, false, "NOT served")]
         {
-            let (text, is_served) = report(&ingress, notes, sees_all);
-            assert!(text.contains(want) && !is_served, "{text}");
+            let report = report(&ingress, notes, sees_all);
+            let text = report.text();
+            assert!(text.contains(want) && !report.served, "{text}");
         }
     }
 }

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::names;
+use minipod_proto::v1::Time;
+use serde::Serialize;
 
 use crate::sites;
 use crate::view::table::Table;
@@ -44,4 +46,34 @@ pub fn table(records: &BTreeMap<String, String>) -> Table {
     }
 
     table
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HostJson<'a> {
+    host: String,
+    namespace: &'a str,
+    state: HostState,
+    /// When the namespace loses an unused host.
+    kept_until: Option<Time>,
+}
+
+#[derive(Serialize)]
+enum HostState {
+    Given,
+    InUse,
+    Unused,
+}
+
+pub fn json(records: &BTreeMap<String, String>) -> Vec<HostJson<'_>> {
+    let mut hosts = Vec::new();
+    for (key, record) in records {
+        let (state, kept_until) = match record.rsplit_once(' ') {
+            None => (HostState::Given, None),
+            Some(_) if is_in_use(record) => (HostState::InUse, None),
+            Some((_, time)) => (HostState::Unused, time.parse().ok()),
+        };
+        hosts.push(HostJson { host: key.replace('_', "*"), namespace: owner(record), state, kept_until });
+    }
+    hosts
 }

@@ -13,8 +13,9 @@ use minipod_proto::v1::ConfigMap;
 use minipod_routing::{HOSTS, NAMESPACE, SETTINGS};
 use serde_json::json;
 
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_escaped, print_note, print_table_or};
+use crate::console::{print, print_escaped, print_json_items, print_note, print_table_or};
 use crate::error::{CliError, if_found};
 use crate::operations;
 use minipod_routing::certificate_names::{CA_CONFIG_MAP, CA_KEY};
@@ -27,7 +28,7 @@ pub enum GatewayCommand {
     /// Check Ingresses from another ingress controller for compatibility, and suggest changes.
     Check(check::CheckArgs),
     /// List hostnames and the namespaces that own them.
-    Hosts,
+    Hosts(JsonArgs),
     /// Assign a hostname to a namespace. Ingresses in other namespaces can no longer use it.
     Give {
         /// Hostname, a wildcard such as *.example.org, or * for rules without a host and for default backends.
@@ -50,7 +51,7 @@ pub enum GatewayCommand {
         host: String,
     },
     /// List the gateway settings with their values and descriptions.
-    Settings,
+    Settings(JsonArgs),
     /// Set or unset gateway settings.
     Set {
         /// KEY=VALUE, KEY=@FILE to read the value from a file, or KEY- to unset.
@@ -70,13 +71,19 @@ pub async fn run(connection: &Connection, command: &GatewayCommand) -> Result<()
             )),
         },
         GatewayCommand::Check(args) => check::run(connection, args).await,
-        GatewayCommand::Hosts => {
+        GatewayCommand::Hosts(output) if output.is_json() => {
+            print_json_items(hosts::json(&read(connection, HOSTS).await?))
+        }
+        GatewayCommand::Hosts(_) => {
             print_table_or(&hosts::table(&read(connection, HOSTS).await?), "no namespace has a host name")
         }
         GatewayCommand::Give { host, owner } => give(connection, host, owner).await,
         GatewayCommand::Release { host } => release(connection, host).await,
         GatewayCommand::Renew { host } => renew::run(connection, host).await,
-        GatewayCommand::Settings => print(&settings::table(&read(connection, SETTINGS).await?).render(true)),
+        GatewayCommand::Settings(output) if output.is_json() => {
+            print_json_items(settings::json(&read(connection, SETTINGS).await?))
+        }
+        GatewayCommand::Settings(_) => print(&settings::table(&read(connection, SETTINGS).await?).render(true)),
         GatewayCommand::Set { changes } => set(connection, changes).await,
     }
 }

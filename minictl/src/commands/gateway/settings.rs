@@ -8,6 +8,7 @@ use std::io::Read;
 use minipod_apiserver_ingress::settings::Settings;
 use minipod_proto::names;
 use minipod_routing::table::Range;
+use serde::Serialize;
 use tonic::codegen::http::Uri;
 
 use crate::error::CliError;
@@ -257,6 +258,34 @@ pub fn table(stored: &BTreeMap<String, String>) -> Table {
         table.row([key.clone(), shown(value), "UNKNOWN: the gateway ignores it".to_owned()]);
     }
     table
+}
+
+#[derive(Serialize)]
+pub struct SettingJson<'a> {
+    key: &'a str,
+    value: Option<&'a str>,
+    /// `None` for an unknown key.
+    description: Option<&'a str>,
+    valid: bool,
+}
+
+/// All settings, and then the unknown keys.
+pub fn json(stored: &BTreeMap<String, String>) -> Vec<SettingJson<'_>> {
+    let mut settings = Vec::new();
+    for &Setting { key, meaning, is_valid, .. } in ALL {
+        let value = stored.get(key).map(String::as_str);
+        let valid = value.is_none_or(|value| is_valid(value.trim()));
+        settings.push(SettingJson { key, value, description: Some(meaning), valid });
+    }
+    for (key, value) in stored.iter().filter(|(key, _)| ALL.iter().all(|setting| setting.key != *key)) {
+        settings.push(SettingJson { key, value: Some(value), description: None, valid: false });
+    }
+
+    // An invalid value with several lines may be a private key, which the table hides too.
+    for setting in settings.iter_mut().filter(|setting| !setting.valid) {
+        setting.value.take_if(|value| value.lines().count() > 1);
+    }
+    settings
 }
 
 #[cfg(test)]

@@ -6,11 +6,13 @@ use minipod_cluster_images::ClusterImage;
 use minipod_proto::Kind;
 
 use super::table::print_images;
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, print_warning};
+use crate::console::{print, print_json, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::loaded_images;
 use crate::view::images;
+use crate::view::json;
 
 const NO_IMAGES: &str = "there are no images; load one: minictl image load FILE";
 
@@ -22,6 +24,8 @@ pub struct ListArgs {
     /// Print only the replicas of images loaded into the cluster, on stdout.
     #[arg(long)]
     copies: bool,
+    #[command(flatten)]
+    output: JsonArgs,
 }
 
 /// Scripts parse the per-node table on stdout, so the replica table goes to stderr.
@@ -32,12 +36,27 @@ pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliE
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
         let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));
-        print(&images::copies(&kept, nodes, &unready_nodes).render(true))?;
+        if options.output.is_json() {
+            print_json_items(json::images::versions(&kept, nodes, &unready_nodes))?;
+        } else {
+            print(&images::copies(&kept, nodes, &unready_nodes).render(true))?;
+        }
         warn_of_unavailable(&kept);
         return Ok(());
     }
 
     let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
+    if options.output.is_json() {
+        let unpacked = unpacked?;
+        let report = json::images::report(&unpacked, json::images::versions(&kept, nodes, &unready_nodes));
+        print_json(&report)?;
+        warn_of_unavailable(&kept);
+        return match report.node_errors.len() {
+            0 => Ok(()),
+            failed => Err(CliError::PartlyFailed { failed, all: unpacked.nodes.len() }),
+        };
+    }
+
     let copies = images::copies(&kept, nodes, &unready_nodes);
     let printed = print_images(&unpacked?, if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" });
     if !copies.is_empty() {

@@ -22,9 +22,9 @@ use minipod_proto::v1::{EncryptionStage, Namespace, Node};
 pub use self::own_node::report_paths;
 use self::steps::EncryptionRequest;
 pub use self::transition::{EncryptOutcome, turn_on};
-use crate::args::duration_or_unlimited;
+use crate::args::{JsonArgs, duration_or_unlimited};
 use crate::connection::Connection;
-use crate::console::{print, print_note, print_warning};
+use crate::console::{print, print_json, print_note, print_warning};
 use crate::error::CliError;
 use crate::view::network::{self, NetworkFinding, Severity};
 
@@ -47,7 +47,7 @@ pub enum NetworkCommand {
     ///
     /// In an encrypted cluster, only pods and nodes can reach cluster IPs. To allow other machines, run `minictl
     /// annotate namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges=192.168.1.0/24`.
-    Status,
+    Status(JsonArgs),
 }
 
 #[derive(Debug, Args)]
@@ -66,7 +66,7 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
     let (goal, change, is_forced) = match command {
         NetworkCommand::Encrypt(change) => (EncryptionStage::On, change, false),
         NetworkCommand::Decrypt { change, force } => (EncryptionStage::Off, change, *force),
-        NetworkCommand::Status => return status(client).await,
+        NetworkCommand::Status(output) => return status(client, *output).await,
     };
     let request = EncryptionRequest { goal, ignores_absent_nodes: change.ignore_absent_nodes, is_forced };
     tokio::select! {
@@ -78,7 +78,7 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
     }
 }
 
-async fn status(client: &Client) -> Result<(), CliError> {
+async fn status(client: &Client, output: JsonArgs) -> Result<(), CliError> {
     let stage = match client.encryption_stage().await {
         Err(ClientError::Unsupported { .. }) => {
             print_note!("the API server is too old for encryption, so the cluster's stage is not known");
@@ -88,15 +88,24 @@ async fn status(client: &Client) -> Result<(), CliError> {
         stage => stage?,
     };
     let nodes = client.list::<Node>(&Query::all()).await?.items;
-    print(&network::status::page(stage, &nodes))?;
+    if output.is_json() {
+        let allowed = allowed_sources(client).await?;
+        return print_json(&network::status_json::report(stage, &nodes, allowed.as_ref()));
+    }
 
-    let allowed = match client.get::<Namespace>("", cluster_ip_sources::NAMESPACE).await {
-        Ok(namespace) => AllowedSources::of(namespace.meta()),
-        Err(ClientError::NotFound { .. }) => AllowedSources::default(),
-        Err(ClientError::Denied { .. }) => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
+    print(&network::status::page(stage, &nodes))?;
+    let Some(allowed) = allowed_sources(client).await? else { return Ok(()) };
     print(&network::allowed_sources::lines(stage, &allowed, &nodes))
+}
+
+/// `None` if the user may not read them.
+async fn allowed_sources(client: &Client) -> Result<Option<AllowedSources>, ClientError> {
+    match client.get::<Namespace>("", cluster_ip_sources::NAMESPACE).await {
+        Ok(namespace) => Ok(Some(AllowedSources::of(namespace.meta()))),
+        Err(ClientError::NotFound { .. }) => Ok(Some(AllowedSources::default())),
+        Err(ClientError::Denied { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Warns if traffic between nodes is unencrypted. The caller's work is done, so a failed request is ignored.

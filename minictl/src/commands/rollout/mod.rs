@@ -13,7 +13,7 @@ use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{MicroTime, Object, Time};
 use serde_json::{Value as Json, json};
 
-use crate::args::duration_or_unlimited;
+use crate::args::{JsonArgs, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
@@ -38,9 +38,16 @@ pub enum RolloutCommand {
         /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
         #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
         timeout: Duration,
+        #[command(flatten)]
+        output: JsonArgs,
     },
     /// List the revisions that `undo` can roll back to.
-    History(OneObjectArgs),
+    History {
+        #[command(flatten)]
+        workload: OneObjectArgs,
+        #[command(flatten)]
+        output: JsonArgs,
+    },
     /// Roll back to a previous revision.
     Undo {
         #[command(flatten)]
@@ -61,10 +68,10 @@ pub enum RolloutCommand {
 /// Runs a subcommand.
 pub async fn run(connection: &Connection, command: &RolloutCommand) -> Result<(), CliError> {
     match command {
-        RolloutCommand::Status { workload, watch, timeout } => {
-            status::run(connection, workload, *watch, *timeout).await
+        RolloutCommand::Status { workload, watch, timeout, output } => {
+            status::run(connection, workload, *watch, *timeout, *output).await
         }
-        RolloutCommand::History(workload) => revisions::history(connection, workload).await,
+        RolloutCommand::History { workload, output } => revisions::history(connection, workload, *output).await,
         RolloutCommand::Undo { workload, to_revision } => revisions::undo(connection, workload, *to_revision).await,
         RolloutCommand::Restart(workload) => restart(connection, workload).await,
         RolloutCommand::Pause(workload) => {

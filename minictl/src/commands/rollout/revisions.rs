@@ -7,12 +7,14 @@ use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::sidecars::Sidecar;
-use minipod_proto::v1::{Object, ObjectMeta};
+use minipod_proto::v1::{Object, ObjectMeta, Time};
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::{KINDS, check_not_paused};
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_note};
+use crate::console::{print, print_json_items, print_note};
 use crate::error::CliError;
 use crate::targets::{self, OneObjectArgs};
 use crate::view::{self, guarded_rollout, table::Table};
@@ -54,44 +56,99 @@ async fn list(connection: &Connection, kind: Kind, workload: &Object) -> Result<
     Ok(all)
 }
 
-pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Result<(), CliError> {
+/// A revision in the history. For a Deployment, only guarded rollouts (automatic rollback) record a status and the
+/// changed sources, because their revisions may differ only in ConfigMaps and Secrets.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HistoryEntry {
+    revision: i64,
+    images: Vec<String>,
+    change_cause: Option<String>,
+    created_at: Option<Time>,
+    status: Option<String>,
+    changed_sources: Vec<String>,
+}
+
+pub async fn history(connection: &Connection, workload: &OneObjectArgs, output: JsonArgs) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
     if let Some(sidecar) = objects::sidecar(&object)? {
+        if output.is_json() {
+            return print_json_items(sidecar_history(&sidecar));
+        }
         return print(&view::sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
     }
 
     let verdict = ReleaseVerdict::of(object.meta());
-    let headings = ["REVISION", "IMAGES", "CHANGE-CAUSE", "RELEASE", "CHANGED-SOURCES"];
-    let mut table = Table::new(&headings[..if verdict.is_some() { 5 } else { 3 }]);
+    let mut entries = Vec::new();
     let mut previous = ObjectMeta::default();
     for Revision { number, template, cause, holder } in list(connection, kind, &object).await? {
-        let shown = |container: &Json| {
-            let image = text(&container["image"]);
-            let pin = pinned_images(&holder).find(|(name, _)| *name == image);
-            pin.map_or_else(|| image.to_owned(), |(_, id)| format!("{image}@{}", view::images::short_digest(id)))
-        };
-        let images: Vec<String> = elements(&template["spec"]["containers"]).iter().map(shown).collect();
-        let mut cells = vec![number.to_string(), images.join(","), cause.unwrap_or(NONE.to_owned())];
-        cells.extend(verdict.iter().flat_map(|verdict| rollout_cells(verdict, &previous, &holder)));
-        table.row(cells);
+        let containers = elements(&template["spec"]["containers"]).iter();
+        entries.push(HistoryEntry {
+            revision: number,
+            images: containers.map(|container| pinned_image(text(&container["image"]), &holder, output)).collect(),
+            change_cause: cause,
+            created_at: holder.creation_timestamp,
+            status: verdict.as_ref().and_then(|verdict| rollout_status(verdict, &holder)),
+            changed_sources: if verdict.is_some() { changed_sources(&previous, &holder) } else { Vec::new() },
+        });
         previous = holder;
     }
 
-    print(&table.render(true))
+    if output.is_json() {
+        print_json_items(entries)
+    } else {
+        print(&history_table(entries, verdict.is_some()).render(true))
+    }
 }
 
-/// The extra columns for a Deployment with guarded rollouts (automatic rollback), whose revisions may differ only in
-/// ConfigMaps and Secrets.
-fn rollout_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMeta) -> [String; 2] {
-    let state = match &set.name {
-        name if *name == verdict.set => verdict.phase.reason(),
-        name if *name == verdict.stable => "LastGood",
-        _ => set.annotations.get(FAILED_AS).map_or(NONE, String::as_str),
-    };
+fn sidecar_history(Sidecar { status, .. }: &Sidecar) -> impl Iterator<Item = HistoryEntry> {
+    status.revisions.iter().map(move |revision| HistoryEntry {
+        revision: revision.number,
+        images: vec![revision.template.container.image.clone()],
+        change_cause: view::json::non_empty(&revision.change_cause).map(str::to_owned),
+        created_at: revision.created_at,
+        status: Some(view::sidecar::outcome(status, revision).to_owned()),
+        changed_sources: Vec::new(),
+    })
+}
+
+fn history_table(entries: Vec<HistoryEntry>, is_guarded: bool) -> Table {
+    let width = if is_guarded { 5 } else { 3 };
+    let mut table = Table::new(&["REVISION", "IMAGES", "CHANGE-CAUSE", "RELEASE", "CHANGED-SOURCES"][..width]);
+    for entry in entries {
+        let cells = [
+            entry.revision.to_string(),
+            entry.images.join(","),
+            entry.change_cause.unwrap_or(NONE.to_owned()),
+            entry.status.unwrap_or(NONE.to_owned()),
+            if entry.changed_sources.is_empty() { NONE.to_owned() } else { entry.changed_sources.join(",") },
+        ];
+        table.row(cells.into_iter().take(width));
+    }
+    table
+}
+
+/// An image with the digest to which a revision pins it. The table shortens the digest.
+fn pinned_image(image: &str, holder: &ObjectMeta, output: JsonArgs) -> String {
+    match pinned_images(holder).find(|(name, _)| *name == image) {
+        Some((_, id)) if output.is_json() => format!("{image}@{id}"),
+        Some((_, id)) => format!("{image}@{}", view::images::short_digest(id)),
+        None => image.to_owned(),
+    }
+}
+
+fn rollout_status(verdict: &ReleaseVerdict, set: &ObjectMeta) -> Option<String> {
+    match &set.name {
+        name if *name == verdict.set => Some(verdict.phase.reason().to_owned()),
+        name if *name == verdict.stable => Some("LastGood".to_owned()),
+        _ => set.annotations.get(FAILED_AS).cloned(),
+    }
+}
+
+fn changed_sources(previous: &ObjectMeta, set: &ObjectMeta) -> Vec<String> {
     let sources = guarded_rollout::changed_sources(previous, set).into_iter().map(|(source, _)| source.to_string());
     let images = guarded_rollout::changed_images(previous, set).into_iter().map(|(image, _)| format!("Image/{image}"));
-    let changed = Vec::from_iter(sources.chain(images));
-    [state.to_owned(), if changed.is_empty() { NONE.to_owned() } else { changed.join(",") }]
+    sources.chain(images).collect()
 }
 
 /// The revision of a workload to which `undo` rolls back.

@@ -8,13 +8,16 @@ use minipod_proto::releases::is_guarded;
 use minipod_proto::sidecars;
 use minipod_proto::v1::Object;
 use rustix::termios::tcgetwinsize;
+use serde::Serialize;
 
 use super::KINDS;
+use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{ERASE_LINE, print, print_note, print_progress, print_stderr};
+use crate::console::{ERASE_LINE, print, print_json, print_note, print_progress, print_stderr};
 use crate::error::CliError;
 use crate::rollouts::{self, OutdatedStatus};
 use crate::targets::OneObjectArgs;
+use crate::view::json;
 use crate::view::progress::UpdateProgress;
 use crate::view::{sidecar, text};
 use crate::{objects, waiting};
@@ -22,11 +25,40 @@ use crate::{objects, waiting};
 /// The assumed width, in characters, of a terminal that does not report one.
 const DEFAULT_WIDTH: usize = 80;
 
+/// The state of a rollout when the command ends.
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    kind: &'a str,
+    namespace: Option<&'a str>,
+    name: &'a str,
+    status: RolloutState,
+    message: Option<String>,
+}
+
+#[derive(Serialize)]
+enum RolloutState {
+    Progressing,
+    Complete,
+    Failed,
+    Deleted,
+}
+
+impl StatusJson<'_> {
+    fn record(&mut self, progress: &UpdateProgress) {
+        (self.status, self.message) = match progress {
+            UpdateProgress::InProgress(state) => (RolloutState::Progressing, Some(state.clone())),
+            UpdateProgress::Stuck(why) => (RolloutState::Failed, Some(why.clone())),
+            UpdateProgress::Done => (RolloutState::Complete, None),
+        };
+    }
+}
+
 pub async fn run(
     connection: &Connection,
     workload: &OneObjectArgs,
     waits: bool,
     timeout: Duration,
+    output: JsonArgs,
 ) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
     let name = objects::name(&object);
@@ -39,15 +71,23 @@ pub async fn run(
         false => CliError::usage(format!("{name} {}", text::line(why)), hint),
     };
     let failed = |why: &str| error(why, &hint);
-    let is_in_place = waits && is_sidecar && stdout().is_terminal();
-    let mut line = StateLine { name: &name, is_in_place, last: String::new() };
+    let is_in_place = waits && is_sidecar && !output.is_json() && stdout().is_terminal();
+    let mut line = StateLine { name: &name, is_in_place, uses_stderr: output.is_json(), last: String::new() };
     let outdated = OutdatedStatus::find(connection, &object).await;
+    let mut report = StatusJson {
+        kind: kind.name(),
+        namespace: json::non_empty(&meta.namespace),
+        name: &meta.name,
+        status: RolloutState::Progressing,
+        message: None,
+    };
     let mut stuck = None;
     let check = |now: Option<&Object>| {
         let Some(now) = now else {
+            report.status = RolloutState::Deleted;
             return Some(Err(error("was deleted", "see: minictl events")));
         };
-        match progress_of(now, &outdated) {
+        match progress_of(now, &outdated).inspect(|progress| report.record(progress)) {
             Err(error) => Some(Err(error)),
             Ok(UpdateProgress::Stuck(why)) => {
                 stuck = Some(now.clone());
@@ -63,6 +103,7 @@ pub async fn run(
     let waited = waiting::until(connection, kind, (&meta.namespace, &meta.name), check);
     let ended = tokio::time::timeout_at(waiting::deadline(timeout), waited).await;
     let last = line.finish();
+    let printed = if output.is_json() { print_json(&report) } else { Ok(()) };
     if let Some(stuck) = stuck {
         for line in rollouts::last_lines(connection, &stuck).await {
             print_stderr!("{line}");
@@ -70,8 +111,11 @@ pub async fn run(
     }
 
     let ended = ended.map_err(|_| failed(&format!("is not rolled out after {} s: {last}", timeout.as_secs())))?;
-    let Some(complete) = ended?? else { return Ok(()) };
-    print(&format!("{name} successfully rolled out\n"))?;
+    let Some(complete) = ended?? else { return printed };
+    printed?;
+    if !output.is_json() {
+        print(&format!("{name} successfully rolled out\n"))?;
+    }
     if let Some(note) = objects::sidecar(&complete)?.as_ref().and_then(sidecar::shortfall) {
         print_note!("{note}");
     }
@@ -88,6 +132,7 @@ struct StateLine<'a> {
     name: &'a str,
     /// Whether a state overwrites the one before it.
     is_in_place: bool,
+    uses_stderr: bool,
     last: String,
 }
 
@@ -104,6 +149,8 @@ impl StateLine<'_> {
             let width = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col)).filter(|width| *width > 0);
             let fitting: String = line.chars().take(width.unwrap_or(DEFAULT_WIDTH) - 1).collect();
             let _ = print(&format!("{ERASE_LINE}{fitting}"));
+        } else if self.uses_stderr {
+            print_stderr!("{line}");
         } else {
             print_progress!("{line}");
         }

@@ -2,9 +2,11 @@
 
 use clap::{Args, Subcommand};
 use minipod_proto::v1::StoreMember;
+use serde::Serialize;
 
+use crate::args::JsonArgs;
 use crate::connection::{self, ConnectionArgs};
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_json_items, print_stderr};
 use crate::error::CliError;
 use crate::services::DATA_DIR;
 use crate::view::table::Table;
@@ -14,7 +16,7 @@ use crate::view::text;
 pub enum MemberCommand {
     /// List the members and their peer addresses.
     #[command(visible_alias = "ls")]
-    List,
+    List(JsonArgs),
     /// Re-add a removed member, or add a new etcd member. Then start it with an empty data directory.
     ///
     /// An API server that is listed in --peers and starts with an empty data directory adds itself once its old member
@@ -33,11 +35,32 @@ pub struct MemberArgs {
     member: String,
 }
 
+/// Has the field names of `store status`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MemberJson {
+    /// Hexadecimal.
+    id: String,
+    name: String,
+    is_learner: bool,
+    peer_urls: Vec<String>,
+}
+
+impl From<StoreMember> for MemberJson {
+    fn from(StoreMember { id, name, is_learner, peer_urls, .. }: StoreMember) -> Self {
+        Self { id: format!("{id:x}"), name, is_learner, peer_urls }
+    }
+}
+
 /// Runs a subcommand of `store member`.
 pub async fn run(args: &ConnectionArgs, command: &MemberCommand) -> Result<(), CliError> {
     let client = connection::open(args)?.client;
     match command {
-        MemberCommand::List => print(&table(&client.store_status().await?.members)),
+        MemberCommand::List(output) if output.is_json() => {
+            let members = client.store_status().await?.members;
+            print_json_items(members.into_iter().filter(|member| member.id != 0).map(MemberJson::from))
+        }
+        MemberCommand::List(_) => print(&table(&client.store_status().await?.members)),
         MemberCommand::Add(MemberArgs { member }) => {
             let members = client.add_store_member(member).await?;
             print(&format!("member {} added\n{}", text::line(member), table(&members)))?;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use minipod_client::ClientError;
 use minipod_proto::v1::{CreateJoinTokenRequest, JoinTokenInfo, Time};
+use serde::Serialize;
 
-use crate::args;
+use crate::args::{self, JsonArgs};
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, print_table_or, print_warning};
+use crate::console::{print, print_json_items, print_stderr, print_table_or, print_warning};
 use crate::error::CliError;
 use crate::view::{age, table::Table};
 
@@ -21,7 +22,7 @@ pub enum TokenCommand {
     Create(CreateTokenArgs),
     /// List join tokens, without their secrets.
     #[command(visible_alias = "ls")]
-    List,
+    List(JsonArgs),
     /// Revoke a join token. Machines that have already joined stay in the cluster.
     #[command(visible_alias = "rm", alias = "remove")]
     Delete {
@@ -52,12 +53,32 @@ enum Daemon {
     Machine,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TokenJson<'a> {
+    id: &'a str,
+    daemon: &'a str,
+    uses: i32,
+    max_uses: i32,
+    expires_at: Option<Time>,
+}
+
+impl<'a> TokenJson<'a> {
+    fn of(token: &'a JoinTokenInfo) -> Self {
+        Self { id: &token.id, daemon: &token.daemon, uses: token.used, max_uses: token.uses, expires_at: token.expires }
+    }
+}
+
 /// Runs a subcommand of `token`.
 pub async fn run(connection: &Connection, command: &TokenCommand) -> Result<(), CliError> {
     match command {
         TokenCommand::Create(options) => create(connection, options).await,
-        TokenCommand::List => {
+        TokenCommand::List(output) => {
             let tokens = connection.client.join_tokens().await?;
+            if output.is_json() {
+                return print_json_items(tokens.iter().map(TokenJson::of));
+            }
+
             print_table_or(
                 &table(&tokens, minipod_clock::now().into()),
                 "there are no join tokens; make one: minictl token create",

@@ -11,10 +11,11 @@ use minipod_proto::v1::PersistentVolumeClaim;
 
 use crate::args::WideFormat;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, print_warning};
+use crate::console::{print, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::operations;
 use crate::view::claim_data::{self, Layout};
+use crate::view::json;
 use crate::view::text;
 use change::{MoveArgs, PromoteArgs};
 use undo::UndoArgs;
@@ -66,7 +67,8 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     // The measurement takes time, so it comes first. Otherwise the standby copies would seem older than they are.
     let measured = connection.client.measure_claims(namespace, "").await;
     let claims = connection.client.list::<PersistentVolumeClaim>(&Query::namespace(namespace)).await?.items;
-    if claims.is_empty() {
+    let is_json = options.output == Some(WideFormat::Json);
+    if claims.is_empty() && !is_json {
         print_stderr!("no claims found");
         return Ok(());
     }
@@ -75,6 +77,10 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
         print_warning!("the used bytes are left out: {error}");
         Vec::new()
     });
+    if is_json {
+        return print_json_items(json::volumes::items(&claims, &measured));
+    }
+
     let layout = Layout { has_namespaces: options.all_namespaces, is_wide: options.output.is_some() };
     print(&claim_data::table(&claims, &measured, layout, minipod_clock::now().into()).render(true))
 }

@@ -20,7 +20,7 @@ pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -
 
     let mut lines = Vec::new();
     if stage == EncryptionStage::On {
-        lines.extend(nodes.iter().filter_map(routing_fault));
+        lines.extend(nodes.iter().filter_map(routing_fault).map(|fault| format!("broken: {fault}")));
         lines.push(format!("cluster IPs: open to {clients}"));
 
         let old: Vec<&str> = nodes.iter().filter(|node| !has_boundary(node)).map(Resource::name).collect();
@@ -43,18 +43,18 @@ pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -
 }
 
 /// The line for a node that has encryption and no broken path, but still cannot deliver some pod traffic.
-fn routing_fault(node: &Node) -> Option<String> {
+pub(super) fn routing_fault(node: &Node) -> Option<String> {
     let has_broken_path = node.network()?.paths.iter().any(|path| path.state() == State::Broken);
     if has_broken_path || node.network_problem().is_some() || is_absent(node) {
         return None;
     }
 
     let condition = node.condition(NETWORK_UNAVAILABLE).filter(|condition| condition.status == "True")?;
-    Some(format!("broken: node {}: {}", node.name(), condition.message))
+    Some(format!("node {}: {}", node.name(), condition.message))
 }
 
 /// Whether the node's agent can block outside machines from reaching cluster IPs.
-fn has_boundary(node: &Node) -> bool {
+pub(super) fn has_boundary(node: &Node) -> bool {
     node.declares(features::NETWORK_BOUNDARY)
 }
 

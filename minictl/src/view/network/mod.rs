@@ -12,6 +12,7 @@ pub mod allowed_sources;
 pub mod fixture;
 mod paths;
 pub mod status;
+pub mod status_json;
 #[cfg(test)]
 mod tests;
 
@@ -28,7 +29,7 @@ const MAX_NAMES: usize = 4;
 const MAX_LINES: usize = 10;
 
 /// The severity of a [`NetworkFinding`], worst first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub enum Severity {
     /// Some pods cannot reach each other.
     Fault,

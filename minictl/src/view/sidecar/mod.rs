@@ -118,7 +118,8 @@ pub fn history(status: &Status, now: Time) -> Table {
     table
 }
 
-fn outcome(status: &Status, revision: &Revision) -> &'static str {
+/// How a revision's rollout went, as one word.
+pub fn outcome(status: &Status, revision: &Revision) -> &'static str {
     match revision.number {
         number if number == status.stable_revision && revision.released => "Stable",
         _ if !revision.failure.is_empty() => "Failed",

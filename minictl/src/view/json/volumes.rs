@@ -1,0 +1,76 @@
+//! The JSON of `minictl volume list`.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::Resource;
+use minipod_proto::claim_data::{LastBackup, Role};
+use minipod_proto::v1::{PersistentVolumeClaim, Time, measured_claims::Claim as Measured};
+use serde::Serialize;
+
+use super::non_empty;
+use crate::view::columns;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Volume<'a> {
+    namespace: &'a str,
+    name: &'a str,
+    node: Option<&'a str>,
+    status: String,
+    storage_class: Option<&'a str>,
+    capacity_bytes: Option<u64>,
+    used_bytes: Option<u64>,
+    /// False if the volume may use more than `used_bytes`.
+    measurement_complete: bool,
+    standby_wanted: bool,
+    standby: Option<Standby>,
+    last_backup: Option<LastBackup>,
+    spare_copies: Vec<SpareCopy>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Standby {
+    node: String,
+    synced_at: Time,
+    /// Whether the volume has been idle since then.
+    current: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SpareCopy {
+    node: String,
+    role: Role,
+    kept_until: Option<Time>,
+}
+
+pub fn items<'a>(claims: &'a [PersistentVolumeClaim], measured: &[Measured]) -> Vec<Volume<'a>> {
+    let sizes = BTreeMap::from_iter(measured.iter().map(|size| ((size.namespace.as_str(), size.name.as_str()), size)));
+    claims.iter().map(|claim| volume(claim, sizes.get(&(claim.namespace(), claim.name())).copied())).collect()
+}
+
+fn volume<'a>(claim: &'a PersistentVolumeClaim, measured: Option<&Measured>) -> Volume<'a> {
+    let data = claim.data();
+    let spares = data.spares.iter();
+    Volume {
+        namespace: claim.namespace(),
+        name: claim.name(),
+        node: claim.node(),
+        status: columns::claim_status(claim),
+        storage_class: non_empty(claim.class()),
+        capacity_bytes: claim.capacity().is_some().then(|| claim.capacity_bytes()),
+        used_bytes: measured.map(|measured| measured.bytes),
+        measurement_complete: measured.is_some_and(|measured| measured.is_complete),
+        standby_wanted: data.standby_policy().is_some(),
+        standby: data.standby.as_ref().map(|standby| Standby {
+            node: standby.node.clone(),
+            synced_at: Time::from_unix_ms(standby.time_ms()),
+            current: data.standby_idle,
+        }),
+        last_backup: data.backup.clone(),
+        spare_copies: spares
+            .map(|spare| SpareCopy { node: spare.node.clone(), role: spare.role, kept_until: spare.until })
+            .collect(),
+    }
+}
