@@ -3,6 +3,7 @@
 //! The prefixes `s:` and `a:` mark sidecar and app containers.
 
 use crate::support::*;
+use minipod_diagnosis::{FailedProbe, ProbeError, ProbeKind, status::terminations};
 use minipod_proto::v1::{
     ExecAction, GrpcAction, HttpGetAction, HttpHeader, Lifecycle, LifecycleHandler, Pod, PodStatus, Probe, SleepAction,
     TcpSocketAction,
@@ -88,9 +89,15 @@ fn liveness_restarts_and_readiness_is_reported() {
         std::fs::remove_file(volume.join("ready")).expect("remove");
         let status = node.wait("uid-live", "not ready", |status| !is_ready(status)).await;
         assert_eq!(container(&status, "web").restart_count, 0);
+        let not_found = FailedProbe { kind: ProbeKind::Readiness, error: ProbeError::HttpStatus { code: 404 } };
+        assert_eq!(container(&status, "web").probe_failure, Some(not_found.into()));
 
         std::fs::write(volume.join("sick"), b"").expect("write");
-        node.wait("uid-live", "a restart", |status| container(status, "web").restart_count >= 1).await;
+        let status = node.wait("uid-live", "a restart", |status| container(status, "web").restart_count >= 1).await;
+        let killed_for = terminations(container(&status, "web")).find_map(|end| end.details?.killed_for);
+        let sick = FailedProbe { kind: ProbeKind::Liveness, error: ProbeError::ExitCode { code: 1 } };
+        assert_eq!(killed_for, Some(sick.into()));
+
         for reason in ["Unhealthy", "Killing"] {
             node.wait_event("uid-live", reason).await;
         }

@@ -38,6 +38,8 @@ pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) ->
         false => Context { lookup: Some(&lookup), ..Context::default() },
     };
 
+    // A failed binding says nothing about the revision.
+    let fits_no_node = pod.condition("PodScheduled").is_some_and(|scheduled| scheduled.reason == "Unschedulable");
     let crash = excess_crash(pod, allowed_exits);
     let has_crashed = crash.is_some();
     let diagnosis = crash.unwrap_or_else(|| diagnose(pod, &context));
@@ -47,7 +49,7 @@ pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) ->
         _ if has_crashed => PodStage::Crashed,
         _ if pods::is_ready(pod) => PodStage::Ready,
         _ if diagnosis.sidecar.is_some() => PodStage::Starting,
-        Cause::Unschedulable { .. } => PodStage::Unschedulable,
+        Cause::Unschedulable { .. } if fits_no_node => PodStage::Unschedulable,
         Cause::AwaitingUpload { .. } => PodStage::AwaitsUpload,
         Cause::NoLongerReady => PodStage::NoLongerReady,
         _ if diagnosis.missing_image().is_some() => PodStage::LacksImage,

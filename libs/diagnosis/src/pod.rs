@@ -18,6 +18,7 @@ pub fn diagnose(pod: &Pod, context: &Context) -> Diagnosis {
     let with = |cause| Diagnosis::new(pod, cause, last_transition(pod));
     let node = || pod.spec().node_name.clone();
     let shuts_down = pod.condition("Ready").is_some_and(|ready| ready.reason == node_loss::SHUTDOWN);
+    let has_node_report = pod.status().container_statuses.iter().any(|status| status.state.is_some());
 
     match pod.phase() {
         _ if pod.is_terminating() => terminating(pod, context),
@@ -29,7 +30,7 @@ pub fn diagnose(pod: &Pod, context: &Context) -> Diagnosis {
             Diagnosis::new(pod, Cause::Asleep, changed_at(pod, sleep::POD_CONDITION))
         }
         _ if pod.condition_true("Ready") => with(Cause::Ready),
-        _ if pod.node_name().is_none() && pod.status().container_statuses.is_empty() => unscheduled(pod, context),
+        _ if pod.node_name().is_none() && !has_node_report => unscheduled(pod, context),
         _ => unready(pod, context),
     }
 }
