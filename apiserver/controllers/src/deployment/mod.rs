@@ -23,6 +23,7 @@ use minipod_api_types::{
 use minipod_proto::{
     Kind,
     releases::{self, ReleasePhase, ReleaseVerdict},
+    silences,
     v1::ObjectMeta,
 };
 use scaling::{Limits, PodCounts, Size};
@@ -282,10 +283,12 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Stored
 }
 
 /// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. The settings for sleep
-/// (pausing or scaling to zero while idle) and guarded rollouts are not part of a revision, so every ReplicaSet has the
-/// current settings.
+/// (pausing or scaling to zero while idle), guarded rollouts and silences are not part of a revision, so every
+/// ReplicaSet has the current settings.
 fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
-    let is_setting = |name: &str| sleep::is_setting(name) || releases::SETTINGS.contains(&name);
+    let is_setting = |name: &str| {
+        sleep::is_setting(name) || releases::SETTINGS.contains(&name) || silences::parse_key(name).is_some()
+    };
     annotations.retain(|name, _| !is_setting(name));
     let present = deployment.meta().annotations.iter().filter(|(name, _)| is_setting(name));
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));

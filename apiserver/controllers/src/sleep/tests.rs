@@ -411,9 +411,14 @@ fn no_replica_set_has_settings_that_an_undo_could_bring_back() {
     cluster.set_phase("", "Ready").set_phase("", "Ready");
     let pods = pod_names(&cluster);
 
-    for name in ["sleep-after", "wake-timeout", "sleep-ignore-ports"] {
-        let set = |value: &str| format!("metadata: {{annotations: {{minipod.dev/{name}: {value}}}}}");
-        let copies = format!("/metadata/annotations/minipod.dev~1{name}");
+    for name in [
+        "minipod.dev/sleep-after",
+        "minipod.dev/wake-timeout",
+        "minipod.dev/sleep-ignore-ports",
+        "silence.minipod.dev/all",
+    ] {
+        let set = |value: &str| format!("metadata: {{annotations: {{{name}: {value}}}}}");
+        let copies = format!("/metadata/annotations/{}", name.replace('/', "~1"));
         assert_eq!(cluster.patch("Deployment a", &set("'90'")).column("ReplicaSet", &copies), "90 90");
         assert_eq!(cluster.patch("Deployment a", &set("null")).column("ReplicaSet", &copies), "");
         // Earlier versions left such copies behind.

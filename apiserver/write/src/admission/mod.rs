@@ -17,4 +17,5 @@ pub mod service_account;
 pub mod service_links;
 pub mod sidecars;
 pub(crate) mod signers;
+pub(crate) mod silences;
 pub mod storage_class;

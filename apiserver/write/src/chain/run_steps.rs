@@ -22,7 +22,7 @@ use super::{
 use crate::{
     admission::{
         addresses, escalation, exposure, ingress, ingress_class, limit_range, pod_additions, pod_security, priority,
-        quota, resize, service_account, service_links, sidecars, signers, storage_class,
+        quota, resize, service_account, service_links, sidecars, signers, silences, storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
@@ -228,6 +228,10 @@ impl<'a> Admission<'a> {
         match self.request.resource.custom() {
             Some(custom) => merge_results(checked, Box::pin(validate_custom(custom, old, new)).await)?,
             None => checked?,
+        }
+
+        if is_from_client {
+            ApiError::unless_valid(silences::errors(old, new))?;
         }
 
         if old.is_none()
