@@ -116,7 +116,11 @@ async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedN
         }
         _ => (Some(Frame::Images(ImageListResponse::default())), Code::Ok),
     };
-    for frame in response.into_iter().chain([Frame::End(TunnelEnd { code: code as i32, message: "fake".into() })]) {
+    for frame in response.into_iter().chain([Frame::End(TunnelEnd {
+        code: code as i32,
+        message: "fake".into(),
+        ..TunnelEnd::default()
+    })]) {
         let _ = send.send(TunnelFrame { frame: Some(frame) }).await;
     }
 

@@ -758,7 +758,11 @@ async fn logs_exec_and_images_use_tunnels() {
     put(&send, Frame::Data("line 1\n".into())).await;
     let (mut chunks, mut access) = reading.await.expect("the reader goes on");
     assert_eq!(chunks.message().await.expect("open").expect("a chunk").data, "line 1\n");
-    put(&send, Frame::End(TunnelEnd { code: 9, message: "the container has not started".into() })).await;
+    put(
+        &send,
+        Frame::End(TunnelEnd { code: 9, message: "the container has not started".into(), ..TunnelEnd::default() }),
+    )
+    .await;
     let ended = chunks.message().await.expect_err("an error");
     assert_eq!((ended.code(), ended.message()), (Grpc::FailedPrecondition, "the container has not started"));
 
@@ -893,7 +897,11 @@ async fn a_session_on_another_server_is_recognized_and_reachable() {
     put(&send, Frame::Data("line 1\n".into())).await;
     let (mut chunks, access) = reading.await.expect("the reader goes on");
     assert_eq!(chunks.message().await.expect("open").expect("a chunk").data, "line 1\n");
-    put(&send, Frame::End(TunnelEnd { code: 9, message: "the container has not started".into() })).await;
+    put(
+        &send,
+        Frame::End(TunnelEnd { code: 9, message: "the container has not started".into(), ..TunnelEnd::default() }),
+    )
+    .await;
     let ended = chunks.message().await.expect_err("an error");
     assert_eq!((ended.code(), ended.message()), (Grpc::FailedPrecondition, "the container has not started"));
     assert_eq!(inbound.message().await.expect("ended in order"), None);

@@ -8,6 +8,7 @@
 // would compile the gRPC client and the retries again.
 
 use futures_util::future::BoxFuture;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::explaining_client::ExplainingClient;
 use minipod_proto::v1::node_access_client::NodeAccessClient;
 use minipod_proto::v1::objects_client::ObjectsClient;
@@ -259,12 +260,12 @@ impl Client {
         };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.evict(request).await };
         let response = self.objects(operation.clone(), Retry::NeverSent, request, call).await;
-        let response = response.map_err(|error| match error {
-            // A full datastore gives the same gRPC code. Only the server's message distinguishes the two errors.
-            ClientError::TooLarge { operation, message } if message.contains("disruption budget") => {
+        let response = response.map_err(|error| match (error.reason(), error) {
+            // A full datastore gives the same gRPC code.
+            (Some(ErrorReason::DisruptionBudget), ClientError::TooLarge { operation, message }) => {
                 ClientError::Budget { operation, message }
             }
-            error => error,
+            (_, error) => error,
         })?;
         let missing = || ClientError::Answer { operation: operation.clone(), message: "it has no object".to_owned() };
         Ok((typed(response.object.ok_or_else(missing)?, || operation)?, response.gone))

@@ -4,19 +4,36 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use minipod_proto::error_reason::ErrorReason;
 use tonic::{Code, ConnectError, Status};
 
+use crate::compat;
+
 /// A call's verb and object, for messages: `get Pod default/web`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct Operation {
     verb: &'static str,
     object: String,
+    /// Why the call failed. It is kept here because a new field in a variant of [`ClientError`] would break callers.
+    failure: Option<Box<ErrorReason>>,
+}
+
+impl PartialEq for Operation {
+    fn eq(&self, other: &Operation) -> bool {
+        self.verb == other.verb && self.object == other.object
+    }
 }
 
 impl Operation {
     /// Creates an operation. `verb` is user-facing, such as `get`. `object` has the kind and the name.
     pub fn new(verb: &'static str, object: impl Into<String>) -> Operation {
-        Operation { verb, object: object.into() }
+        Operation { verb, object: object.into(), failure: None }
+    }
+
+    /// The verb, such as `get`.
+    #[must_use]
+    pub fn verb(&self) -> &'static str {
+        self.verb
     }
 
     /// Kind and name of the object.
@@ -68,7 +85,7 @@ pub enum ClientError {
         message: String,
     },
     /// The object or a parameter is invalid.
-    #[error("{operation}: {}", problems.join("\n  "))]
+    #[error("{operation}: {}", self.description())]
     Invalid {
         /// The call.
         operation: Operation,
@@ -108,7 +125,7 @@ pub enum ClientError {
         message: String,
     },
     /// The client could not reach any API server, and sent nothing.
-    #[error("{operation}: no API server answers at {servers}: {reason}")]
+    #[error("{operation}: {}", self.description())]
     Unreachable {
         /// The call.
         operation: Operation,
@@ -126,7 +143,7 @@ pub enum ClientError {
         message: String,
     },
     /// The server did not respond in time. A write may or may not have happened.
-    #[error("{operation}: no answer within {seconds} s")]
+    #[error("{operation}: {}", self.description())]
     Timeout {
         /// The call.
         operation: Operation,
@@ -134,7 +151,7 @@ pub enum ClientError {
         seconds: u64,
     },
     /// The server does not implement the call.
-    #[error("{operation}: the server does not support this: {message}")]
+    #[error("{operation}: {}", self.description())]
     Unsupported {
         /// The call.
         operation: Operation,
@@ -152,7 +169,7 @@ pub enum ClientError {
         message: String,
     },
     /// The response breaks the API's contract.
-    #[error("{operation}: the server's answer makes no sense: {message}")]
+    #[error("{operation}: {}", self.description())]
     Answer {
         /// The call.
         operation: Operation,
@@ -160,7 +177,7 @@ pub enum ClientError {
         message: String,
     },
     /// The client could not read the data to send.
-    #[error("{operation}: read the data to send")]
+    #[error("{operation}: {}", self.description())]
     Input {
         /// The call.
         operation: Operation,
@@ -181,7 +198,9 @@ pub enum ClientError {
 impl ClientError {
     /// Converts a gRPC status to an error.
     #[must_use]
-    pub fn from_status(operation: Operation, status: &Status) -> ClientError {
+    pub fn from_status(mut operation: Operation, status: &Status) -> ClientError {
+        operation.failure = ErrorReason::of(status).map(Box::new);
+
         if connection_broke(status) {
             return ClientError::Unavailable {
                 operation,
@@ -237,11 +256,67 @@ impl ClientError {
     /// outside system:masters.
     pub(crate) fn or_unknown_call(self) -> ClientError {
         match self {
-            ClientError::Denied { operation, message } if message.contains(" cannot call /") => {
+            ClientError::Denied { operation, message } if compat::is_unknown_call(&message) => {
                 ClientError::Unsupported { operation, message }
             }
             other => other,
         }
+    }
+
+    /// The call that failed. `None` for an invalid server address.
+    #[must_use]
+    pub fn operation(&self) -> Option<&Operation> {
+        match self {
+            ClientError::NotFound { operation, .. }
+            | ClientError::AlreadyExists { operation, .. }
+            | ClientError::Conflict { operation, .. }
+            | ClientError::Refused { operation, .. }
+            | ClientError::Invalid { operation, .. }
+            | ClientError::Expired { operation, .. }
+            | ClientError::TooLarge { operation, .. }
+            | ClientError::Budget { operation, .. }
+            | ClientError::Denied { operation, .. }
+            | ClientError::Unreachable { operation, .. }
+            | ClientError::Unavailable { operation, .. }
+            | ClientError::Timeout { operation, .. }
+            | ClientError::Unsupported { operation, .. }
+            | ClientError::Server { operation, .. }
+            | ClientError::Answer { operation, .. }
+            | ClientError::Input { operation, .. } => Some(operation),
+            ClientError::Address { .. } => None,
+        }
+    }
+
+    /// The error message without the operation.
+    #[must_use]
+    pub fn description(&self) -> String {
+        match self {
+            ClientError::NotFound { message, .. }
+            | ClientError::AlreadyExists { message, .. }
+            | ClientError::Conflict { message, .. }
+            | ClientError::Refused { message, .. }
+            | ClientError::Expired { message, .. }
+            | ClientError::TooLarge { message, .. }
+            | ClientError::Budget { message, .. }
+            | ClientError::Denied { message, .. }
+            | ClientError::Unavailable { message, .. }
+            | ClientError::Server { message, .. } => message.clone(),
+            ClientError::Invalid { problems, .. } => problems.join("\n  "),
+            ClientError::Unreachable { servers, reason, .. } => {
+                format!("no API server responds at {servers}: {reason}")
+            }
+            ClientError::Timeout { seconds, .. } => format!("no response within {seconds} s"),
+            ClientError::Unsupported { message, .. } => format!("the server does not support this: {message}"),
+            ClientError::Answer { message, .. } => format!("the server's response makes no sense: {message}"),
+            ClientError::Input { .. } => "read the data to send".to_owned(),
+            ClientError::Address { .. } => self.to_string(),
+        }
+    }
+
+    /// The machine-readable reason, if the error has one. Also works with API servers and agents that send no details.
+    #[must_use]
+    pub fn reason(&self) -> Option<ErrorReason> {
+        self.operation()?.failure.as_deref().cloned().or_else(|| compat::reason(self))
     }
 
     /// Whether the object does not exist.

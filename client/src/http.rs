@@ -3,6 +3,7 @@
 
 use http_body_util::{BodyExt, Limited};
 use minipod_identity::WARNING;
+use minipod_proto::error_reason::{self, ErrorReason};
 use serde_json::Value as Json;
 use tonic::{
     Code, Response, Status,
@@ -86,5 +87,13 @@ fn status(code: u16, json: &Json) -> Status {
         503 => Code::Unavailable,
         _ => Code::Internal,
     };
-    Status::new(code, json["message"].as_str().unwrap_or_default())
+    let status = Status::new(code, json["message"].as_str().unwrap_or_default());
+
+    let mut causes = json["details"]["causes"].as_array().into_iter().flatten();
+    let reason = causes.find_map(|cause| match cause["reason"].as_str()? {
+        "FieldManagerConflict" => Some(ErrorReason::FieldManagerConflict),
+        "ServiceAccountMissing" => Some(ErrorReason::ServiceAccountMissing),
+        _ => None,
+    });
+    error_reason::with_reason(status, reason)
 }

@@ -27,6 +27,7 @@ mod claim_data;
 mod client;
 mod cluster_images;
 mod cluster_keys;
+mod compat;
 mod credentials;
 pub mod daemon;
 mod discovery;

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use minipod_client::ClientError;
 use minipod_fs::FileError;
 use minipod_proto::Kind;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::manifest::Problems;
 use minipod_store::admin::AdminError;
 use minipod_store::remote::RemoteError;
@@ -100,6 +101,9 @@ pub enum CliError {
     /// Like `Failed`, but without a hint.
     #[error("{0}")]
     FailedWithoutHint(String),
+    /// None of a backup destination's namespace passwords is right.
+    #[error("its passwords open no backups at this place")]
+    WrongBackupPasswords,
     /// A backup repository cannot be read.
     #[error(transparent)]
     Backup(#[from] minipod_backup::Error),
@@ -162,31 +166,21 @@ impl CliError {
         sentence
     }
 
+    /// The machine-readable reason, if the error has one.
+    #[must_use]
+    pub fn reason(&self) -> Option<ErrorReason> {
+        match self {
+            CliError::Client(error) => error.reason(),
+            CliError::Backup(error) if error.is_wrong_password() => Some(ErrorReason::BackupPasswordInvalid),
+            CliError::WrongBackupPasswords => Some(ErrorReason::BackupPasswordInvalid),
+            _ => None,
+        }
+    }
+
     /// Advice for the user, such as the next command.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
-            CliError::Client(error @ ClientError::NotFound { operation, message }) => {
-                let kind = |text: &str| Kind::from_name(text.split_whitespace().next().unwrap_or("Pod"));
-                let requested = kind(operation.object());
-
-                // A message that does not begin with a kind is about a file in a container or an old log. The pod
-                // itself exists, so there is no hint.
-                kind(message)?;
-
-                // The missing object is the namespace, and not the object that the user wanted to create in that
-                // namespace.
-                if kind(message) == Some(Kind::Namespace) && requested != Some(Kind::Namespace) {
-                    let name = message.split_whitespace().nth(1).unwrap_or("NAME");
-                    return Some(format!("make it: minictl create namespace {name}"));
-                }
-
-                let hint = requested.map(|kind| {
-                    let all = if kind.namespaced() { " -A" } else { "" };
-                    format!("see what there is: minictl get {}{all}", kind.plural())
-                });
-                hint.or_else(|| error.hint().map(str::to_owned))
-            }
             CliError::Client(error @ ClientError::Unreachable { servers, .. }) => {
                 let mut hint = error.hint().unwrap_or_default().to_owned();
                 // `minictl up` prints a command that sets MINIPOD_SERVER. The user may have run that command in another
@@ -200,14 +194,7 @@ impl CliError {
                 }
                 Some(hint)
             }
-            CliError::Client(ClientError::Refused { operation, message }) if has_not_started(message) => {
-                let (namespace, name) = operation.object().strip_prefix("Pod ")?.split_once('/')?;
-                Some(format!("see what it waits for: minictl why {name} -n {namespace}"))
-            }
-            CliError::Client(ClientError::Unavailable { message, .. }) if unreachable_node(message).is_some() => {
-                unreachable_node(message).map(|node| format!("see how the node is: minictl describe node {node}"))
-            }
-            CliError::Client(error) => error.hint().map(str::to_owned),
+CliError::Client(error) => client_hint(error),
             CliError::Join(minipod_client::daemon::JoinError::Unreachable(_)) => {
                 Some("check that an API server runs, and that this machine reaches its port".to_owned())
             }
@@ -247,15 +234,30 @@ pub fn if_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, Client
     }
 }
 
-/// Whether an error message of the API server or of a node says that the pod or container has not started yet.
-fn has_not_started(message: &str) -> bool {
-    ["not bound to a node yet", "has not started yet", "is not running"].iter().any(|words| message.ends_with(words))
-}
+/// Advice about a failed call.
+fn client_hint(error: &ClientError) -> Option<String> {
+    let object = error.operation().map_or("", |operation| operation.object());
+    let (kind, requested_key) = object.split_once(' ').unwrap_or((object, ""));
+    let requested = Kind::from_name(kind);
 
-/// Extracts the name of an unreachable node from an API server's error message.
-fn unreachable_node(message: &str) -> Option<&str> {
-    let rest = message.strip_prefix("the stream from ").unwrap_or(message).strip_prefix("node ")?;
-    rest.split(' ').next().filter(|name| !name.is_empty())
+    match error.reason() {
+        // The missing object is the namespace, and not the object that the user wanted to create in it.
+        Some(ErrorReason::ObjectNotFound { kind: Kind::Namespace, key }) if requested != Some(Kind::Namespace) => {
+            Some(format!("make it: minictl create namespace {key}"))
+        }
+        Some(ErrorReason::ObjectNotFound { .. }) => requested.map(|kind| {
+            let all = if kind.namespaced() { " -A" } else { "" };
+            format!("see what there is: minictl get {}{all}", kind.plural())
+        }),
+        Some(ErrorReason::NotRunning) if requested == Some(Kind::Pod) => {
+            let (namespace, name) = requested_key.split_once('/')?;
+            Some(format!("see what it waits for: minictl why {name} -n {namespace}"))
+        }
+        Some(ErrorReason::NodeUnreachable { node }) => {
+            Some(format!("see how the node is: minictl describe node {node}"))
+        }
+        _ => error.hint().map(str::to_owned),
+    }
 }
 
 /// Advice about an unusable data directory or snapshot. `None` if the error message itself says what to do.

@@ -7,6 +7,7 @@
 //! Entry points
 //!   cli               parses the command line and dispatches to a command
 //!   commands          one module per command, with its options
+//!   reports           the output of `why` and the dashboard, for in-process tests
 //!
 //! Input
 //!   args              shared option values, such as durations and output formats
@@ -54,6 +55,7 @@ mod built_in;
 pub mod check;
 pub mod cli;
 mod commands;
+mod compat;
 mod connection;
 mod console;
 mod container_states;
@@ -69,6 +71,7 @@ mod objects;
 mod operations;
 mod output_file;
 mod pod_choice;
+pub mod reports;
 mod resources;
 mod rollouts;
 mod services;

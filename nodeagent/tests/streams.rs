@@ -462,7 +462,7 @@ fn connections_reach_the_pods_localhost() {
         {
             let mut tunnel = port(&node, uid, number).await;
             match tunnel.next().await {
-                Some(Frame::End(TunnelEnd { code, message })) => {
+                Some(Frame::End(TunnelEnd { code, message, .. })) => {
                     assert!(code != 0 && message.contains(part), "{message}")
                 }
                 other => panic!("{other:?}"),

@@ -74,6 +74,9 @@ pub struct DataRecord {
     /// Why the last standby sync failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub standby_problem: String,
+    /// The code beside `standby_problem`. Read it through [`DataRecord::standby_problem_kind`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby_problem_code: Option<StandbyProblem>,
     /// Why the standby copy is not promoted automatically, although the class enables automatic failover.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub no_failover: String,
@@ -86,6 +89,22 @@ pub struct DataRecord {
     /// Why the last attempt to back up the PVC failed, or why its newest backup cannot be restored.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_problem: String,
+    /// The destination, if `backup_problem` is about corruption. Read it through [`DataRecord::damaged_destination`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_damaged_in: Option<String>,
+}
+
+/// What is wrong with a PVC's standby copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StandbyProblem {
+    /// The running sync takes much longer than allowed.
+    Slow,
+    /// The primary is lost, but an automatic failover would be unsafe.
+    FailoverHeld,
+    /// The last sync failed. Also stands for the codes of later releases.
+    #[serde(other)]
+    SyncFailed,
 }
 
 /// The parameters of a StorageClass with the provisioner [`claims::PROVISIONER`].
@@ -259,6 +278,34 @@ impl Policy {
 }
 
 impl DataRecord {
+    /// What is wrong with the standby copy, if anything.
+    #[must_use]
+    pub fn standby_problem_kind(&self) -> Option<StandbyProblem> {
+        if self.standby_problem.is_empty() {
+            return None;
+        }
+
+        Some(self.standby_problem_code.unwrap_or_else(|| crate::compat::standby_problem(&self.standby_problem)))
+    }
+
+    /// Records what is wrong with the standby copy.
+    pub fn set_standby_problem(&mut self, kind: StandbyProblem, message: &str) {
+        self.standby_problem_code = Some(kind);
+        message.clone_into(&mut self.standby_problem);
+    }
+
+    /// Records that nothing is wrong with the standby copy.
+    pub fn clear_standby_problem(&mut self) {
+        self.standby_problem_code = None;
+        self.standby_problem.clear();
+    }
+
+    /// The destination in which the PVC's newest backup is damaged.
+    #[must_use]
+    pub fn damaged_destination(&self) -> Option<&str> {
+        self.backup_damaged_in.as_deref().or_else(|| crate::compat::damaged_destination(&self.backup_problem))
+    }
+
     /// The settings of the standby copy, if the PVC has one.
     pub fn standby_policy(&self) -> Option<StandbyPolicy> {
         self.policy?.standby

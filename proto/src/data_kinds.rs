@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     Kind,
+    error_reason::ErrorReason,
     v1::{BackupSummary, LabelSelector, Object, ObjectMeta, Time, backup_summary},
 };
 
@@ -156,6 +157,21 @@ pub struct Progress {
     pub data_time: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newer_standby: Option<String>,
+    /// The [`ErrorReason::name`] of a failure, if it has one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
+
+impl Progress {
+    /// Whether a failed move found no target node.
+    #[must_use]
+    pub fn no_node_fits(&self) -> bool {
+        if self.reason.is_empty() {
+            return crate::compat::no_node_fits(&self.message);
+        }
+
+        self.reason == ErrorReason::NoNodeFits.name()
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,24 +14,82 @@ pub struct Problem {
     pub path: String,
     /// The value that was found, and what would be valid.
     pub message: String,
+    /// The same error for programs, which must not parse `message`.
+    pub violation: Box<Violation>,
+}
+
+/// A validation error as Kubernetes classifies it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Violation {
+    /// The field error type.
+    pub reason: Reason,
+    /// The text that follows the reason's phrase in Kubernetes' message; may be empty.
+    pub details: String,
+    /// Set for the errors that a caller handles specially.
+    pub subtype: Option<Subtype>,
+}
+
+/// A finer classification than [`Reason`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Subtype {
+    /// The field is unknown, but resembles the field with this name.
+    Misspelled(String),
+    /// Go clients could not decode the value.
+    Undecodable,
+    /// This node port is taken.
+    NodePortAllocated(i64),
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.details.is_empty() { "" } else { ": " };
+        write!(f, "{}{separator}{}", self.reason.phrase(), self.details)
+    }
 }
 
 impl Problem {
-    /// A problem without a line.
+    /// A problem without a line, of the type [`Reason::Invalid`].
     pub fn new(path: impl Into<String>, message: impl Into<String>) -> Problem {
-        Problem { line: 0, path: path.into(), message: message.into() }
+        let message: String = message.into();
+        Problem::with_reason(path, Reason::Invalid, &message).with_message(message)
+    }
+
+    /// Replaces the message for minipod's clients. Kubernetes' clients still get the [`Violation`].
+    #[must_use]
+    pub fn with_message(self, message: impl Into<String>) -> Problem {
+        Problem { message: message.into(), ..self }
+    }
+
+    /// Adds a finer classification.
+    #[must_use]
+    pub fn with_subtype(mut self, subtype: Subtype) -> Problem {
+        self.violation.subtype = Some(subtype);
+        self
     }
 
     /// A problem with a value. `wanted` describes a valid value. A long value is truncated.
     pub fn found(path: impl Into<String>, value: impl AsRef<str>, wanted: impl fmt::Display) -> Problem {
-        Problem::new(path, format!("found {}: {wanted}", quoted(value.as_ref())))
+        Problem::found_unquoted(path, quoted(value.as_ref()), wanted)
+    }
+
+    /// Like [`Problem::found`], for a number or an already formatted value.
+    pub fn found_unquoted(path: impl Into<String>, value: impl fmt::Display, wanted: impl fmt::Display) -> Problem {
+        let details = format!("{value}: {wanted}");
+        Problem::with_reason(path, Reason::Invalid, &details).with_message(format!("found {details}"))
+    }
+
+    /// Like [`Problem::required`], in minipod's wording.
+    pub fn missing(path: impl Into<String>, advice: &str) -> Problem {
+        let separator = if advice.is_empty() { "" } else { ": " };
+        Problem::required(path, advice).with_message(format!("missing{separator}{advice}"))
     }
 
     /// A problem in Kubernetes' format: the reason's phrase, followed by any details.
     pub fn with_reason(path: impl Into<String>, reason: Reason, details: impl fmt::Display) -> Problem {
-        let details = details.to_string();
-        let separator = if details.is_empty() { "" } else { ": " };
-        Problem::new(path, format!("{}{separator}{details}", reason.phrase()))
+        let violation = Box::new(Violation { reason, details: details.to_string(), subtype: None });
+        Problem { line: 0, path: path.into(), message: violation.to_string(), violation }
     }
 
     /// A field is missing. `advice` may be empty.
@@ -67,7 +125,7 @@ impl Problem {
     }
 }
 
-/// Kubernetes' field error types. A [`Problem`]'s message starts with the reason's phrase.
+/// Kubernetes' field error types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
@@ -90,7 +148,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    const ALL: [Reason; 8] = [
+    pub(crate) const ALL: [Reason; 8] = [
         Reason::Required,
         Reason::Invalid,
         Reason::NotSupported,
@@ -109,12 +167,6 @@ impl Reason {
     /// The value of `details.causes[].reason` in Kubernetes' `Status`.
     pub fn cause(self) -> &'static str {
         self.words().1
-    }
-
-    /// The reason whose phrase starts this message.
-    pub fn of_message(message: &str) -> Option<Reason> {
-        let phrase = message.split_once(": ").map_or(message, |(phrase, _)| phrase);
-        Reason::ALL.into_iter().find(|reason| reason.phrase() == phrase)
     }
 
     fn words(self) -> (&'static str, &'static str) {
@@ -317,6 +369,7 @@ mod tests {
             (Problem::forbidden("a", "remove it"), "a: Forbidden: remove it", "FieldValueForbidden"),
         ] {
             assert_eq!(problem.to_string(), text);
+            assert_eq!(problem.violation.reason.cause(), cause);
             assert_eq!(Reason::of_message(&problem.message).map(Reason::cause), Some(cause));
         }
 

@@ -9,7 +9,9 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_apiserver_write::registry::{CreatedObject, encode};
 use minipod_proto::{
-    Kind, Resource, claims, scheduling,
+    Kind, Resource, claims,
+    problem::Problem,
+    scheduling,
     v1::{BindResult, Node, Object, Pod, bind_result::Code},
 };
 
@@ -23,7 +25,7 @@ impl Binder {
     pub(crate) async fn insert(&self, key: String, object: &Object, dry_run: bool) -> Result<CreatedObject, ApiError> {
         let kind = Kind::Pod;
         let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
-            return Err(ApiError::Invalid("spec.nodeName: missing".into()));
+            return Err(ApiError::invalid([Problem::missing("spec.nodeName", "")]));
         };
 
         let found = self.registry.read(Kind::Node, node).await?.ok_or_else(|| no_node(node))?;
@@ -45,7 +47,7 @@ impl Binder {
         }
 
         let mut requirements =
-            decide::requirements_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
+            decide::requirements_of(pod, &key).map_err(|result| ApiError::invalid_request(result.message))?;
         requirements.charge.names_node = true;
         let charge = requirements.charge.clone();
         let candidate = Candidate::new(

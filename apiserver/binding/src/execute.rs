@@ -233,10 +233,13 @@ impl Binder {
         let keys = pods + nodes + rules + claims;
 
         if keys > limit {
-            return Err(ApiError::Invalid(format!(
-                "items: an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and {rules} keys for \
+            return Err(ApiError::invalid_field(
+                "items",
+                format!(
+                    "an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and {rules} keys for \
                  rules between pods are {keys} keys, but the datastore takes {limit}"
-            )));
+                ),
+            ));
         }
 
         Ok(BatchSequence { batches: vec![candidates], conflict_keys })

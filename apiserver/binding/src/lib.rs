@@ -50,6 +50,7 @@ use minipod_apiserver_write::{
     registry::{CreatedObject, Registry},
 };
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
+use minipod_proto::problem::Problem;
 use minipod_proto::v1::{
     BindBatchRequest, BindResult, Object,
     bind_batch_request::{Item, Mode},
@@ -154,7 +155,7 @@ fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
         return Err(ApiError::TooLarge(format!("items: {}, but one call may have {ITEMS_LIMIT}", request.items.len())));
     }
     if Mode::try_from(request.mode).is_err() {
-        return Err(ApiError::Invalid(format!("mode: {} is neither EACH (0) nor ALL (1)", request.mode)));
+        return Err(ApiError::invalid_field("mode", format!("{} is neither EACH (0) nor ALL (1)", request.mode)));
     }
 
     let mut problems = Vec::new();
@@ -163,15 +164,22 @@ fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
     for (index, item) in request.items.iter().enumerate() {
         let key = keys::object_key(minipod_proto::Kind::Pod, &item.namespace, &item.pod);
         match key.and_then(|key| keys::check_name("node", &item.node).map(|()| key)) {
-            Ok(key) if seen.contains(&key) => problems.push(format!("items[{index}]: pod {key} is in the batch twice")),
+            Ok(key) if seen.contains(&key) => {
+                problems.push(Problem::new(format!("items[{index}]"), format!("pod {key} is in the batch twice")))
+            }
             Ok(_) if item.uid.is_empty() => {
-                problems.push(format!("items[{index}].uid: empty; say which pod of that name is meant"))
+                problems.push(Problem::new(format!("items[{index}].uid"), "empty; say which pod of that name is meant"))
             }
             Ok(key) => {
                 seen.insert(key.clone());
                 keys.push(key);
             }
-            Err(error) => problems.push(format!("items[{index}].{error}")),
+            Err(ApiError::Invalid(invalid)) => {
+                let in_item =
+                    |problem: Problem| Problem { path: format!("items[{index}].{}", problem.path), ..problem };
+                problems.extend(invalid.list.into_iter().map(in_item));
+            }
+            Err(error) => return Err(error),
         }
     }
 

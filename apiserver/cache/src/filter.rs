@@ -41,8 +41,9 @@ impl Filter {
         fields: Result<FieldSelector, SelectorError>,
     ) -> Result<Filter, ApiError> {
         minipod_apiserver_storage::keys::check_range(kind, namespace)?;
-        let labels = LabelSelector::parse(labels).map_err(|e| ApiError::Invalid(format!("labelSelector: {e}")))?;
-        let fields = fields.map_err(|e| ApiError::Invalid(format!("fieldSelector: {e}")))?;
+        let labels =
+            LabelSelector::parse(labels).map_err(|e| ApiError::invalid_field("labelSelector", e.to_string()))?;
+        let fields = fields.map_err(|e| ApiError::invalid_field("fieldSelector", e.to_string()))?;
         Ok(Filter { collection: String::new(), namespace: namespace.to_owned(), labels, fields })
     }
 

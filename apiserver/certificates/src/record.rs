@@ -5,17 +5,14 @@ use std::{collections::BTreeMap, fmt};
 
 use minipod_routing::{
     certificate_names::{
-        CHAIN_KEY, CHALLENGE_KEY, HOST_ANNOTATION, PRIVATE_KEY, PROBLEM_ANNOTATION, RENEW_ANNOTATION, STATE_ANNOTATION,
+        CHAIN_KEY, CHALLENGE_KEY, HOST_ANNOTATION, NOTES_KEY, PRIVATE_KEY, PROBLEM_ANNOTATION, RENEW_ANNOTATION,
+        STATE_ANNOTATION,
     },
     table::{Challenge, Row},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::leaf::{CertificatePair, Validity};
-
-/// The Secret key that holds [`IssuanceState`] as JSON. It is not an annotation, because an order includes a private
-/// key.
-const NOTES_KEY: &str = "notes";
 
 /// The contents of one host's Secret.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -37,7 +34,7 @@ pub struct CertificateRecord {
     pub(crate) notes: IssuanceState,
 }
 
-/// The state that only API servers read.
+/// The state of the issuance. Of all clients, only `certificate_names::is_unused` reads a part of it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct IssuanceState {

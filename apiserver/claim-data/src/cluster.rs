@@ -106,7 +106,7 @@ impl Cluster {
 
     pub(crate) fn claim(&self, namespace: &str, name: &str) -> JobResult<Claim> {
         let entry = self.cache().get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
-        let missing = || JobError::Fail(format!("persistentvolumeclaim {name:?} not found"));
+        let missing = || JobError::fail(format!("persistentvolumeclaim {name:?} not found"));
         entry.and_then(|entry| entry.object.as_claim().cloned()).ok_or_else(missing)
     }
 
@@ -138,9 +138,9 @@ impl Cluster {
     /// Checks that a node exists and is reachable.
     pub(crate) fn check_node(&self, name: &str) -> JobResult<()> {
         match self.cache().get(Kind::Node, name) {
-            None => Err(JobError::Wait(format!("node {name} does not exist"))),
+            None => Err(JobError::wait(format!("node {name} does not exist"))),
             Some(entry) if entry.object.as_node().is_some_and(is_marked_silent) => {
-                Err(JobError::Wait(format!("node {name} is unreachable")))
+                Err(JobError::wait(format!("node {name} is unreachable")))
             }
             Some(_) => Ok(()),
         }
@@ -205,7 +205,7 @@ impl Cluster {
                 let stored = entry.as_ref().and_then(|entry| entry.object.as_claim());
                 let stored = stored.filter(|it| it.copy_id() == seen.copy_id() && it.node() == seen.node());
                 let Some((entry, stored)) = entry.as_ref().zip(stored) else {
-                    return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
+                    return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
                 };
 
                 let mut next = stored.clone();
@@ -225,14 +225,14 @@ impl Cluster {
                 CommitOutcome::Conflict { present } => {
                     let revisions = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
                     if guards.iter().zip(revisions).any(|(guard, revision)| guard.revision != revision) {
-                        return Err(JobError::Wait("the claim's node has changed".to_owned()));
+                        return Err(JobError::wait("the claim's node has changed".to_owned()));
                     }
                     self.registry().catch_up().await?;
                 }
             }
         }
 
-        Err(JobError::Wait("others keep changing the claims".to_owned()))
+        Err(JobError::wait("others keep changing the claims".to_owned()))
     }
 
     /// Replaces an object's status, unless the object was deleted. Waits until the cache reflects the change.
@@ -303,5 +303,5 @@ pub(crate) async fn pause_at_failpoint(step: &str, subject: &str) {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, minipod_backup::Error> + Send + 'static,
 ) -> JobResult<T> {
-    Ok(tokio::task::spawn_blocking(work).await.map_err(|_| JobError::Wait("the API server is ending".to_owned()))??)
+    Ok(tokio::task::spawn_blocking(work).await.map_err(|_| JobError::wait("the API server is ending".to_owned()))??)
 }

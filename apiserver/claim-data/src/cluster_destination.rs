@@ -26,7 +26,7 @@ use crate::{
     destination::DestinationClient,
     error::{JobError, JobResult},
     lock::RepositoryLock,
-    protect::{Destination, LockedRepository},
+    protect::{BackupProblem, Destination, LockedRepository},
     slots::WHY_WAITING,
 };
 
@@ -70,10 +70,10 @@ impl ClusterDestination {
             let _step = self.step(namespace, BUSY);
             (RepositoryLock::take(cluster, keys::repository_lock(&address, namespace), guard).await, slot)
         };
-        let (lock, slot) = tokio::time::timeout(timeout, wait).await.map_err(|_| JobError::Wait(BUSY.to_owned()))?;
+        let (lock, slot) = tokio::time::timeout(timeout, wait).await.map_err(|_| JobError::wait(BUSY.to_owned()))?;
         let destination = DestinationClient::open(cluster, &self.name).await?;
         if location::address(&destination.spec) != address {
-            return Err(JobError::Wait(format!("backupdestination {} has got another place", self.name)));
+            return Err(JobError::wait(format!("backupdestination {} has got another place", self.name)));
         }
 
         let is_full = Arc::default();
@@ -122,12 +122,17 @@ impl Destination for ClusterDestination {
         Box::pin(self.open_locked(namespace, timeout))
     }
 
-    fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
+    fn record_backup<'a>(
+        &'a self,
+        claim: &'a Claim,
+        backup: Option<LastBackup>,
+        problem: BackupProblem,
+    ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if !problem.is_empty() {
-                self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.clone());
+            if !problem.message.is_empty() {
+                self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.message.clone());
             }
-            let note = |data: &mut DataRecord| (data.backup, data.backup_problem) = (backup.clone(), problem.clone());
+            let note = |data: &mut DataRecord| problem.store(backup.clone(), data);
             // The PVC may have moved or been deleted since. The next backup or maintenance run writes the record again.
             let _ = self.cluster.change_records(std::slice::from_ref(claim), note).await;
         })

@@ -28,6 +28,7 @@ use minipod_proto::{
         BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec,
         SECRETS_NAMESPACE, find_destination, password_secret,
     },
+    error_reason::ErrorReason,
     quantity::Quantity,
     v1::{Object, Secret, object},
 };
@@ -71,7 +72,7 @@ impl DestinationClient {
                 true => "an administrator must define one with minictl backup destination".to_owned(),
                 false => format!("want one of {}", names.join(", ")),
             };
-            JobError::Fail(format!("backupdestination {name:?} not found: {advice}"))
+            JobError::fail(format!("backupdestination {name:?} not found: {advice}"))
         })
     }
 
@@ -92,7 +93,7 @@ impl DestinationClient {
             return Ok(());
         }
         let advice = "minictl backup destinations lists those that it may use";
-        Err(JobError::Fail(format!("backupdestination {name} is not for namespace {namespace}: {advice}")))
+        Err(JobError::fail(format!("backupdestination {name} is not for namespace {namespace}: {advice}")))
     }
 
     pub async fn open(cluster: &Cluster, name: &str) -> JobResult<DestinationClient> {
@@ -117,7 +118,7 @@ impl DestinationClient {
 
             let is_used = has_keys(minipod_backup::subdirectory(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
             if !is_used && had_backups {
-                return Err(JobError::Fail(format!(
+                return Err(JobError::fail(format!(
                     "the place had backups, and is empty now: is its disk mounted? To begin anew, run minictl annotate \
                      backupdestination {name} {USED_LOCATION}-"
                 )));
@@ -125,7 +126,7 @@ impl DestinationClient {
             let passwords = Passwords::Cluster(password(cluster, &name, is_used).await?);
             Ok(DestinationClient { name: name.clone(), spec: spec.clone(), files, passwords, _server: server })
         };
-        opened.await.map_err(|error| error.context(&format!("backupdestination {name}")))
+        opened.await.map_err(|error| unusable(&name, error))
     }
 
     /// The password of one repository.
@@ -133,7 +134,7 @@ impl DestinationClient {
         let saved = match &self.passwords {
             Passwords::Cluster(password) => return Ok(derive(password, namespace)),
             Passwords::Namespaces(_) if namespace.is_empty() => {
-                return Err(JobError::Fail(format!(
+                return Err(password_error(format!(
                     "backupdestination {0} lacks the cluster's password, so it restores only single namespaces: \
                      minictl backup restore latest --from {0} -n NAMESPACE",
                     self.name
@@ -144,7 +145,7 @@ impl DestinationClient {
 
         let files = self.files(namespace);
         blocking(move || first_that_opens(&files, saved)).await?.ok_or_else(|| {
-            JobError::Fail(format!(
+            password_error(format!(
                 "backupdestination {0} lacks the password of namespace {namespace}: add it with minictl backup \
                  destination {0} --password-file FILE",
                 self.name
@@ -198,7 +199,7 @@ impl DestinationClient {
                 let saved = self.backups("").await?.into_iter().flat_map(|whole| whole.namespaces);
                 saved.chain(cluster.cache().all(Kind::Namespace).iter().map(|entry| entry.key.clone())).collect()
             }
-            Err(error) => return Err(JobError::Retry(format!("list the repositories: {error}"))),
+            Err(error) => return Err(JobError::retry(format!("list the repositories: {error}"))),
         };
 
         let mut found = Vec::new();
@@ -260,7 +261,7 @@ impl DestinationClient {
 /// The size of a repository.
 pub async fn used_bytes(files: SharedStorage) -> JobResult<u64> {
     let used = blocking(move || Ok(minipod_backup::used_bytes(&*files))).await?;
-    used.map_err(|error| JobError::Retry(format!("measure the repository: {error}")))
+    used.map_err(|error| JobError::retry(format!("measure the repository: {error}")))
 }
 
 fn bytes_of(quantity: &str) -> Option<u64> {
@@ -298,8 +299,20 @@ fn first_that_opens(files: &SharedStorage, passwords: Vec<String>) -> Result<Opt
     Ok(None)
 }
 
+fn password_error(message: String) -> JobError {
+    JobError::fail(message).with_reason(ErrorReason::BackupPasswordInvalid)
+}
+
+fn unusable(destination: &str, mut error: JobError) -> JobError {
+    if error.reason != Some(ErrorReason::BackupPasswordInvalid) {
+        error.reason = Some(ErrorReason::BackupDestinationUnusable);
+    }
+
+    error.context(&format!("backupdestination {destination}"))
+}
+
 fn read_only_error(destination: &str) -> JobError {
-    JobError::Fail(format!(
+    password_error(format!(
         "backupdestination {destination} is read-only, because it lacks the cluster's password. For new backups, give \
          it an empty directory or bucket: minictl backup destination {destination} --directory NODE:/PATH"
     ))
@@ -310,7 +323,7 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> JobResult<(Shared
         let advice = "if its directory has a new place, name that with minictl backup destination";
         cluster
             .check_node(&directory.node)
-            .map_err(|unavailable| JobError::Wait(format!("{}: {advice}", unavailable.message())))?;
+            .map_err(|unavailable| JobError::wait(format!("{}: {advice}", unavailable.message())))?;
         let work = Work::ServeDirectory { path: directory.path.clone() };
         let mut agent = NodeTask::start(&cluster.tunnels, &directory.node, &work).await?;
         agent.passed().await?;
@@ -323,7 +336,7 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> JobResult<(Shared
     let [access_key, secret_key, ca_pem] = S3_KEYS.map(|key| values.get(key).map(text).unwrap_or_default());
     if access_key.is_empty() || secret_key.is_empty() {
         let [id, key, _] = S3_KEYS;
-        return Err(JobError::Fail(format!("want a Secret {SECRETS_NAMESPACE}/{secret_name} with {id} and {key}")));
+        return Err(JobError::fail(format!("want a Secret {SECRETS_NAMESPACE}/{secret_name} with {id} and {key}")));
     }
 
     let session_token = values.get(S3_TOKEN_KEY).map(text).unwrap_or_default();
@@ -347,7 +360,7 @@ fn text(value: &Bytes) -> String {
 /// Whether these files are a repository.
 async fn has_keys(files: SharedStorage) -> JobResult<bool> {
     let keys = blocking(move || Ok(files.list("keys"))).await?;
-    Ok(!keys.map_err(|error| JobError::Retry(error.to_string()))?.is_empty())
+    Ok(!keys.map_err(|error| JobError::retry(error.to_string()))?.is_empty())
 }
 
 /// Reads the destination's password. Creates one if the destination has neither a password nor backups.
@@ -356,7 +369,7 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> Jo
     if secret(cluster, &name).is_none() {
         if has_backups {
             let advice = "give it with minictl backup destination --password-file";
-            return Err(JobError::Fail(format!(
+            return Err(password_error(format!(
                 "the place has backups already, and their password is missing: {advice}"
             )));
         }
@@ -371,6 +384,6 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> Jo
 
     stored(cluster, destination).ok_or_else(|| {
         let wanted = format!("the key {PASSWORD_KEY} with at least {MIN_PASSWORD_CHARS} random characters");
-        JobError::Fail(format!("Secret {SECRETS_NAMESPACE}/{name}: want {wanted}"))
+        password_error(format!("Secret {SECRETS_NAMESPACE}/{name}: want {wanted}"))
     })
 }

@@ -18,7 +18,7 @@ use minipod_apiserver_write::{
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Role, Spare},
+    claim_data::{DataRecord, Role, Spare, StandbyProblem},
     claim_work::{CopyName, Work},
     claims::Directory,
     data_kinds::{self, MoveSpec, VolumeMove},
@@ -36,7 +36,7 @@ use crate::{
         record::{count_down, is_expired, may_be_only_remaining_copy, needs_retiring, surplus, surplus_of_replaced},
         target::NodeSearch,
     },
-    error::{JobError, JobResult},
+    error::{JobError, JobErrorKind, JobResult},
     idle,
     node_task::{NodeTask, sealed_path},
 };
@@ -148,7 +148,7 @@ async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
     {
         Ok(report) => Some(sealed_path(report, &spare.node)?),
         // The node does not have the copy.
-        Err(JobError::Fail(_)) => None,
+        Err(error) if error.kind == JobErrorKind::Fail => None,
         Err(error) => return Err(error),
     };
     record_path(cluster, claim, spare, path).await
@@ -161,7 +161,7 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
             let node = claim.node().unwrap_or_default();
             let inspection = cluster.inspect(node, std::slice::from_ref(&present), 0).await?;
             if inspection.claims.iter().any(|found| !found.exists) {
-                return Err(JobError::Wait("the claim's own directory is gone".to_owned()));
+                return Err(JobError::wait("the claim's own directory is gone".to_owned()));
             }
         }
 
@@ -252,11 +252,11 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
     };
 
     // The age in the message keeps growing, so only the first rejection is recorded.
-    if !data.standby_problem.starts_with("no automatic failover") {
+    if claim.data().standby_problem_kind() != Some(StandbyProblem::FailoverHeld) {
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "FailoverHeld", refusal.clone());
         let note = |object: &minipod_proto::v1::Object| {
             let mut next = object.as_claim().cloned().unwrap_or_default();
-            next.change_data(|data| data.standby_problem.clone_from(&refusal));
+            next.change_data(|data| data.set_standby_problem(StandbyProblem::FailoverHeld, &refusal));
             Ok(if next.copy_id() == claim.copy_id() { UpdateDecision::put(next) } else { UpdateDecision::Keep })
         };
         cluster.registry().modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), note).await?;

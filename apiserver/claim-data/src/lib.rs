@@ -30,6 +30,7 @@ mod backup;
 mod change;
 mod cluster;
 mod cluster_destination;
+mod compat;
 mod confirmations;
 pub mod decide;
 mod destination;

@@ -17,7 +17,7 @@ use minipod_proto::{
     v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
 };
 use tokio::{sync::mpsc, task::JoinSet};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::error::{JobError, JobResult};
 
@@ -69,7 +69,7 @@ impl NodeTask {
     /// Runs a task that needs no commands. Returns its report, if any.
     pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<Option<Report>> {
         let response = async { NodeTask::start(tunnels, node, work).await?.next().await };
-        let late = |_| JobError::Wait(format!("node {node} has not responded in {} s", SHORT_WORK_TIMEOUT.as_secs()));
+        let late = |_| JobError::wait(format!("node {node} has not responded in {} s", SHORT_WORK_TIMEOUT.as_secs()));
         tokio::time::timeout(SHORT_WORK_TIMEOUT, response).await.map_err(late)?
     }
 
@@ -182,14 +182,8 @@ fn tenant_of(work: &Work) -> Tenant {
     claim.map_or(Tenant::SERVER, |claim| Tenant::claims(&claim.namespace))
 }
 
-/// Whether the tenant has reached its tunnel limit. All agent versions use this message, with the same status code as
-/// for a full disk.
-fn is_busy(status: &Status) -> bool {
-    status.code() == Code::ResourceExhausted && status.message().starts_with("the node serves ")
-}
-
 pub fn unexpected_response(node: &str) -> JobError {
-    JobError::Retry(format!("node {node} has given an unexpected response"))
+    JobError::retry(format!("node {node} has given an unexpected response"))
 }
 
 pub fn sealed_path(report: Option<Report>, node: &str) -> JobResult<String> {
@@ -227,7 +221,6 @@ async fn dispatch_frames(
             },
             Ok(Some(_)) => {}
             Ok(None) => break Ok(None),
-            Err(status) if is_busy(&status) => break Err(Status::unavailable(status.message())),
             Err(status) => break Err(status),
         }
     };

@@ -16,7 +16,7 @@ use crate::{
         disk::{ResizeFailure, record_size},
         target::check_disk,
     },
-    error::{JobError, JobResult, mebibytes},
+    error::{JobError, JobErrorKind, JobResult, mebibytes},
     node_task::NodeTask,
 };
 
@@ -85,7 +85,7 @@ async fn grow(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let larger = CopyName { disk_bytes: Some(claim.size_bytes()), ..CopyName::of(claim) };
     match check_standby_has_space(cluster, claim, &larger).await {
         // A full PVC must be able to grow while its copy is unavailable, but not to a size that has failed before.
-        Err(JobError::Wait(_)) if claim.resize_problem().is_none() => {}
+        Err(error) if error.kind == JobErrorKind::Wait && claim.resize_problem().is_none() => {}
         checked => checked?,
     }
     let node = claim.node().unwrap_or_default();
@@ -96,10 +96,10 @@ async fn grow(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
 }
 
 async fn check_standby_has_space(cluster: &Cluster, claim: &Claim, larger: &CopyName) -> JobResult<()> {
-    let node = claim.data().standby.ok_or_else(|| JobError::Wait("it has no standby copy".to_owned()))?.node;
+    let node = claim.data().standby.ok_or_else(|| JobError::wait("it has no standby copy".to_owned()))?.node;
     let copies = std::slice::from_ref(larger);
     let found = cluster.inspect(&node, copies, 0).await?;
-    check_disk(copies, &[0], &found).map_err(|why| JobError::Fail(format!("node {node}: {why}")))
+    check_disk(copies, &[0], &found).map_err(|why| JobError::fail(format!("node {node}: {why}")))
 }
 
 /// Records an event if a PVC is nearly full. The last check was at `previous_ms`, and `changed_bytes` have changed

@@ -13,7 +13,7 @@ use std::{
 
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Role, Standby},
+    claim_data::{Role, Standby, StandbyProblem},
     claim_work::{CopyName, Order, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
@@ -67,9 +67,9 @@ async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
     let note = |_, claim: &mut Claim| {
         let data = claim.data();
         if data.standby != before.standby || !data.standby_problem.is_empty() {
-            return Err(JobError::Wait("the copy is renewed, or has its event".to_owned()));
+            return Err(JobError::wait("the copy is renewed, or has its event".to_owned()));
         }
-        claim.change_data(|data| SLOW.clone_into(&mut data.standby_problem));
+        claim.change_data(|data| data.set_standby_problem(StandbyProblem::Slow, SLOW));
         Ok(())
     };
     if cluster.change_claims(std::slice::from_ref(seen), &[], note).await.is_ok() {
@@ -129,11 +129,13 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
 }
 
 async fn report_failure(cluster: &Cluster, claim: &Claim, group: &ClaimGroup, error: &JobError) -> JobResult<()> {
-    if matches!(claim.data().standby_problem.as_str(), "" | SLOW) {
+    if matches!(claim.data().standby_problem_kind(), None | Some(StandbyProblem::Slow)) {
         let message = format!("the standby copy is not renewed: {}", error.message());
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyFailed", message);
     }
-    cluster.change_records(&group.claims, |data| error.message().clone_into(&mut data.standby_problem)).await
+    cluster
+        .change_records(&group.claims, |data| data.set_standby_problem(StandbyProblem::SyncFailed, error.message()))
+        .await
 }
 
 async fn choose_node(cluster: &Cluster, group: &ClaimGroup) -> JobResult<String> {
@@ -179,7 +181,7 @@ pub async fn first_with_space(
         }
     }
 
-    Err(unreachable.unwrap_or_else(|| JobError::Fail(ranking.no_fit_message())))
+    Err(unreachable.unwrap_or_else(|| JobError::fail(ranking.no_fit_message())))
 }
 
 /// What a round sends.
@@ -275,7 +277,7 @@ impl Member<'_> {
         let mut copy = of_round.clone();
         if self.is_skipped {
             let Some(stored) = before.standby.filter(|stored| stored.snapshot == self.recorded.snapshot) else {
-                return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
+                return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             };
 
             // A busy PVC in the same group must not cause writes to an idle PVC's record.

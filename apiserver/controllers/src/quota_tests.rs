@@ -1,6 +1,7 @@
 //! Tests how objects are charged against a ResourceQuota.
 
 use minipod_api_types::{DecodedObject, ResourceQuota, inactive::quota_markers};
+use minipod_decisions::quota::QuotaError;
 use minipod_decisions::quota::charge;
 use minipod_proto::{
     Kind, manifest,
@@ -19,7 +20,9 @@ fn used(quota: &Object, new: &Object) -> String {
     match charge(quota, (None, &new.clone().into()), Cluster::default().context().view) {
         Ok(Some(status)) => status["used"].to_string().replace('"', ""),
         Ok(None) => "nothing".to_owned(),
-        Err(why) => why.rsplit(" - ").next().unwrap_or_default().split(':').take(3).collect::<Vec<_>>().join(":"),
+        Err(why) => {
+            why.into_message().rsplit(" - ").next().unwrap_or_default().split(':').take(3).collect::<Vec<_>>().join(":")
+        }
     }
 }
 
@@ -43,7 +46,10 @@ fn a_quota_error_starts_with_the_kubernetes_message() {
     ] {
         let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}}}"));
         let pod = object(Kind::Pod, &format!("{{containers: [{containers}]}}"));
-        assert_eq!(charge(&quota, (None, &pod.into()), Cluster::default().context().view), Err(want.to_owned()));
+        assert_eq!(
+            charge(&quota, (None, &pod.into()), Cluster::default().context().view),
+            Err(QuotaError::Uncountable(want.to_owned()))
+        );
     }
 }
 
@@ -58,7 +64,7 @@ fn a_resize_of_the_whole_pod_is_charged_and_frees_nothing_until_it_is_done() {
     let cluster = Cluster::default();
     let grown = |size| charge(&quota, (Some(&old), &pod(size, "").into()), cluster.context().view);
     assert_eq!(grown("3Gi").expect("it fits").expect("a charge")["used"]["memory"], "2Gi");
-    assert!(grown("5Gi").is_err_and(|why| why.contains("requested: limits.memory=4Gi,memory=4Gi,")));
+    assert!(grown("5Gi").is_err_and(|why| why.into_message().contains("requested: limits.memory=4Gi,memory=4Gi,")));
 
     let shrinking = format!(
         "conditions: [{{type: PodResizeInProgress, status: 'True'}}], allocatedResources: {{memory: 1Gi}}, {}",
@@ -139,7 +145,7 @@ fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
     for (hard, want) in [("pods: '0'", "exceeded quota: a: pods"), ("cpu: '1'", "failed quota: a: container c")] {
         let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}, scopes: [Terminating]}}"));
         let charged = |old, new| charge(&quota, (Some(old), new), cluster.context().view);
-        assert!(charged(&old, &new).is_err_and(|why| why.contains(want)), "{hard}");
+        assert!(charged(&old, &new).is_err_and(|why| why.into_message().contains(want)), "{hard}");
         assert_eq!(charged(&new, &new), Ok(None), "{hard}");
     }
 }

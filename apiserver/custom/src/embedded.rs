@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::{names, problem::Problem};
+use minipod_proto::{
+    names,
+    problem::{Problem, Subtype},
+};
 use serde_json::Value as Json;
 
 use crate::path::Path;
 
 /// The keyword that marks the schema of such an object.
 pub const EMBEDDED: &str = "x-kubernetes-embedded-resource";
-/// This phrase marks a validation error about a value that Go's types cannot represent.
-const UNDECODABLE: &str = "cannot unmarshal the metadata";
 
 /// Whether a validation error is about a value that Go clients could not decode.
 #[must_use]
 pub fn is_undecodable(problem: &Problem) -> bool {
-    problem.path.contains(".metadata") && problem.message.contains(UNDECODABLE)
+    problem.path.contains(".metadata") && problem.violation.subtype == Some(Subtype::Undecodable)
 }
 
 /// Whether a name is a DNS label that begins with a letter (RFC 1035).
@@ -44,7 +45,10 @@ pub fn problems(at: Path, object: &Json) -> Vec<Problem> {
 
 /// Validates the name, namespace, labels and annotations in `metadata`.
 pub fn metadata_problems(at: Path, metadata: &Json) -> Vec<Problem> {
-    let undecodable = |at: Path, value, wanted| Problem::invalid(at, value, format!("{UNDECODABLE}: want {wanted}"));
+    let undecodable = |at: Path, value, wanted| {
+        Problem::invalid(at, value, format!("cannot unmarshal the metadata: want {wanted}"))
+            .with_subtype(Subtype::Undecodable)
+    };
     if !metadata.is_object() {
         return Vec::from_iter((!metadata.is_null()).then(|| undecodable(at, metadata, "a map")));
     }

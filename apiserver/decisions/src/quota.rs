@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The prefix of the message for an object that exceeds the remaining quota.
-pub const EXCEEDED: &str = "exceeded quota";
+const EXCEEDED: &str = "exceeded quota";
 
 /// Maximum number of containers that a message lists for one resource. gRPC sends the message in a header, whose size
 /// clients limit.
@@ -217,16 +217,34 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
     json!({"hard": hard, "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
 }
 
+/// Why a quota rejects an object, with the message for the user.
+#[derive(Debug, PartialEq, Eq)]
+pub enum QuotaError {
+    /// The object needs more than is left.
+    Exceeded(String),
+    /// The object does not state its resources, or the quota is unreadable.
+    Uncountable(String),
+}
+
+impl QuotaError {
+    /// The message for the user.
+    #[must_use]
+    pub fn into_message(self) -> String {
+        let (QuotaError::Exceeded(message) | QuotaError::Uncountable(message)) = self;
+        message
+    }
+}
+
 /// The status of a quota after the change of an object from `old` to `new`. `None` if the change does not raise any
 /// amount that the quota limits.
 ///
 /// # Errors
-/// The message for the user when the object does not fit.
+/// When the object does not fit, or cannot be counted.
 pub fn charge(
     quota: &Object,
     (old, new): (Option<&DecodedObject>, &DecodedObject),
     view: &dyn ClusterView,
-) -> Result<Option<Json>, String> {
+) -> Result<Option<Json>, QuotaError> {
     let mut json = Json::Object(quota.as_document().and_then(|quota| quota.fields().ok()).unwrap_or_default());
     let name = &quota.meta().name;
     let mut status = json["status"].take();
@@ -236,12 +254,15 @@ pub fn charge(
         return Ok(None);
     }
 
-    let spec = &parsed.checked(quota.meta()).map_err(|error| format!("failed quota: {name}: {error}"))?.spec;
+    let spec = &parsed
+        .checked(quota.meta())
+        .map_err(|error| QuotaError::Uncountable(format!("failed quota: {name}: {error}")))?
+        .spec;
     let stored_hard = &json["spec"]["hard"];
     let counted_pod = old.map(DecodedObject::object).filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
     let new_pod = new.object().as_pod().filter(|_| is_in_scope(new.object(), spec));
     if let Some(missing) = new_pod.and_then(|pod| missing_resources(pod, counted_pod, name, spec)) {
-        return Err(missing);
+        return Err(QuotaError::Uncountable(missing));
     }
 
     let before = old.map(|old| usage(old, spec)).unwrap_or_default();
@@ -267,7 +288,7 @@ pub fn charge(
         }
     }
 
-    if excesses.is_empty() { Ok(Some(status)) } else { Err(exceeded(name, &excesses)) }
+    if excesses.is_empty() { Ok(Some(status)) } else { Err(QuotaError::Exceeded(exceeded(name, &excesses))) }
 }
 
 /// A resource of which an object needs more than is left.
@@ -317,7 +338,7 @@ pub fn refusal_of_successor(
             *used = left.unwrap_or(Quantity::ZERO).to_string().into();
         }
     });
-    charge(&relieved, (None, &Object::from(pod.clone()).into()), view).err()
+    charge(&relieved, (None, &Object::from(pod.clone()).into()), view).err().map(QuotaError::into_message)
 }
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any

@@ -60,7 +60,7 @@ pub fn built_in_kind(object: &Object) -> Result<Kind, ApiError> {
     object
         .kind_of()
         .filter(|kind| *kind != Kind::Custom)
-        .ok_or_else(|| ApiError::Invalid("object: missing, or of a kind that is not known here".into()))
+        .ok_or_else(|| ApiError::invalid_field("object", "missing, or of a kind that is not known here"))
 }
 
 /// Gives an object the default namespace if it needs one, and returns its key.

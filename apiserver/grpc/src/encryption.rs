@@ -33,8 +33,8 @@ impl EncryptionApi {
     ) -> Result<Response<ClusterEncryption>, Status> {
         let request = request.into_inner();
         if request.stage() == EncryptionStage::Unspecified {
-            let problem = format!("stage: found {}: want 1 (Off), 2 (Prepared), 3 (Sending) or 4 (On)", request.stage);
-            return Err(ApiError::Invalid(problem).into());
+            let problem = format!("found {}: want 1 (Off), 2 (Prepared), 3 (Sending) or 4 (On)", request.stage);
+            return Err(ApiError::invalid_field("stage", problem).into());
         }
         encryption_stage::set(&self.0, request).await?;
         Ok(Response::new(ClusterEncryption { stage: request.stage }))

@@ -175,7 +175,7 @@ impl ExplainingApi {
         // A manifest that was read from the cluster has a resourceVersion, which a new object must not have.
         pod.meta_mut().resource_version.clear();
         let object = self.chain.preview(pod.into()).await?;
-        Pod::try_from(object).map_err(|_| ApiError::Invalid("pods: want pods".into()))
+        Pod::try_from(object).map_err(|_| ApiError::invalid_field("pods", "want pods"))
     }
 }
 
@@ -226,10 +226,10 @@ impl ExplainingApi {
     async fn fit(&self, request: Request<FitRequest>) -> Result<Response<FitResponse>, Status> {
         let FitRequest { pods, count } = request.into_inner();
         if !(1..=COPIES_LIMIT).contains(&count) {
-            return Err(ApiError::Invalid(format!("count: {count}, want 1 to {COPIES_LIMIT}")).into());
+            return Err(ApiError::invalid_field("count", format!("{count}, want 1 to {COPIES_LIMIT}")).into());
         }
         if pods.is_empty() || pods.len() > PODS_LIMIT {
-            return Err(ApiError::Invalid(format!("pods: {} pods, want 1 to {PODS_LIMIT}", pods.len())).into());
+            return Err(ApiError::invalid_field("pods", format!("{} pods, want 1 to {PODS_LIMIT}", pods.len())).into());
         }
 
         let mut valid = Vec::with_capacity(pods.len());
@@ -240,9 +240,10 @@ impl ExplainingApi {
         let scheduler = valid.first().map(|pod| pod.spec().scheduler_name.clone()).unwrap_or_default();
         if let Some(other) = valid.iter().find(|pod| pod.spec().scheduler_name != scheduler) {
             let other = &other.spec().scheduler_name;
-            return Err(ApiError::Invalid(format!(
-                "schedulerName: {scheduler:?} and {other:?}, want one for all pods"
-            ))
+            return Err(ApiError::invalid_field(
+                "schedulerName",
+                format!("{scheduler:?} and {other:?}, want one for all pods"),
+            )
             .into());
         }
 
@@ -255,7 +256,7 @@ impl ExplainingApi {
     async fn answer(&self, request: Request<Streaming<SchedulerMessage>>) -> Result<Response<AnswerStream>, Status> {
         let mut inbound = request.into_inner();
         let Some(Message::Hello(hello)) = first_message(&mut inbound).await.message else {
-            return Err(ApiError::Invalid("message: a scheduler's stream begins with hello".into()).into());
+            return Err(ApiError::invalid_field("message", "a scheduler's stream begins with hello").into());
         };
 
         let (stream, receiver) = self.schedulers.join(hello.name)?;

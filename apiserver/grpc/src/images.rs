@@ -12,7 +12,9 @@ use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
-    Kind, images,
+    Kind,
+    error_reason::{self, ErrorReason},
+    images,
     v1::{
         ImageChunk, ImageInfo, ImageListRequest, ImageListSummary, ImageLoadRequest, ImageLoadStart, ImageLoadSummary,
         ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest, TunnelEnd,
@@ -81,7 +83,7 @@ impl ImagesApi {
         let mut fitting = Vec::new();
         let mut why = String::new();
 
-        for image_list_summary::PerNode { node, images, error } in lists.nodes {
+        for image_list_summary::PerNode { node, images, error, .. } in lists.nodes {
             if !error.is_empty() {
                 why = format!("node {node}: {error}");
             } else if images.iter().any(is_namesake) {
@@ -130,8 +132,12 @@ impl ImagesApi {
             let listed = tokio::time::timeout(time_limit, ask).await.unwrap_or_else(|_| {
                 Err(Status::deadline_exceeded(format!("no response within {} s", time_limit.as_secs())))
             });
+            let image_in_use = match listed.as_ref().err().and_then(ErrorReason::of) {
+                Some(ErrorReason::ImageInUse { image }) => image,
+                _ => String::new(),
+            };
             let (images, error) = images_and_error(listed);
-            image_list_summary::PerNode { node, images, error }
+            image_list_summary::PerNode { node, images, error, image_in_use }
         });
         ImageListSummary { nodes: join_all(lists).await }
     }
@@ -157,7 +163,7 @@ impl ImagesApi {
     async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Result<Response<ImageLoadSummary>, Status> {
         let mut inbound = request.into_inner();
         let Some(image_load_request::Message::Start(start)) = first_message(&mut inbound).await.message else {
-            return Err(ApiError::Invalid("message: a load begins with start".into()).into());
+            return Err(ApiError::invalid_field("message", "a load begins with start").into());
         };
 
         let nodes = self.ready_nodes(&start.nodes)?;
@@ -222,7 +228,7 @@ impl ImagesApi {
     async fn remove(&self, request: Request<ImageRemoveRequest>) -> Result<Response<ImageListSummary>, Status> {
         let request = request.into_inner();
         if request.images.is_empty() {
-            return Err(ApiError::Invalid("images: empty; say which to remove".into()).into());
+            return Err(ApiError::invalid_field("images", "empty; say which to remove").into());
         }
 
         let nodes = self.ready_nodes(&request.nodes)?;
@@ -248,7 +254,7 @@ impl ImagesApi {
             }
         };
         if several.iter().any(String::is_empty) || (image.is_empty() && several.is_empty()) {
-            return Err(ApiError::Invalid("image: empty; say which to save".into()).into());
+            return Err(ApiError::invalid_field("image", "empty; say which to save").into());
         }
 
         let mut refused = if several.is_empty() {
@@ -287,7 +293,9 @@ impl ImagesApi {
                 }
                 // Another node may have the image.
                 Err(status) if status.code() == Code::NotFound => {}
-                Err(status) => refused = Status::new(status.code(), format!("node {node}: {}", status.message())),
+                Err(status) => {
+                    refused = error_reason::with_message(&status, format!("node {node}: {}", status.message()))
+                }
             }
         }
 
@@ -297,7 +305,7 @@ impl ImagesApi {
     async fn pull(&self, request: Request<ImagePullRequest>) -> Result<Response<PullStream>, Status> {
         let request = request.into_inner();
         if request.image.is_empty() {
-            return Err(ApiError::Invalid("image: empty; say which to pull".into()).into());
+            return Err(ApiError::invalid_field("image", "empty; say which to pull").into());
         }
 
         let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);

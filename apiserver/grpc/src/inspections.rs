@@ -81,7 +81,11 @@ impl InspectionsApi {
     async fn members(&self, request: Request<InspectMembersRequest>) -> Result<Response<MembersInspection>, Status> {
         let revision = request.into_inner().revision;
         if revision < 0 {
-            return Err(ApiError::Invalid(format!("revision: {revision} is negative; 0 means the present one")).into());
+            return Err(ApiError::invalid_field(
+                "revision",
+                format!("{revision} is negative; 0 means the present one"),
+            )
+            .into());
         }
         let members = self.members.report().await?;
         let hashes = self.members.hashes(&members, revision).await;

@@ -135,7 +135,7 @@ fn replacement(old: &Object, sent: &Object, subresource: Subresource) -> Object 
 }
 
 fn merge_patched(old: &Object, patch: &PatchRequest) -> Result<Object, ApiError> {
-    manifest::merge_patch(old, &patch.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
+    manifest::merge_patch(old, &patch.merge_patch).map_err(ApiError::Invalid)
 }
 
 /// The result for one object of a CreateMany.

@@ -46,7 +46,7 @@ impl PodAccessApi {
         let user = Caller::of(&request).user;
         let mut inbound = request.into_inner();
         let Some(exec_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
-            return Err(ApiError::Invalid("frame: an exec begins with start".into()).into());
+            return Err(ApiError::invalid_field("frame", "an exec begins with start").into());
         };
         let outputs = Outputs::all(start.tty);
         Ok(Response::new(self.0.open_exec(&user, start, outputs, inbound).await?))
@@ -56,7 +56,7 @@ impl PodAccessApi {
         let user = Caller::of(&request).user;
         let mut inbound = request.into_inner();
         let Some(exec_frame::Frame::Attach(start)) = first_message(&mut inbound).await.frame else {
-            return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into());
+            return Err(ApiError::invalid_field("frame", "an attach begins with attach").into());
         };
         let outputs = Outputs::all(start.size.is_some());
         Ok(Response::new(self.0.open_attach(&user, start, outputs, Detach::Never, inbound).await?))
@@ -66,7 +66,7 @@ impl PodAccessApi {
         let user = Caller::of(&request).user;
         let mut inbound = request.into_inner();
         let Some(copy_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
-            return Err(ApiError::Invalid("frame: a copy begins with start".into()).into());
+            return Err(ApiError::invalid_field("frame", "a copy begins with start").into());
         };
         Ok(Response::new(self.0.open_copy(&user, start, inbound).await?))
     }
@@ -78,7 +78,7 @@ impl PodAccessApi {
         let user = Caller::of(&request).user;
         let mut inbound = request.into_inner();
         let Some(port_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
-            return Err(ApiError::Invalid("frame: a connection begins with start".into()).into());
+            return Err(ApiError::invalid_field("frame", "a connection begins with start").into());
         };
         Ok(Response::new(self.0.open_port(&user, start, inbound).await?))
     }

@@ -31,7 +31,7 @@ impl WorkloadsApi {
     async fn wake(&self, request: Request<WakeWorkloadRequest>) -> Result<Response<Object>, Status> {
         let user = Caller::of(&request).user;
         let request = request.into_inner();
-        let kind = checked_kind(&request).map_err(ApiError::Invalid)?;
+        let kind = checked_kind(&request).map_err(ApiError::invalid_request)?;
         let key = keys::object_key(kind, &request.namespace, &request.name)?;
         let by = match request.purpose.as_str() {
             "" => user.name.clone(),

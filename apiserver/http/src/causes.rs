@@ -1,37 +1,35 @@
 //! Turns the validation errors of an object into the *causes* of Kubernetes' `Status`. Each cause has one of
 //! Kubernetes' reasons, and its message begins with the phrase that clients search for. Our advice follows the phrase.
 
-use minipod_proto::problem::Reason;
+use minipod_proto::problem::{Problem, Problems};
 use serde::Serialize;
 
 /// One validation error of one field.
 #[derive(Debug, Serialize)]
-pub struct Cause<'a> {
+pub struct Cause {
     reason: &'static str,
     message: String,
-    field: &'a str,
+    field: String,
 }
 
-impl<'a> Cause<'a> {
-    /// Parses a line of the form `FIELD: MESSAGE`, or a message without a field.
-    pub fn of_line(line: &'a str) -> Cause<'a> {
-        // Only a key in brackets, such as `data["a b"]`, can bring a space into a path.
-        let is_path = |path: &str| !path.split('[').next().unwrap_or_default().contains(' ');
-        let split = line.split_once(": ").filter(|(path, _)| is_path(path) && Reason::of_message(line).is_none());
-        let (field, problem) = split.unwrap_or(("", line));
-        let (reason, message) = match Reason::of_message(problem) {
-            Some(reason) => (reason, problem.to_owned()),
-            None => {
-                let (reason, details) = classify(problem);
-                (reason, format!("{}: {details}", reason.phrase()).trim_end_matches([':', ' ']).to_owned())
-            }
-        };
-        Cause { reason: reason.cause(), message, field }
+impl Cause {
+    fn of(problem: &Problem) -> Cause {
+        Cause {
+            reason: problem.violation.reason.cause(),
+            message: escaped(&problem.violation.to_string()),
+            field: escaped(&problem.path),
+        }
     }
 
     fn text(&self) -> String {
         if self.field.is_empty() { self.message.clone() } else { format!("{}: {}", self.field, self.message) }
     }
+}
+
+/// One cause per validation error, and one that counts the omitted errors.
+pub fn of(problems: &Problems) -> Vec<Cause> {
+    let omitted = (problems.more > 0).then(|| Problem::new("", format!("and {} more", problems.more)));
+    problems.list.iter().chain(&omitted).map(Cause::of).collect()
 }
 
 /// All causes in one string, as Kubernetes joins them.
@@ -40,27 +38,18 @@ pub fn joined(causes: &[Cause]) -> String {
     if texts.len() == 1 { texts.concat() } else { format!("[{}]", texts.join(", ")) }
 }
 
-/// Infers the reason of an error that does not state one. Also returns the text that follows the reason's phrase.
-fn classify(problem: &str) -> (Reason, String) {
-    let after = |start: &str| problem.strip_prefix(start).map(|rest| rest.trim_start_matches([':', ';', ',', ' ']));
-    if let Some(advice) = after("missing").or_else(|| after("is missing")) {
-        return (Reason::Required, advice.to_owned());
+/// Escapes control characters, because clients print names from the request on a terminal.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
     }
 
-    if let Some(rest) = problem.strip_prefix("found ") {
-        let Some((value, allowed)) = rest.split_once(": want one of ") else {
-            return (Reason::Invalid, rest.to_owned());
-        };
-        let allowed: Vec<String> = allowed.split(", ").map(|one| format!("\"{}\"", one.trim_matches('"'))).collect();
-        return (Reason::NotSupported, format!("{value}: supported values: {}", allowed.join(", ")));
-    }
-
-    if problem.starts_with("does not change") {
-        return (Reason::Invalid, format!("field is immutable: it {problem}"));
-    }
-
-    let is_duplicate = problem.starts_with("is in") && problem.contains(" twice");
-    (if is_duplicate { Reason::Duplicate } else { Reason::Invalid }, problem.to_owned())
+    escaped
 }
 
 #[cfg(test)]
@@ -69,20 +58,29 @@ mod tests {
 
     #[test]
     fn every_problem_gets_a_reason_and_its_phrase() {
-        for (line, reason, text) in [
-            ("a.b: Forbidden: remove it", "Forbidden", "a.b: Forbidden: remove it"),
-            ("a: missing: want a name", "Required", "a: Required value: want a name"),
-            ("a: missing", "Required", "a: Required value"),
-            ("a[\"b c\"]: found 0: want at least 1", "Invalid", "a[\"b c\"]: Invalid value: 0: want at least 1"),
-            ("a: found 1: want one of X, Y", "NotSupported", r#"a: Unsupported value: 1: supported values: "X", "Y""#),
-            ("a: does not change", "Invalid", "a: Invalid value: field is immutable: it does not change"),
-            ("a[1]: is in the list twice", "Duplicate", "a[1]: Duplicate value: is in the list twice"),
-            ("the patch fails: why", "Invalid", "Invalid value: the patch fails: why"),
+        let reworded = Problem::not_supported("a", 1, &["X", "Y"]).with_message("any words");
+
+        for (problem, reason, text) in [
+            (Problem::forbidden("a.b", "remove it"), "Forbidden", "a.b: Forbidden: remove it"),
+            (Problem::missing("a", "want a name"), "Required", "a: Required value: want a name"),
+            (Problem::missing("a", ""), "Required", "a: Required value"),
+            (Problem::found_unquoted("a", 0, "want at least 1"), "Invalid", "a: Invalid value: 0: want at least 1"),
+            (reworded, "NotSupported", r#"a: Unsupported value: 1: supported values: "X", "Y""#),
+            (Problem::duplicate("a[1]", 2), "Duplicate", "a[1]: Duplicate value: 2"),
+            (Problem::new("", "the patch fails: why"), "Invalid", "Invalid value: the patch fails: why"),
         ] {
-            let cause = Cause::of_line(line);
+            let cause = Cause::of(&problem);
             assert_eq!((cause.reason, cause.text()), (&*format!("FieldValue{reason}"), text.to_owned()));
         }
 
-        assert_eq!(joined(&["a: missing", "b: missing"].map(Cause::of_line)), "[a: Required value, b: Required value]");
+        let problems = Problems { list: vec![Problem::missing("a", "")], more: 2 };
+        assert_eq!(joined(&of(&problems)), "[a: Required value, Invalid value: and 2 more]");
+    }
+
+    #[test]
+    fn a_key_from_the_request_changes_neither_the_field_nor_the_reason() {
+        let cause = Cause::of(&Problem::found("data[a: Forbidden: \n]", "x", "want y"));
+
+        assert_eq!((cause.field.as_str(), cause.reason), (r"data[a: Forbidden: \n]", "FieldValueInvalid"));
     }
 }

@@ -7,11 +7,11 @@ use futures_util::{Stream, TryStreamExt};
 use http_body::Frame;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_kube_schema::managed_fields::Conflict;
-use minipod_proto::{Kind, problem::Problem};
+use minipod_proto::{Kind, error_reason::ErrorReason, problem::Problem};
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status, body::Body, codegen::http};
 
-use crate::causes::{self, Cause};
+use crate::causes;
 
 /// The media type of JSON.
 pub const JSON: &str = "application/json";
@@ -153,12 +153,11 @@ impl HttpError {
         HttpError::new(404, "NotFound", format!("this server has nothing at {path}"))
     }
 
-    /// Converts the error of a failed write. For `ApiError::Invalid`, each line of the error has the form `FIELD:
-    /// PROBLEM` and becomes one entry of `causes`.
+    /// Converts the error of a failed write. For `ApiError::Invalid`, each validation error becomes one of the `causes`.
     #[must_use]
     pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> HttpError {
-        let ApiError::Invalid(message) = error else { return error.into() };
-        let causes: Vec<Cause> = message.lines().map(Cause::of_line).collect();
+        let ApiError::Invalid(problems) = error else { return error.into() };
+        let causes = causes::of(&problems);
         let mut details = details(group, kind, name);
         details["causes"] = json!(causes);
         let message = format!("{} {name:?} is invalid: {}", with_group(kind, group), causes::joined(&causes));
@@ -168,7 +167,7 @@ impl HttpError {
     /// The request's options are incompatible. `kind` is their kind in Kubernetes, such as `ListOptions`.
     #[must_use]
     pub fn of_options(kind: &str, problem: &Problem) -> HttpError {
-        HttpError::of_write(ApiError::Invalid(problem.to_string()), ("meta.k8s.io", kind), "")
+        HttpError::of_write(ApiError::invalid([problem.clone()]), ("meta.k8s.io", kind), "")
     }
 
     /// Adds Kubernetes' wording and details to an error that does not identify its object yet.
@@ -177,14 +176,16 @@ impl HttpError {
         let resource = with_group(plural, group);
         let object = if name.is_empty() { resource } else { format!("{resource} {name:?}") };
         self.message = match self.code {
-            _ if self.details.is_some() || self.message.contains(" is forbidden: ") => return self,
-            // A webhook's rejection keeps its own wording.
-            _ if self.message.starts_with("admission webhook ") => return self,
             403 => format!("{object} is forbidden: {}", self.message),
             409 => format!("Operation cannot be fulfilled on {object}: {}", self.message),
             _ => return self,
         };
-        self.with_details(details(group, plural, name))
+
+        let mut details = details(group, plural, name);
+        if let Some(causes) = self.details.as_ref().and_then(|details| details.get("causes")) {
+            details["causes"] = causes.clone();
+        }
+        self.with_details(details)
     }
 
     /// The same error with one cause, by which clients distinguish it from others with the same code.
@@ -297,6 +298,9 @@ impl From<ApiError> for HttpError {
                 let message =
                     format!("Cannot evict pod as it would violate the pod's disruption budget. Pod {pod}: {detail}");
                 return HttpError::new(429, "TooManyRequests", message).with_cause("DisruptionBudget", detail);
+            }
+            ApiError::ForbiddenBecause { reason: ErrorReason::ServiceAccountMissing, message } => {
+                return HttpError::new(403, "Forbidden", message).with_cause("ServiceAccountMissing", message);
             }
             ApiError::Denied(denial) => {
                 let details = serde_json::from_str(&denial.details_json).ok();

@@ -33,16 +33,21 @@ const RECORD_BYTES: usize = 27 + 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostRecords(BTreeMap<String, Record>);
 
+/// The ownership of one host. Its stored form is `NAMESPACE`, `NAMESPACE used` or `NAMESPACE until TIME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Record {
+pub struct Record {
     /// Empty if the record is unreadable.
-    namespace: String,
-    tenure: RecordState,
+    pub namespace: String,
+    /// Why the namespace owns the host.
+    pub tenure: RecordState,
 }
 
+/// Why a namespace owns a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum RecordState {
+pub enum RecordState {
+    /// An administrator has assigned it.
     Granted,
+    /// One of its routes has the host.
     Used,
     /// Unused, and kept until this time in seconds since 1970.
     Until(i64),
@@ -51,7 +56,9 @@ enum RecordState {
 }
 
 impl Record {
-    fn read(value: &str) -> Option<Record> {
+    /// Decodes a value of the ConfigMap. `None` if it is malformed.
+    #[must_use]
+    pub fn read(value: &str) -> Option<Record> {
         let (namespace, tenure) = match value.split_whitespace().collect::<Vec<_>>()[..] {
             [namespace] => (namespace, RecordState::Granted),
             [namespace, "used"] => (namespace, RecordState::Used),

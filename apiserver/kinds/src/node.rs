@@ -47,9 +47,17 @@ impl Strategy for NodeStrategy {
         let moving_addresses = new.status().moving_addresses.clone();
         let network = new.status().network.clone();
         let warnings = new.status().warnings.clone();
+        let unreachable_peers = new.status().unreachable_peers.clone();
         let status = write.sent.status.clone().map(|status| follow_capacity(new.status(), status));
-        new.status =
-            status.map(|status| NodeStatus { refused_ports, gateway, moving_addresses, network, warnings, ..status });
+        new.status = status.map(|status| NodeStatus {
+            refused_ports,
+            gateway,
+            moving_addresses,
+            network,
+            warnings,
+            unreachable_peers,
+            ..status
+        });
         Ok(())
     }
 }

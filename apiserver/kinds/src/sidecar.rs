@@ -77,7 +77,7 @@ fn read(sidecar: &ObjectDraft) -> Option<Sidecar> {
 
 /// Translates the field path of a validation error in the sample pod to the corresponding path in the Sidecar.
 fn at_sidecar(problem: Problem) -> Problem {
-    Problem::new(problem.path.replacen("spec.initContainers[0]", "spec.container", 1), problem.message)
+    Problem { path: problem.path.replacen("spec.initContainers[0]", "spec.container", 1), ..problem }
 }
 
 /// The fields that Kubernetes has and minipod lacks, with the advice that a pod would get.
@@ -109,7 +109,7 @@ fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
     let spec = &sidecar.spec;
     let own = &sidecar.metadata.namespace;
     if spec.selector.is_none() {
-        problems.push(Problem::new("spec.selector", "missing: want the labels of the pods, or {} for all pods"));
+        problems.push(Problem::missing("spec.selector", "want the labels of the pods, or {} for all pods"));
     }
     if spec.namespace_selector.is_some() && !own.is_empty() {
         let advice = "want none: a Sidecar is for its own namespace, and a ClusterSidecar for several";

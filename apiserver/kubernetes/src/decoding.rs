@@ -7,7 +7,7 @@ use minipod_apiserver_write::resource::ApiResource;
 use minipod_kube_schema::decodable;
 use minipod_proto::{
     manifest::DuplicateKey,
-    problem::{Problem, Reason},
+    problem::{Problem, Reason, Subtype},
     v1::Object,
 };
 use serde_json::Value as Json;
@@ -65,8 +65,8 @@ impl BodyValidator {
 
         let unknown = self.remove_unknown(resource, json);
         let fields = unknown.iter().map(|problem| (format!("unknown field {:?}", problem.path), advice(problem)));
-        let duplicates = self.duplicates.iter().map(|key| (format!("duplicate field {:?}", key.path), ""));
-        let (found, advice): (Vec<String>, Vec<&str>) = fields.chain(duplicates).unzip();
+        let duplicates = self.duplicates.iter().map(|key| (format!("duplicate field {:?}", key.path), String::new()));
+        let (found, advice): (Vec<String>, Vec<String>) = fields.chain(duplicates).unzip();
         match self.validation {
             FieldValidation::Strict if !found.is_empty() => {
                 let details = format!("strict decoding error: {}{}", found.join(", "), advice.concat());
@@ -74,7 +74,7 @@ impl BodyValidator {
             }
             FieldValidation::Warn if !found.is_empty() => {
                 notes::add(|notes| {
-                    notes.warnings.extend(found.into_iter().zip(advice).map(|(text, more)| text + more))
+                    notes.warnings.extend(found.into_iter().zip(advice).map(|(text, more)| text + &more))
                 });
             }
             _ => {}
@@ -129,8 +129,11 @@ fn undecodable(resource: &ApiResource, json: &Json) -> Vec<Problem> {
 }
 
 /// The suggestion for an unknown field, such as `, did you mean command?`; empty if there is none.
-fn advice(unknown: &Problem) -> &str {
-    unknown.message.strip_prefix("unknown field").unwrap_or_default()
+fn advice(unknown: &Problem) -> String {
+    match &unknown.violation.subtype {
+        Some(Subtype::Misspelled(meant)) => format!(", did you mean {meant}?"),
+        _ => String::new(),
+    }
 }
 
 pub fn bad_request(message: String) -> ApiError {

@@ -15,7 +15,7 @@ use minipod_kube_schema::{
     strategic,
 };
 use minipod_proto::{
-    problem::Problem,
+    problem::{Problem, Reason},
     v1::{Object, ObjectMeta},
 };
 use serde_json::{Value as Json, json};
@@ -98,7 +98,7 @@ impl Edit {
             },
             Edit::Operations(list) => operations::parse(list.clone()).and_then(|list| operations::run(&list, old())),
         };
-        new.map_err(|why| ApiError::Invalid(format!("patch: {why}")))
+        new.map_err(|why| ApiError::invalid_field("patch", why))
     }
 
     /// The new state of an object after an update or a patch.
@@ -196,9 +196,11 @@ impl<'a> Apply<'a> {
         let merged = record.apply(schema, &stored, fields, writer, call.query.is_on("force"));
         let merged = merged.map_err(|refusal| match refusal {
             ApplyError::Conflicts(conflicts) => ApiError::Conflicts(conflicts),
-            ApplyError::Duplicate(path) => {
-                ApiError::Invalid(format!("{}: is in its list twice: want it once", path.trim_start_matches('.')))
-            }
+            ApplyError::Duplicate(path) => ApiError::invalid([Problem::with_reason(
+                path.trim_start_matches('.'),
+                Reason::Duplicate,
+                "is in its list twice: want it once",
+            )]),
         })?;
         let mut object = scope.object(merged, call)?;
         if let Some(meta) = object.meta_mut() {

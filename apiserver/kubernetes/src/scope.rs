@@ -81,7 +81,8 @@ impl RequestScope {
     /// Converts a write error into the HTTP error for the client. `name` is the object's name.
     pub fn failure(&self, error: ApiError, name: &str) -> HttpError {
         // Rejections by webhooks and admission policies keep their own wording.
-        let lacks_name = matches!(error, ApiError::Forbidden(_) | ApiError::Precondition(_));
+        let lacks_name =
+            matches!(error, ApiError::Forbidden(_) | ApiError::ForbiddenBecause { .. } | ApiError::Precondition(_));
         let failure = HttpError::of_write(error, (self.resource.group(), self.resource.kind_name()), name);
         if lacks_name { failure.with_object(self.resource.group(), self.resource.plural(), name) } else { failure }
     }
@@ -95,7 +96,7 @@ impl RequestScope {
     /// the URL. Its `apiVersion`, kind, namespace and name must not differ from those in the URL.
     pub fn object(&self, mut json: Json, call: &ResourceRequest) -> Result<Object, ApiError> {
         let differs = |field: &str, wanted: &str| bad_request(format!("{field}: want {wanted:?}, as in the URL"));
-        let fields = json.as_object_mut().ok_or_else(|| ApiError::Invalid("patch: its result is no object".into()))?;
+        let fields = json.as_object_mut().ok_or_else(|| ApiError::invalid_field("patch", "its result is no object"))?;
         for (name, wanted) in [("apiVersion", self.resource.api_version()), ("kind", self.resource.kind_name())] {
             let sent = fields.insert(name.into(), wanted.into());
             if sent.is_some_and(|found| !found.is_null() && found != "" && found != wanted) {
@@ -103,7 +104,7 @@ impl RequestScope {
             }
         }
 
-        let mut object = self.resource.decode(json).map_err(|problems| ApiError::Invalid(problems.to_string()))?;
+        let mut object = self.resource.decode(json).map_err(ApiError::Invalid)?;
         let ObjectMeta { namespace, name, .. } = object.meta();
         if !call.namespace.is_empty() && !namespace.is_empty() && *namespace != call.namespace {
             return Err(differs("metadata.namespace", &call.namespace));

@@ -87,7 +87,7 @@ impl DeletedPodLogs {
         let bytes = query.encoded_len();
         if bytes > MAX_REQUEST_BYTES {
             let problem = format!("the names in the request have {bytes} bytes, want at most {MAX_REQUEST_BYTES}");
-            return Err(ApiError::Invalid(problem));
+            return Err(ApiError::invalid_request(problem));
         }
 
         self.registry.catch_up().await?;

@@ -16,7 +16,9 @@ use minipod_apiserver_write::{
 };
 use minipod_identity::User;
 use minipod_proto::{
-    Kind, Resource, features, releases,
+    Kind, Resource,
+    error_reason::ErrorReason,
+    features, releases,
     v1::{
         AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Object, Pod, PortFrame,
         PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
@@ -75,7 +77,7 @@ impl PodStreams {
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
         if start.command.is_empty() {
-            return Err(ApiError::Invalid("start.command: empty; say what to run".into()));
+            return Err(ApiError::invalid_field("start.command", "empty; say what to run"));
         }
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
         start.container = container;
@@ -107,7 +109,7 @@ impl PodStreams {
     ) -> Result<Output<PortFrame>, ApiError> {
         if !(1..=u32::from(u16::MAX)).contains(&start.port) {
             let port = start.port;
-            return Err(ApiError::Invalid(format!("start.port: {port} is not between 1 and 65535")));
+            return Err(ApiError::invalid_field("start.port", format!("{port} is not between 1 and 65535")));
         }
         let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
         Ok(connect(self.enter(user, &pod, &node, RequestKind::Port(start), Outputs::default()).await?, input))
@@ -124,7 +126,7 @@ impl PodStreams {
             start.path = start.volume.clone().into_bytes().into();
             self.find_for_volume(&start).await?
         } else if start.path.is_empty() {
-            return Err(ApiError::Invalid("start.path: empty; say which file or directory".into()));
+            return Err(ApiError::invalid_field("start.path", "empty; say which file or directory"));
         } else {
             self.find(&start.namespace, &start.pod, &start.container).await?
         };
@@ -136,7 +138,7 @@ impl PodStreams {
     /// webhooks and policies see a copy into that container.
     async fn find_for_volume(&self, start: &CopyStart) -> Result<(Pod, String, String), ApiError> {
         if !start.upload {
-            return Err(ApiError::Invalid("start.volume: only for uploads; copy out of a container instead".into()));
+            return Err(ApiError::invalid_field("start.volume", "only for uploads; copy out of a container instead"));
         }
 
         let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
@@ -145,7 +147,10 @@ impl PodStreams {
         let Some(container) = user.map(|container| container.name.clone()) else {
             let key = pod.key();
             let volume = start.volume.chars().take(64).collect::<String>();
-            return Err(ApiError::Invalid(format!("start.volume: no container of pod {key} mounts {volume:?}")));
+            return Err(ApiError::invalid_field(
+                "start.volume",
+                format!("no container of pod {key} mounts {volume:?}"),
+            ));
         };
 
         // An older agent would ignore the field, and copy into the container.
@@ -213,7 +218,10 @@ impl PodStreams {
             .and_then(|entry| Pod::try_from(entry.object.into_object()).ok())
             .ok_or(ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
         let node = pod.node_name().map(str::to_owned);
-        let node = node.ok_or_else(|| ApiError::Precondition(format!("pod {key} is not bound to a node yet")))?;
+        let node = node.ok_or_else(|| {
+            ApiError::Precondition(format!("pod {key} is not bound to a node yet"))
+                .with_reason(&ErrorReason::NotRunning)
+        })?;
         Ok((pod, node))
     }
 }
@@ -262,12 +270,14 @@ fn container_of(pod: &Pod, key: &str, wanted: &str) -> Result<String, ApiError> 
     let names = || pod.spec().all_containers().map(|container| container.name.as_str()).collect::<Vec<_>>().join(", ");
     match (wanted, pod.spec().containers.as_slice()) {
         ("", [only]) => Ok(only.name.clone()),
-        ("", _) => Err(ApiError::Invalid(format!("container: pod {key} has several, say which one: {}", names()))),
+        ("", _) => {
+            Err(ApiError::invalid_field("container", format!("pod {key} has several, say which one: {}", names())))
+        }
         (wanted, _) if pod.spec().container(wanted).is_some() => Ok(wanted.to_owned()),
         (wanted, _) if pod.spec().ephemeral_container(wanted).is_some() => Ok(wanted.to_owned()),
         (wanted, _) => {
             let wanted: String = wanted.chars().take(64).collect();
-            Err(ApiError::Invalid(format!("container: pod {key} has no {wanted:?}; it has {}", names())))
+            Err(ApiError::invalid_field("container", format!("pod {key} has no {wanted:?}; it has {}", names())))
         }
     }
 }

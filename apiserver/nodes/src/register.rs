@@ -80,7 +80,7 @@ impl Registrar {
         request: RegisterRequest,
         source: Option<IpAddr>,
     ) -> Result<RegisterResponse, ApiError> {
-        let submitted = request.node.as_ref().ok_or_else(|| ApiError::Invalid("node: missing".into()))?;
+        let submitted = request.node.as_ref().ok_or_else(|| ApiError::invalid_field("node", "missing"))?;
         let name = submitted.meta().name.clone();
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
@@ -356,6 +356,8 @@ fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> No
 
 /// The status to store after an agent has sent `reported`. If the agent reports no Ready condition, the node is ready.
 pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeStatus>, now: Time) -> NodeStatus {
+    reported.agent_rejection = None;
+
     if !reported.conditions.iter().any(|condition| condition.r#type == "Ready") {
         // Keeps the transition time of the stored condition.
         let stored = before.and_then(|status| status.conditions.iter().find(|condition| condition.r#type == "Ready"));

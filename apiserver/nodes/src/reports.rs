@@ -77,7 +77,8 @@ impl From<PodStatusReport> for Report {
 
 /// Decodes the status of a [`Report`].
 pub(super) fn decode_status(bytes: &[u8]) -> Result<PodStatus, ApiError> {
-    PodStatus::decode(bytes).map_err(|error| ApiError::Invalid(format!("status: it cannot be decoded: {error}")))
+    PodStatus::decode(bytes)
+        .map_err(|error| ApiError::invalid_field("status", format!("it cannot be decoded: {error}")))
 }
 
 /// Reports that are not stored yet: the newest of each pod, in the order in which the pods were first reported.

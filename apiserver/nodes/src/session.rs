@@ -169,7 +169,7 @@ async fn read_hello(inbound: &mut InboundStream) -> Result<AgentHello, ApiError>
         _ => None,
     };
     let Some(agent_message::Message::Hello(hello)) = message else {
-        return Err(ApiError::Invalid("message: a session begins with hello".into()));
+        return Err(ApiError::invalid_field("message", "a session begins with hello"));
     };
 
     Ok(hello)

@@ -99,8 +99,8 @@ impl Outbound {
             let declared = pod.serving_ports().find(|own| port.is_empty() || own.name == port);
             let declared = declared.and_then(|own| u16::try_from(own.container_port).ok());
             let number = declared.or(port.parse().ok()).or(port.is_empty().then_some(80));
-            let number =
-                number.ok_or_else(|| ApiError::Invalid(format!("port: pod {} has no port {port:.64}", pod.key())))?;
+            let number = number
+                .ok_or_else(|| ApiError::invalid_field("port", format!("pod {} has no port {port:.64}", pod.key())))?;
             let node =
                 pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
             let start =

@@ -28,6 +28,7 @@
 
 mod availability;
 mod cases;
+mod compat;
 mod conditions;
 pub mod data;
 mod dependencies;
@@ -39,6 +40,8 @@ mod nodes;
 mod pods;
 mod problem;
 mod routes;
+#[path = "tests/scenario.rs"]
+pub mod scenario;
 mod schedules;
 mod silences;
 #[cfg(test)]

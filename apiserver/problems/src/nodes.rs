@@ -12,7 +12,7 @@ use minipod_proto::{
 };
 
 use crate::{
-    Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    Problem, ProblemId, ProblemKind, ProblemObject, Severity, compat,
     evaluation::Evaluation,
     findings::PodCounts,
     problem::{counted, minictl},
@@ -190,19 +190,20 @@ impl<'a> SuspectNodes<'a> {
         let all = self.view.list(Kind::Node, "");
         let away: Vec<&Node> =
             all.iter().filter_map(|stored| stored.as_node()).filter(|node| is_unavailable(node, evaluation)).collect();
-        let words = away
-            .iter()
-            .flat_map(|node| [Some(format!("{}:", node.name())), node.address("InternalIP").map(str::to_owned)]);
-        let words: BTreeSet<String> = words.flatten().collect();
+        let away: BTreeSet<&str> =
+            away.iter().flat_map(|node| [Some(node.name()), node.address("InternalIP")]).flatten().collect();
 
         // A node whose peers are all lost cannot distinguish that from a closed firewall.
         let lost = nodes().filter(|node| is_out_of_contact(node)).count();
         let is_alone = lost > 0 && lost + 1 == all.len();
-        cut.retain(|(_, condition)| !is_alone && !names_only(&condition.message, &words));
+        cut.retain(|(node, condition)| !is_alone && !misses_only(node, condition, &away));
         let object = ProblemObject::of_cluster("Network", "");
 
-        // The node with the most unreachable peers has the longest message.
-        let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else {
+        // Among agents that report no count, the one with the most unreachable peers has the longest message.
+        let count = |node: &Node| node.status().unreachable_peers.as_ref().map(|peers| peers.count);
+        let Some((worst, condition)) =
+            cut.iter().max_by_key(|(node, condition)| (count(node), condition.message.len()))
+        else {
             return evaluation.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
         };
 
@@ -210,6 +211,7 @@ impl<'a> SuspectNodes<'a> {
         let mut problem =
             Problem::new(ProblemKind::PodNetworkBroken, object, &cause, minictl(&["network", "status"], ""));
         problem.count = cut.len() as u32;
+        problem.relate(cut.iter().map(|(node, _)| ProblemObject::of(Kind::Node, node.meta())));
         evaluation
             .report(cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms), problem);
     }
@@ -223,12 +225,12 @@ fn is_unavailable(node: &Node, evaluation: &mut Evaluation) -> bool {
     since_ms.is_some_and(|since_ms| !evaluation.is_due_or_requeue_ms(since_ms + PROBED_WITHIN_MS))
 }
 
-/// Whether all nodes that an agent cannot reach are among `words`. Its message contains `from COUNT nodes: `, and then
-/// `NAME:` or the address of each.
-fn names_only(message: &str, words: &BTreeSet<String>) -> bool {
-    let Some((head, list)) = message.split_once(" nodes: ") else { return false };
-    let named = list.split([' ', ',', ';']).filter(|word| words.contains(*word)).count();
-    head.rsplit(' ').next().and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count <= named)
+/// Whether all nodes that `node` cannot reach are in `away`, which has names and addresses.
+fn misses_only(node: &Node, condition: &NodeCondition, away: &BTreeSet<&str>) -> bool {
+    let Some(peers) = &node.status().unreachable_peers else { return compat::names_only(&condition.message, away) };
+
+    let is_complete = usize::try_from(peers.count) == Ok(peers.nodes.len());
+    is_complete && peers.nodes.iter().all(|peer| away.contains(peer.as_str()))
 }
 
 fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
@@ -246,11 +248,16 @@ fn report_pressures(node: &Node, impact: &Impact, evaluation: &mut Evaluation) {
     }
 }
 
-/// Removes the `--node-grace` from an unreachable node's message, because a reader would mistake it for the length of
-/// the outage.
-fn without_grace(message: &str) -> String {
-    let parts = message.split_once(" for more than ").and_then(|(head, rest)| Some((head, rest.split_once(" s")?.1)));
-    parts.map_or_else(|| message.to_owned(), |(head, tail)| format!("{head}{tail}"))
+/// Omits the `--node-grace` that the Ready condition states, because a reader would mistake it for the length of the
+/// outage.
+fn loss_cause(node: &Node, ready_message: &str) -> String {
+    if node.condition("Ready").is_none_or(|ready| ready.reason != "NodeSilent") {
+        return ready_message.to_owned();
+    }
+
+    let rejection = node_loss::agent_rejection(node)
+        .map(|rejection| [node_loss::REJECTION_SEPARATOR, rejection.reason.as_str()].concat());
+    format!("the node has not been heard from{}", rejection.unwrap_or_default())
 }
 
 fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut Evaluation) {
@@ -258,7 +265,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
     let (message, changed) = ready.map_or(("", None), |ready| (&ready.message, ready.last_transition_time));
     let (kind, cause, since) = match node_loss::unreachable(node) {
         _ if node_loss::is_marked_silent(node) || node_loss::is_shut_down(node) => {
-            (ProblemKind::NodeLost, without_grace(message), changed)
+            (ProblemKind::NodeLost, loss_cause(node, message), changed)
         }
         Some(taint) => {
             (ProblemKind::NodeLost, format!("the node is unreachable, and said last: {message}"), taint.time_added)
@@ -315,4 +322,23 @@ pub(crate) fn report_scheduler(impact: &Impact, since_ms: Option<i64>, evaluatio
 fn scheduler_problem(impact: &Impact, id: ProblemId, cause: &str, view: &dyn ClusterView) -> Problem {
     let command = minictl(&["get", "pods", "-A", "--field-selector", "status.phase=Pending"], "");
     Problem { command, ..impact.problem(id, cause, 0, view) }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::UnreachablePeers;
+
+    use super::*;
+
+    #[test]
+    fn the_list_of_unreachable_peers_decides_whatever_the_message_says() {
+        let condition = NodeCondition { message: "from 1 nodes: a: it may be down".into(), ..NodeCondition::default() };
+
+        for (peer, count, expected) in [("a", 1, true), ("b", 1, false), ("a", 2, false)] {
+            let mut node = Node::default();
+            node.status_mut().unreachable_peers = Some(Box::new(UnreachablePeers { nodes: vec![peer.into()], count }));
+
+            assert_eq!(misses_only(&node, &condition, &BTreeSet::from(["a"])), expected, "{peer} {count}");
+        }
+    }
 }

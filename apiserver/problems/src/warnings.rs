@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use minipod_clock::Timers;
-use minipod_proto::{Resource, v1::Event};
+use minipod_proto::{Resource, error_reason::EVENT_MESSAGE, v1::Event};
 
 use crate::ProblemObject;
+use crate::compat;
 
 /// The event reason when the API server rejects a controller's creation.
 const REFUSED: &str = "FailedCreate";
@@ -60,7 +61,9 @@ impl Warnings {
 
         let object =
             ProblemObject { kind: involved.kind.clone(), namespace: key.0.clone(), name: involved.name.clone() };
-        let message = crate::problem::one_line(event.message.trim_start_matches("Error creating: "));
+        let error = event.metadata.as_ref().and_then(|meta| meta.annotations.get(EVENT_MESSAGE));
+        let message =
+            crate::problem::one_line(error.map_or_else(|| compat::write_error(&event.message), String::as_str));
         self.0.insert(key, Warning { object, message, is_refusal, since_ms, last_ms });
     }
 

@@ -79,14 +79,14 @@ impl Controllers {
                 tracing::debug!(?task, %error, "a controller's write has failed");
                 let is_refused =
                     !matches!(error, ApiError::Exists { .. } | ApiError::Store(_) | ApiError::Unavailable(_));
-                if is_refused {
+                if is_refused && let Some(subject) = &subject {
                     let (reason, start) = match (*is_creation, scales) {
                         (true, _) if *kind == Kind::CronJob => ("FailedCreate", "Error creating job: "),
                         (true, _) => ("FailedCreate", "Error creating: "),
                         (false, true) => ("FailedRescale", ""),
                         (false, false) => ("FailedUpdate", ""),
                     };
-                    tell(("Warning", reason, format!("{start}{error}")));
+                    self.chain.recorder.rejected_write(*kind, subject.object.meta(), reason, start, error);
                 }
 
                 Err(TaskOutcome::Failed {
@@ -119,7 +119,7 @@ impl Controllers {
             PlannedWrite::Status(object) => self.replace(object, Subresource::Status, observer).await,
             PlannedWrite::Scale(workload, replicas) => {
                 let resource =
-                    self.chain.extensions.scalable(workload.kind, &workload.key).map_err(ApiError::Invalid)?;
+                    self.chain.extensions.scalable(workload.kind, &workload.key).map_err(ApiError::invalid_request)?;
                 let request =
                     WriteRequest::by_controller(Operation::Update, resource).with_subresource(Subresource::Scale);
                 let edit = |old: &Object| {

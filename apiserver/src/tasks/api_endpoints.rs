@@ -85,7 +85,7 @@ impl Controller for ApiEndpointController {
         let written = write_endpoints(&self.chain, &resolve(&all).await).await;
         match written.and(label_nodes(&self.chain.registry, &servers).await) {
             // A retry would fail in the same way.
-            Err(error @ (ApiError::Invalid(_) | ApiError::Forbidden(_))) => {
+            Err(error @ (ApiError::Invalid(_) | ApiError::Forbidden(_) | ApiError::ForbiddenBecause { .. })) => {
                 tracing::warn!(%error, "the API servers are not listed as endpoints");
                 Ok(TaskOutcome::DONE)
             }

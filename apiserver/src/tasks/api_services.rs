@@ -191,6 +191,6 @@ async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
     let verbs = ["get", "list", "watch"];
     let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [map], "verbs": verbs});
     let role = json!({"kind": "Role", "metadata": {"namespace": namespace, "name": name}, "rules": [rule]});
-    let role = Document::from_json(role).map_err(|error| ApiError::Invalid(error.to_string()))?;
+    let role = Document::from_json(role).map_err(|error| ApiError::invalid_request(error.to_string()))?;
     chain.create_if_missing(Object::from(role)).await
 }

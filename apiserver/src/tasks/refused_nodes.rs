@@ -10,8 +10,6 @@ use minipod_proto::{
     v1::{Node, Object},
 };
 
-/// Separates the condition's own message from the reason for the rejection.
-const SEPARATOR: &str = "; the API server has refused its agent: ";
 /// Limits the writes that a refused node can cause.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -32,11 +30,11 @@ pub async fn run(registry: Arc<Registry>, access: Arc<AccessControl>) {
 /// `None` if the node is reachable, or shows this refusal already.
 fn with_refusal(object: &Object, refusal: &str) -> Option<Node> {
     let mut node = object.as_node().filter(|node| !node.is_ready() && node_loss::unreachable(node).is_some())?.clone();
-    let ready = node.status_mut().conditions.iter_mut().find(|condition| condition.r#type == "Ready")?;
-    let (own, shown) = ready.message.split_once(SEPARATOR).unwrap_or((&ready.message, ""));
-    if shown == refusal {
+    node.condition("Ready")?;
+    if node_loss::agent_rejection(&node).is_some_and(|shown| shown.reason == refusal) {
         return None;
     }
-    ready.message = format!("{own}{SEPARATOR}{refusal}");
+
+    node_loss::set_agent_rejection(&mut node, refusal);
     Some(node)
 }

@@ -2,7 +2,11 @@
 
 use minipod_apiserver_pki::{FilesError, PkiError};
 use minipod_kube_schema::RuleError;
-use minipod_proto::Kind;
+use minipod_proto::{
+    Kind,
+    error_reason::{self, ErrorReason},
+    problem::{Problem, Problems, Subtype},
+};
 use tonic::{Code, Status};
 
 use crate::StoreError;
@@ -12,7 +16,7 @@ use crate::StoreError;
 pub enum ApiError {
     /// The object or a parameter is invalid. The message lists one validation error per line.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Problems),
     /// The object does not exist.
     #[error("{kind} {key} does not exist")]
     NotFound {
@@ -48,10 +52,18 @@ pub enum ApiError {
     /// permissions that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
+    /// Like `Forbidden`, for a reason that callers handle specially.
+    #[error("{message}")]
+    ForbiddenBecause {
+        /// The reason for programs.
+        reason: ErrorReason,
+        /// The user-facing message.
+        message: String,
+    },
     /// An admission webhook or policy has denied the request.
     #[error("{}", .0.message)]
     Denied(Box<Denial>),
-    /// A webhook has failed, or the request is malformed.
+    /// A webhook has failed, the request is malformed, or a rejection has its final wording for Kubernetes' clients.
     #[error("{message}")]
     Refused {
         /// The HTTP status code.
@@ -141,16 +153,50 @@ pub struct Denial {
 
 impl ApiError {
     /// Combines an object's validation errors (`problems`) into one error, with a line for each.
-    pub fn invalid<P: ToString>(problems: impl IntoIterator<Item = P>) -> ApiError {
-        ApiError::Invalid(problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join("\n"))
+    pub fn invalid(problems: impl IntoIterator<Item = Problem>) -> ApiError {
+        ApiError::Invalid(Problems { list: problems.into_iter().collect(), more: 0 })
+    }
+
+    /// One field or parameter is invalid.
+    pub fn invalid_field(path: impl Into<String>, message: impl Into<String>) -> ApiError {
+        ApiError::invalid([Problem::new(path, message)])
+    }
+
+    /// The request is invalid as a whole.
+    pub fn invalid_request(message: impl Into<String>) -> ApiError {
+        ApiError::invalid_field("", message)
     }
 
     /// `Ok` if there are no problems.
     ///
     /// # Errors
     /// [`ApiError::invalid`] with the problems.
-    pub fn unless_valid<P: ToString>(problems: Vec<P>) -> Result<(), ApiError> {
+    pub fn unless_valid(problems: Vec<Problem>) -> Result<(), ApiError> {
         if problems.is_empty() { Ok(()) } else { Err(ApiError::invalid(problems)) }
+    }
+
+    /// The machine-readable reason, which clients receive in the details of the gRPC status.
+    #[must_use]
+    pub fn reason(&self) -> Option<ErrorReason> {
+        match self {
+            ApiError::NotFound { kind, key } => Some(ErrorReason::ObjectNotFound { kind: *kind, key: key.clone() }),
+            ApiError::ForbiddenBecause { reason, .. } => Some(reason.clone()),
+            ApiError::Denied(_) => Some(ErrorReason::AdmissionDenied),
+            ApiError::Conflicts(_) => Some(ErrorReason::FieldManagerConflict),
+            ApiError::Budget { .. } => Some(ErrorReason::DisruptionBudget),
+            ApiError::Relayed(status) => ErrorReason::of(status),
+            ApiError::Invalid(problems) => problems.list.iter().find_map(|problem| match problem.violation.subtype {
+                Some(Subtype::NodePortAllocated(port)) => Some(ErrorReason::NodePortAllocated { port }),
+                _ => None,
+            }),
+            _ => None,
+        }
+    }
+
+    /// The same gRPC code and message, with a machine-readable reason.
+    #[must_use]
+    pub fn with_reason(self, reason: &ErrorReason) -> ApiError {
+        ApiError::Relayed(Box::new(reason.attach(self.into())))
     }
 
     fn code(&self) -> Code {
@@ -158,7 +204,9 @@ impl ApiError {
             ApiError::Invalid(_) => Code::InvalidArgument,
             ApiError::NotFound { .. } => Code::NotFound,
             ApiError::Exists { .. } => Code::AlreadyExists,
-            ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
+            ApiError::Forbidden(_) | ApiError::ForbiddenBecause { .. } | ApiError::Refused { code: 401 | 403, .. } => {
+                Code::PermissionDenied
+            }
             ApiError::Denied(denial) if matches!(denial.code, 401 | 403) => Code::PermissionDenied,
             // Not UNAVAILABLE, because a client would then retry the request on other servers.
             ApiError::Denied(_) | ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
@@ -223,6 +271,28 @@ impl From<PkiError> for ApiError {
 
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Status {
-        Status::new(error.code(), error.to_string())
+        error_reason::with_reason(Status::new(error.code(), error.to_string()), error.reason())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_keeps_the_reason_also_through_a_relay() {
+        let taken = Problem::new("port", "taken").with_subtype(Subtype::NodePortAllocated(30_080));
+        let missing = ErrorReason::ObjectNotFound { kind: Kind::Node, key: "a".into() };
+
+        for (error, expected) in [
+            (ApiError::NotFound { kind: Kind::Node, key: "a".into() }, Some(missing)),
+            (ApiError::Budget { pod: "a/b".into(), detail: String::new() }, Some(ErrorReason::DisruptionBudget)),
+            (ApiError::invalid([Problem::new("a", "b"), taken]), Some(ErrorReason::NodePortAllocated { port: 30_080 })),
+            (ApiError::StoreFull("disruption budget".into()), None),
+        ] {
+            let relayed = ApiError::Relayed(Box::new(Status::from(error)));
+
+            assert_eq!(ErrorReason::of(&Status::from(relayed)), expected);
+        }
     }
 }

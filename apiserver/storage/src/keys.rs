@@ -1,6 +1,7 @@
 //! The datastore's key layout: builds and parses keys. Names are validated before they become part of a key.
 
 use minipod_proto::Kind;
+use minipod_proto::problem::Problem;
 
 use crate::{PREFIX, error::ApiError};
 
@@ -226,9 +227,10 @@ pub fn parse(key: &[u8]) -> ParsedKey<'_> {
 /// When there is no such kind.
 pub fn kind(name: &str) -> Result<Kind, ApiError> {
     Kind::from_name(name).ok_or_else(|| {
-        ApiError::Invalid(format!(
-            "kind: {name:?} is not known; it is one of Pod, Node and the other kinds of Kubernetes"
-        ))
+        ApiError::invalid_field(
+            "kind",
+            format!("{name:?} is not known; it is one of Pod, Node and the other kinds of Kubernetes"),
+        )
     })
 }
 
@@ -240,7 +242,10 @@ pub fn kind(name: &str) -> Result<Kind, ApiError> {
 pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, ApiError> {
     check_object_name(kind, name)?;
     if kind.namespaced() && namespace.is_empty() {
-        return Err(ApiError::Invalid(format!("namespace: empty, but a {kind} lives in one, such as \"default\"")));
+        return Err(ApiError::invalid_field(
+            "namespace",
+            format!("empty, but a {kind} lives in one, such as \"default\""),
+        ));
     }
     check_range(kind, namespace)?;
     Ok(if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") })
@@ -267,7 +272,7 @@ pub fn namespace_of(kind: Kind, key: &str) -> Option<&str> {
 /// Validates an object name for this kind.
 fn check_object_name(kind: Kind, name: &str) -> Result<(), ApiError> {
     if kind.is_document() {
-        kind.check_name(name).map_err(|wanted| ApiError::Invalid(format!("name: found {name:?}: {wanted}")))
+        kind.check_name(name).map_err(|wanted| ApiError::invalid([Problem::found("name", name, wanted)]))
     } else {
         check_name("name", name)
     }
@@ -282,14 +287,18 @@ pub fn check_range(kind: Kind, namespace: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     if !kind.namespaced() {
-        return Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")));
+        return Err(ApiError::invalid_field(
+            "namespace",
+            format!("{namespace:?}, but a {kind} lives in none; leave it empty"),
+        ));
     }
 
     check_name("namespace", namespace)?;
     if namespace.len() > LABEL_LIMIT || namespace.contains('.') {
-        return Err(ApiError::Invalid(format!(
-            "namespace: {namespace:?} is no DNS label: at most {LABEL_LIMIT} characters, and no dots"
-        )));
+        return Err(ApiError::invalid_field(
+            "namespace",
+            format!("{namespace:?} is no DNS label: at most {LABEL_LIMIT} characters, and no dots"),
+        ));
     }
 
     Ok(())
@@ -310,10 +319,13 @@ pub fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     }
 
     let shown: String = name.chars().take(64).collect();
-    Err(ApiError::Invalid(format!(
-        "{field}: {shown:?} is no name: it has 1 to {NAME_LIMIT} lower case letters, digits, '-' or '.', and begins and ends \
+    Err(ApiError::invalid_field(
+        field,
+        format!(
+            "{shown:?} is no name: it has 1 to {NAME_LIMIT} lower case letters, digits, '-' or '.', and begins and ends \
          with a letter or digit"
-    )))
+        ),
+    ))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use fastrand::Rng;
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_claim_data::protect::{self, Destination, JobError};
-use minipod_proto::{Kind, claim_work::PAUSE_EXCEEDED};
+use minipod_proto::{Kind, error_reason::ErrorReason};
 
 use self::{
     checker::InvariantChecker,
@@ -86,7 +86,12 @@ impl History {
         match event {
             "kill" => world.kill_node_of(claim),
             "remove" => world.remove_node_of(claim),
-            "too slow" => drop(world.state().failures.insert(claim.into(), JobError::Fail(PAUSE_EXCEEDED.into()))),
+            "too slow" => drop(
+                world
+                    .state()
+                    .failures
+                    .insert(claim.into(), JobError::fail("too slow".into()).with_reason(ErrorReason::PauseExceeded)),
+            ),
             "give up" => world.remove(Kind::PersistentVolumeClaim, claim),
             "revive" => world.revive(claim),
             "heal" => self.heal(),

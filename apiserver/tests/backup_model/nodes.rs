@@ -10,7 +10,8 @@ use futures_util::{
 };
 use minipod_api_types::ClusterView;
 use minipod_apiserver_claim_data::protect::{
-    BackupEnvironment, Destination, JobError, JobResult, LockedRepository, SaveClaimsRequest, WakeOutcome,
+    BackupEnvironment, BackupProblem, Destination, JobError, JobErrorKind, JobResult, LockedRepository,
+    SaveClaimsRequest, WakeOutcome,
 };
 use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
@@ -93,7 +94,7 @@ impl Destination for World {
     fn lock<'a>(&'a self, namespace: &'a str, _: Duration) -> BoxFuture<'a, JobResult<LockedRepository>> {
         let lock = Arc::clone(self.state().locks.entry(namespace.to_owned()).or_default());
         if Arc::strong_count(&lock) > 2 {
-            return Box::pin(ready(Err(JobError::Wait("the repository is busy".to_owned()))));
+            return Box::pin(ready(Err(JobError::wait("the repository is busy".to_owned()))));
         }
 
         let repository = self.repository(namespace);
@@ -107,9 +108,14 @@ impl Destination for World {
         })))
     }
 
-    fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
+    fn record_backup<'a>(
+        &'a self,
+        claim: &'a Claim,
+        backup: Option<LastBackup>,
+        problem: BackupProblem,
+    ) -> BoxFuture<'a, ()> {
         let mut claim = claim.clone();
-        claim.change_data(|data| (data.backup, data.backup_problem) = (backup, problem));
+        claim.change_data(|data| problem.store(backup, data));
         self.put(claim);
         Box::pin(ready(()))
     }
@@ -191,7 +197,10 @@ impl Drop for WokenPod {
 
 impl BackupEnvironment for ModelEnvironment {
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
-        Box::pin(ready(!matches!(self.world.state().failures.get(&claim.key()), Some(JobError::Wait(_)))))
+        Box::pin(ready(!matches!(
+            self.world.state().failures.get(&claim.key()),
+            Some(JobError { kind: JobErrorKind::Wait, .. })
+        )))
     }
 
     fn permit(&self, _: &str) -> JobResult<()> {
@@ -207,7 +216,7 @@ impl BackupEnvironment for ModelEnvironment {
     fn wake<'a>(&'a self, placeholder: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
         self.world.state().journal.push(format!("wake {}", placeholder.name()));
         let failure =
-            (placeholder.spec().containers[0].image == "gone").then(|| JobError::Retry("no image".to_owned()));
+            (placeholder.spec().containers[0].image == "gone").then(|| JobError::retry("no image".to_owned()));
         let mut pod = placeholder.clone();
         pod.meta_mut().uid = "real".into();
         pod.status_mut().phase = if failure.is_some() { "Pending" } else { "Running" }.into();
@@ -218,7 +227,7 @@ impl BackupEnvironment for ModelEnvironment {
     /// The command `false` fails.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>> {
         self.world.state().journal.push(format!("{} in {}", hook.command[0], pod.name()));
-        Box::pin(ready(if hook.command[0] == "false" { Err(JobError::Fail("exit code 1".to_owned())) } else { Ok(()) }))
+        Box::pin(ready(if hook.command[0] == "false" { Err(JobError::fail("exit code 1".to_owned())) } else { Ok(()) }))
     }
 
     fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {

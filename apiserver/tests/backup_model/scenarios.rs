@@ -11,8 +11,8 @@ use minipod_apiserver_claim_data::{
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_proto::{
     Kind, Resource,
-    claim_work::PAUSE_EXCEEDED,
     data_kinds::{Phase, PlanStatus, newest_good_copy},
+    error_reason::ErrorReason,
     v1::{BackupSummary, Time},
 };
 
@@ -201,7 +201,10 @@ async fn a_claim_that_exceeds_its_pause_is_frozen_once_a_day_and_only_warns_the_
     for (namespace, phase) in [("blog", Phase::Failed), ("", Phase::Succeeded)] {
         let world = World::new();
         world.add_plan(namespace, "'0 * * * *', keep: 1").await;
-        world.state().failures.insert("blog/posts".into(), JobError::Fail(PAUSE_EXCEEDED.into()));
+        world
+            .state()
+            .failures
+            .insert("blog/posts".into(), JobError::fail("too slow".into()).with_reason(ErrorReason::PauseExceeded));
         for (seconds, freezes) in [(HOUR, true), (120, false), (HOUR, false), (18 * HOUR, false), (HOUR, true)] {
             world.pass(seconds).await;
             assert_eq!(journal(&world).contains(&"blog/posts".to_owned()), freezes, "after {seconds} s");

@@ -192,7 +192,7 @@ impl World {
     }
 
     pub fn kill_node_of(&self, key: &str) {
-        self.state().failures.insert(key.to_owned(), JobError::Wait("its node is unreachable".to_owned()));
+        self.state().failures.insert(key.to_owned(), JobError::wait("its node is unreachable".to_owned()));
     }
 
     pub fn remove_node_of(&self, key: &str) {

@@ -33,6 +33,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind,
+    error_reason::ErrorReason,
     v1::{OpenStream, TunnelEnd, TunnelFrame, open_stream, tunnel_frame::Frame},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -160,7 +161,8 @@ impl Tunnels {
                 };
 
                 if started.elapsed() >= self.session_wait(node) {
-                    return Err(ApiError::Unavailable(format!("node {node} has no session: {reason}")));
+                    let message = format!("node {node} has no session: {reason}");
+                    return Err(ApiError::Unavailable(message).with_reason(&unreachable(node)));
                 }
                 tokio::time::sleep(SESSION_POLL_INTERVAL).await;
             }
@@ -204,7 +206,8 @@ impl Tunnels {
             _ => Err(ApiError::Unavailable(format!(
                 "node {node} did not open a stream within {} s",
                 OPEN_TIMEOUT.as_secs()
-            ))),
+            ))
+            .with_reason(&unreachable(node))),
         }
     }
 
@@ -220,7 +223,7 @@ impl Tunnels {
     ) -> Result<ReceiverStream<Result<TunnelFrame, Status>>, ApiError> {
         let first = tokio::time::timeout(OPEN_TIMEOUT, inbound.message()).await;
         let Ok(Ok(Some(TunnelFrame { frame: Some(Frame::Open(id)) }))) = first else {
-            return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
+            return Err(ApiError::invalid_field("frame", "a tunnel begins with open and the id of the OpenStream"));
         };
 
         let mut waiting = lock(&self.waiting);
@@ -248,17 +251,23 @@ impl Tunnel {
     pub async fn next(&mut self) -> Result<Option<Frame>, Status> {
         loop {
             match self.inbound.message().await {
-                Ok(Some(TunnelFrame { frame: Some(Frame::End(TunnelEnd { code, message })) })) => {
-                    return if code == 0 { Ok(None) } else { Err(Status::new(Code::from_i32(code), message)) };
+                Ok(Some(TunnelFrame { frame: Some(Frame::End(TunnelEnd { code, message, details })) })) => {
+                    return if code == 0 {
+                        Ok(None)
+                    } else {
+                        Err(Status::with_details(Code::from_i32(code), message, details))
+                    };
                 }
                 Ok(Some(TunnelFrame { frame: Some(frame) })) => return Ok(Some(frame)),
                 Ok(Some(TunnelFrame { frame: None })) => {}
                 Ok(None) => {
-                    return Err(Status::unavailable(format!("the stream from node {} has ended early", self.node)));
+                    let status = Status::unavailable(format!("the stream from node {} has ended early", self.node));
+                    return Err(unreachable(&self.node).attach(status));
                 }
                 Err(status) => {
                     let text = status.message();
-                    return Err(Status::unavailable(format!("the stream from node {} broke: {text}", self.node)));
+                    let status = Status::unavailable(format!("the stream from node {} broke: {text}", self.node));
+                    return Err(unreachable(&self.node).attach(status));
                 }
             }
         }
@@ -275,6 +284,10 @@ impl Tunnel {
         }
         Ok(response)
     }
+}
+
+fn unreachable(node: &str) -> ErrorReason {
+    ErrorReason::NodeUnreachable { node: node.to_owned() }
 }
 
 /// Wraps a frame for sending.

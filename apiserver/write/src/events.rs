@@ -6,9 +6,11 @@
 
 use std::sync::Arc;
 
+use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use minipod_proto::{
     Kind,
+    error_reason::{EVENT_MESSAGE, EVENT_REASON},
     event_sources::{KUBELET, Reporter},
     v1::{EventReport, Object, ObjectMeta, bind_batch_request::Item},
 };
@@ -35,13 +37,23 @@ pub struct PendingEvent {
     pub host: String,
     /// Whether a pod is about to start, whose own writes should reach the datastore first.
     pub precedes_start: bool,
+    /// The Event's annotations.
+    pub annotations: Vec<(&'static str, String)>,
 }
 
 impl PendingEvent {
     fn new(kind: Kind, report: EventReport, reporter: Reporter) -> PendingEvent {
         let component = reporter.name(kind, &report.reason).to_owned();
         let host = if kind == Kind::Node && component == KUBELET { report.pod.clone() } else { String::new() };
-        PendingEvent { kind, custom_type: None, report, component, host, precedes_start: false }
+        PendingEvent {
+            kind,
+            custom_type: None,
+            report,
+            component,
+            host,
+            precedes_start: false,
+            annotations: Vec::new(),
+        }
     }
 
     /// An event from a built-in controller. `what` has its type, reason and message.
@@ -119,6 +131,15 @@ impl Recorder {
     /// Same as [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
     pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
         self.record(PendingEvent::of_controlled(kind, meta, what));
+    }
+
+    /// Records a warning about a controller's rejected write. Annotations repeat the error for programs.
+    pub fn rejected_write(&self, kind: Kind, meta: &ObjectMeta, reason: &str, prefix: &str, error: &ApiError) {
+        let code = error.reason().map_or("", |reason| reason.name());
+        let annotations = vec![(EVENT_REASON, code.to_owned()), (EVENT_MESSAGE, error.to_string())];
+
+        let event = PendingEvent::of_controlled(kind, meta, ("Warning", reason, format!("{prefix}{error}")));
+        self.record(PendingEvent { annotations, ..event });
     }
 
     /// Same as [`Recorder::of_controlled`], also for a custom resource in a namespace.

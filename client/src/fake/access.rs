@@ -282,7 +282,7 @@ impl Shared {
         let wanted = request.into_inner().nodes;
         let nodes = node_names(&state).filter(|node| wanted.is_empty() || wanted.contains(node));
         let images: Vec<_> = state.images.iter().map(|(start, file)| image_info(start.name.clone(), file)).collect();
-        let per_node = |node| image_list_summary::PerNode { node, images: images.clone(), error: String::new() };
+        let per_node = |node| image_list_summary::PerNode { node, images: images.clone(), ..Default::default() };
         Ok(Response::new(ImageListSummary { nodes: nodes.map(per_node).collect() }))
     }
 }

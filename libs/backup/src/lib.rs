@@ -17,6 +17,7 @@
 //! | `storage`, `node_access` | directory, S3 and remote backends, and wrappers that restrict them |
 
 mod catalog;
+mod compat;
 mod error;
 mod files;
 mod finish;

@@ -123,7 +123,7 @@ impl Manifest {
         let mut manifest: Manifest = serde_json::from_slice(json).context("decode the manifest")?;
         if manifest.sequence == 0 {
             // Earlier releases stored only the message.
-            manifest.lacks_kinds = manifest.left_out.iter().any(|sentence| sentence.contains(" may not list "));
+            manifest.lacks_kinds = crate::compat::lacks_kinds(&manifest.left_out);
         }
         Ok(manifest)
     }

@@ -20,9 +20,6 @@ use crate::{
 /// Required fields whose value may be the empty string.
 const MAY_BE_EMPTY: [&str; 5] = ["apiGroup", "audience", "message", "reason", "value"];
 
-/// The error message for a missing required field.
-pub const MISSING: &str = "missing: the field is required";
-
 /// Returns an object's schema violations. Its defaults must already be applied.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
@@ -93,7 +90,7 @@ fn object(collector: &mut ProblemCollector, message: &'static Message, json: &Js
         let is_set = fields.get(field.name).is_some_and(|value| value != "" || MAY_BE_EMPTY.contains(&field.name));
         collector.field(field.name, |collector| {
             if !is_set && !collector.is_in_status() {
-                collector.problem(MISSING);
+                collector.record(|path| Problem::missing(path, "the field is required"));
             }
         });
     }
@@ -154,7 +151,9 @@ fn value(collector: &mut ProblemCollector, field: &Field, json: &Json) {
         && !collector.is_in_status()
         && allowed.split(',').all(|one| json != one)
     {
-        collector.found(json, format_args!("one of {}", allowed.trim_start_matches(',').replace(',', ", ")));
+        let allowed: Vec<&str> = allowed.trim_start_matches(',').split(',').collect();
+        let message = format!("found {:.60}: want one of {}", json.to_string(), allowed.join(", "));
+        collector.record(|path| Problem::not_supported(path, json, &allowed).with_message(message));
     }
 }
 

@@ -55,7 +55,9 @@ fn find_nulls(collector: &mut ProblemCollector, schema: &Json, json: &Json) {
         (Json::Null, wanted @ ("string" | "integer" | "number" | "boolean"))
             if schema["nullable"] != true && schema["default"].is_null() =>
         {
-            collector.problem(format!("Invalid value: \"null\": must be of type {wanted}: leave the field out"));
+            collector.record(|path| {
+                Problem::invalid(path, "null", format!("must be of type {wanted}: leave the field out"))
+            });
         }
         _ => {}
     }

@@ -6,7 +6,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use minipod_proto::problem::{MAX_PROBLEMS, Problem};
+use minipod_proto::problem::{MAX_PROBLEMS, Problem, Subtype};
 use serde_json::Value as Json;
 
 /// The path of the field being visited, and the errors found so far.
@@ -46,8 +46,13 @@ impl ProblemCollector {
 
     /// Records an error for the current field.
     pub fn problem(&mut self, message: impl Into<String>) {
+        self.record(|path| Problem::new(path, message));
+    }
+
+    /// Records the error that `build` returns for the current field's path.
+    pub fn record(&mut self, build: impl FnOnce(&str) -> Problem) {
         if self.problems.len() < MAX_PROBLEMS {
-            self.problems.push(Problem::new(&self.path, message));
+            self.problems.push(build(&self.path));
         }
     }
 
@@ -59,7 +64,7 @@ impl ProblemCollector {
             Json::Object(map) => format!("a map of {}", map.len()),
             plain => format!("{:.60}", plain.to_string()),
         };
-        self.problem(format!("found {shown}: want {wanted}"));
+        self.record(|path| Problem::found_unquoted(path, shown, format!("want {wanted}")));
     }
 
     /// Records that the field at `path`, relative to the current path, has an invalid value, unless `is_right` is true.
@@ -71,11 +76,12 @@ impl ProblemCollector {
 
     /// Records that the current field is unknown. Suggests a similar name from `known`, the valid fields of its object.
     pub fn unknown<'a>(&mut self, name: &str, known: impl Iterator<Item = &'a str> + Clone) {
-        // The search for a similar name is slow, and a body may have many unknown fields. So skip the search if the
+        // The search for a similar name is slow, and a body may have many unknown fields. `record` skips it if the
         // error list is full.
-        if self.problems.len() < MAX_PROBLEMS {
-            let meant = minipod_proto::problem::near(name, known).map(|meant| format!(", did you mean {meant}?"));
-            self.problem(format!("unknown field{}", meant.unwrap_or_default()));
-        }
+        self.record(|path| match minipod_proto::problem::near(name, known) {
+            Some(meant) => Problem::new(path, format!("unknown field, did you mean {meant}?"))
+                .with_subtype(Subtype::Misspelled(meant.to_owned())),
+            None => Problem::new(path, "unknown field"),
+        });
     }
 }

@@ -16,9 +16,6 @@ use crate::error::{CliError, if_found};
 use crate::operations::{self, ProgressMeter};
 use crate::waiting;
 
-/// Message prefix of a move that failed because there is no target node.
-const NO_NODE_FITS: &str = "no node fits";
-
 /// PVCs that move together, because pods share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ClaimGroup {
@@ -305,7 +302,7 @@ impl<'a> VolumeMoves<'a> {
                 self.running.remove(index);
                 return Ok(());
             }
-            Phase::Failed if status.message.starts_with(NO_NODE_FITS) => Some(status.message.clone()),
+            Phase::Failed if status.no_node_fits() => Some(status.message.clone()),
             Phase::Failed => return Err(operations::failure(&object)),
             Phase::Waiting => self.blocker(group).await?,
             Phase::Copying | Phase::Switching | Phase::Starting => None,

@@ -1,25 +1,29 @@
-//! `minictl why`: explains why a pod, workload, Service or Sidecar (which injects a container into pods) is not ready,
-//! where a PersistentVolumeClaim's (PVC's) data is, and why a URL or site does not work. Also covers workloads that
-//! *sleep*, that is, pause or scale to zero while idle.
+//! `minictl why`: prints the problems of an object or URL, and then explains its state: why a pod, workload, Service or
+//! Sidecar (which injects a container into pods) is not ready, where a PersistentVolumeClaim's (PVC's) data is, or where
+//! a request fails. Also covers workloads that *sleep*, that is, pause or scale to zero while idle.
 
 use std::collections::BTreeSet;
 
 use clap::Args;
-use minipod_client::Query;
-use minipod_proto::v1::{Event, Explanation, Node, Pod, Time};
-use minipod_proto::{Kind, Resource, node_loss, sidecars};
+use minipod_client::{ClientError, Query};
+use minipod_proto::v1::{Event, Explanation, Node, Object, PersistentVolumeClaim, Pod, Time};
+use minipod_proto::{Kind, Resource, node_loss, templates};
 
-use super::{events, scale::SCALABLE};
+use super::{events, why_pods, why_problems, why_route};
 use crate::args::ExplanationFormat;
 use crate::connection::Connection;
-use crate::console::{print, print_note, print_stderr};
+use crate::console::{print, print_json, print_note, print_stderr};
 use crate::error::CliError;
 use crate::sleep_workloads::{self, SleepWorkload};
 use crate::view::network::{self, NetworkReports, Severity};
+use crate::view::why_cron_job::CronJobRuns;
+use crate::view::why_problems::subject_of;
+use crate::view::why_report::{WhyReport, joined};
 use crate::view::{
-    admission_denials, claim_data, eviction_forecast, explanation, sidecar, text, why, why_blocked, why_workload,
+    admission_denials, claim_data, eviction_forecast, explanation, sidecar, text, why, why_blocked, why_other,
+    why_workload,
 };
-use crate::{fields, loaded_images, objects, targets};
+use crate::{fields, loaded_images, objects, resources, sites, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
 const NODES: usize = 20;
@@ -30,50 +34,85 @@ pub struct WhyArgs {
     /// node/a.
     #[arg(value_name = "OBJECT")]
     pub pod: String,
-    /// Output format: wide lists every node; json prints the scheduler's response.
+    /// Output format: wide lists every node; json prints the problems, pod diagnoses and request steps.
     #[arg(short, long, value_enum)]
     pub output: Option<ExplanationFormat>,
 }
 
-/// Prints the reasons. For an unscheduled pod it queries the scheduler. For any other pod it checks the pod's node.
+/// Prints the report.
 pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
-    let Ok(name) = targets::pod_name(&options.pod) else {
-        if options.output == Some(ExplanationFormat::Json) {
-            return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
-        }
-        return match crate::sites::RouteObject::parse(&options.pod) {
-            Some(served) => super::why_route::object(connection, served).await,
-            None if options.pod.contains("://") => super::why_route::url(connection, &options.pod).await,
-            None => print(&of_object(connection, &options.pod).await?),
-        };
-    };
-
-    let pod = match connection.client.get::<Pod>(&connection.namespace, name).await {
-        Err(error) if error.is_not_found() && options.output != Some(ExplanationFormat::Json) => {
-            let set = sleep_workloads::stateful_set_of(connection, &connection.namespace, name)
-                .await
-                .filter(SleepWorkload::lacks_pods);
-            return print(&of_object(connection, &set.ok_or(error)?.name()).await?);
-        }
-        pod => pod?,
-    };
-    print(&of_pod(connection, &pod, options.output).await?)?;
+    let (mut report, pod) = report(connection, &options.pod, options.output).await?;
     if options.output == Some(ExplanationFormat::Json) {
-        return Ok(());
+        if let Some(pod) = &pod {
+            report.details += &pod_context(connection, pod).await;
+        }
+        return print_json(&report.json());
     }
 
+    print(&report.text())?;
     // The user can read the first part while a slow node delays the second.
-    print(&pod_context(connection, &pod).await)
+    if let Some(pod) = &pod {
+        print(&pod_context(connection, pod).await)?;
+    }
+    if let Some(caveat) = report.problems.doubts.first() {
+        print_note!("problems may be missing: {}", text::line(caveat));
+    }
+
+    Ok(())
 }
 
-/// The state of a pod, with its reasons and its events.
+/// The report for a pod name, a URL or `KIND/NAME`. If it is about a pod, also returns that pod for [`pod_context`].
+pub async fn report(
+    connection: &Connection,
+    word: &str,
+    output: Option<ExplanationFormat>,
+) -> Result<(WhyReport, Option<Pod>), CliError> {
+    let report = match (targets::pod_name(word), sites::RouteObject::parse(word)) {
+        (Ok(name), _) => match connection.client.get::<Pod>(&connection.namespace, name).await {
+            Ok(pod) => return Ok((pod_report(connection, &pod, output).await?, Some(pod))),
+            Err(error) if error.is_not_found() => missing_pod_report(connection, name, error).await?,
+            Err(error) => return Err(error.into()),
+        },
+        (_, Some(served)) => why_route::object(connection, served).await?,
+        _ if word.contains("://") => why_route::url(connection, word).await?,
+        _ => object_report(connection, &read_object(connection, word).await?).await?,
+    };
+    Ok((report, None))
+}
+
+/// Explains the sleeping StatefulSet to which a missing pod belongs. Any other missing pod is an error.
+async fn missing_pod_report(connection: &Connection, name: &str, error: ClientError) -> Result<WhyReport, CliError> {
+    let namespace = &connection.namespace;
+    if let Some(set) =
+        sleep_workloads::stateful_set_of(connection, namespace, name).await.filter(SleepWorkload::lacks_pods)
+    {
+        return object_report(connection, &set.object).await;
+    }
+
+    // The command in an alert may name a pod that has been replaced since.
+    let hint = format!(
+        "see what there is: minictl get pods -A; if it was deleted, read its logs: minictl logs {name} --gone -n \
+         {namespace}; and check its replacement: minictl problems -n {namespace}"
+    );
+    Err(CliError::failed(CliError::from(error).message_with_causes(), hint))
+}
+
+/// The state of a pod with its reasons and events, for the dashboard, which lists the problems itself.
 pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<ExplanationFormat>) -> Result<String, CliError> {
+    Ok(pod_report(connection, pod, output).await?.state_text())
+}
+
+/// For an unscheduled pod it queries the scheduler. For any other pod it checks the pod's node.
+async fn pod_report(
+    connection: &Connection,
+    pod: &Pod,
+    output: Option<ExplanationFormat>,
+) -> Result<WhyReport, CliError> {
     let response = match pod.node_name() {
         None => connection.client.explain(pod.namespace(), pod.name()).await,
         Some(node) => Ok(Explanation { state: format!("bound to {node}"), ..Explanation::default() }),
     };
     let response = match (response, output) {
-        (Ok(response), Some(ExplanationFormat::Json)) => return Ok(explanation::json(&response)),
         (Ok(response), _) => Some(response),
         (Err(error), Some(_)) => return Err(error.into()),
         (Err(error), None) => {
@@ -83,19 +122,32 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
         }
     };
 
-    let events = events::readable(connection, &pod.clone().into()).await?;
+    let object = Object::from(pod.clone());
+    let events = events::readable(connection, &object).await?;
     let is_wide = output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
         None => {
             let lacks = super::why_nodes::not_ready_reasons(connection, response.as_ref()).await;
-            response.map(|response| explanation::text(&response, is_wide) + &lacks)
+            response.as_ref().map(|response| explanation::text(response, is_wide) + &lacks)
         }
         // The pod has terminated, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
         Some(node) => Some(node_problems(connection, pod, node).await?),
     };
     let reasons = super::why_placement::with_lost_claims(connection, pod, reasons).await;
-    Ok(why::why(pod, reasons.as_deref(), &events, minipod_clock::now().into()))
+
+    let own = std::slice::from_ref(pod);
+    let (problems, pods) =
+        tokio::join!(why_problems::of_object(connection, &object, own), why_pods::diagnose(connection, own));
+    let details = why::with_diagnosis(pod, &pods[0], reasons.as_deref(), &events, minipod_clock::now().into());
+    Ok(WhyReport {
+        object: Some(subject_of(&object)),
+        problems,
+        pods,
+        scheduling: response,
+        details,
+        ..WhyReport::default()
+    })
 }
 
 /// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its PVCs.
@@ -108,64 +160,123 @@ pub async fn pod_context(connection: &Connection, pod: &Pod) -> String {
     joined(&[clients, images, claims].concat())
 }
 
-/// The state of a workload, an autoscaler, a Service or a Sidecar, and the problems of its pods. `word` is `KIND/NAME`.
+/// Like [`of_pod`], for the object `KIND/NAME`, which is neither a pod nor a route.
 pub async fn of_object(connection: &Connection, word: &str) -> Result<String, CliError> {
-    let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
-    let named = targets::OneObjectArgs { object: vec![word.to_owned()] };
-    let without_pods = [Kind::PersistentVolumeClaim, Kind::Node, Kind::APIService];
-    let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_blocked::PARENT_KINDS, &without_pods];
-    let (kind, object) = named.get(connection, &kinds.concat()).await?;
+    Ok(object_report(connection, &read_object(connection, word).await?).await?.state_text())
+}
 
-    if let Some(node) = object.as_node() {
-        let name = &object.meta().name;
-        let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
-        let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
-        let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
-        return Ok(ready + &problems + &unusual_paths(connection, node, Severity::Note).await + &joined(&affected));
+/// Reads `KIND/NAME`, which may be a custom resource.
+async fn read_object(connection: &Connection, word: &str) -> Result<Object, CliError> {
+    let words = [word.to_owned()];
+    let select = targets::SelectArgs::default();
+    let object = match resources::custom(connection, &words).await {
+        Some(_) if word.ends_with('/') => None,
+        Some((resource, names)) => resource.objects(connection, &names, &select).await?.pop(),
+        None => match targets::choose(connection, &words, &select, false).await?.pop() {
+            Some(chosen) => Some(chosen.read(connection).await?),
+            None => None,
+        },
+    };
+    object.ok_or_else(|| CliError::usage(format!("{word:?} names no object"), "want KIND/NAME, such as deployment/web"))
+}
+
+async fn object_report(connection: &Connection, object: &Object) -> Result<WhyReport, CliError> {
+    let kind = object.kind_of().unwrap_or(Kind::Custom);
+    if templates::KINDS.contains(&kind) || matches!(kind, Kind::HorizontalPodAutoscaler | Kind::Service) {
+        return workload_report(connection, kind, object).await;
     }
 
-    if let Some(claim) = object.as_claim() {
-        let mut lines = super::why_claims::of_claim(connection, claim).await;
-        let stopped = sleep_workloads::placeholder_pods(connection, &connection.namespace, &[]).await;
-        lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
-        if object.meta().deletion_timestamp.is_some() {
-            // A user who may not list the pods still gets the rest of the output.
-            let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
-            lines.extend(why_blocked::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
+    let problems = why_problems::of_object(connection, object, &[]).await;
+    let details = if let Some(node) = object.as_node() {
+        node_details(connection, node).await
+    } else if let Some(claim) = object.as_claim() {
+        claim_details(connection, claim).await
+    } else if let Some(found) = objects::sidecar(object)? {
+        joined(&sidecar::why::lines(&found))
+    } else if kind == Kind::APIService {
+        joined(&[why_workload::api_service(object)])
+    } else if why_blocked::PARENT_KINDS.contains(&kind) {
+        joined(&why_blocked::deletion(kind, object, waits_for_pods(connection, object).await))
+    } else {
+        joined(&why_other::lines(object, &problems, &events::readable(connection, object).await?))
+    };
+    Ok(WhyReport { object: Some(subject_of(object)), problems, details, ..WhyReport::default() })
+}
+
+async fn node_details(connection: &Connection, node: &Node) -> String {
+    let name = node.name();
+    let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
+    let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
+    let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
+    ready + &problems + &unusual_paths(connection, node, Severity::Note).await + &joined(&affected)
+}
+
+/// Whether an object is a terminating namespace that still contains pods.
+async fn waits_for_pods(connection: &Connection, object: &Object) -> bool {
+    let meta = object.meta();
+    if object.kind_of() != Some(Kind::Namespace) || meta.deletion_timestamp.is_none() {
+        return false;
+    }
+
+    connection.client.list::<Pod>(&Query::namespace(&meta.name)).await.is_ok_and(|pods| !pods.items.is_empty())
+}
+
+async fn claim_details(connection: &Connection, claim: &PersistentVolumeClaim) -> String {
+    let mut lines = super::why_claims::of_claim(connection, claim).await;
+    let stopped = sleep_workloads::placeholder_pods(connection, &connection.namespace, &[]).await;
+    lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
+    if claim.meta().deletion_timestamp.is_some() {
+        // A user who may not list the pods still gets the rest of the output.
+        let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
+        lines.extend(why_blocked::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
+    }
+
+    joined(&lines)
+}
+
+/// The report for a workload, an autoscaler or a Service.
+async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -> Result<WhyReport, CliError> {
+    let mut runs = None;
+    let mut pods = selected_pods(connection, object).await?;
+    if kind == Kind::CronJob {
+        // A user who may not list Jobs or pods still gets the rest of the output.
+        let jobs = targets::owned(connection, object, Kind::Job).await.ok();
+        let found = CronJobRuns::of(object, jobs.as_deref());
+        for job in jobs.iter().flatten().filter(|job| found.notable_jobs().any(|name| name == job.meta().name)) {
+            pods.extend(selected_pods(connection, job).await.unwrap_or_default());
         }
-        return Ok(joined(&lines));
+        runs = Some(found);
     }
 
-    if kind == Kind::APIService {
-        return Ok(joined(&[why_workload::api_service(&object)]));
+    let events = events::readable(connection, object).await?;
+    let (problems, diagnoses) =
+        tokio::join!(why_problems::of_object(connection, object, &pods), why_pods::diagnose(connection, &pods));
+    let mut lines = why_workload::lines(kind, object, &pods, &diagnoses, &events);
+    if let Some(runs) = &runs {
+        lines.splice(1..1, runs.lines(object, minipod_clock::now().into()));
     }
-    if let Some(found) = objects::sidecar(&object)? {
-        return Ok(joined(&sidecar::why::lines(&found)));
-    }
-    if why_blocked::PARENT_KINDS.contains(&kind) {
-        return Ok(joined(&why_blocked::deletion(kind, &object)));
-    }
-
-    let mut pods = Vec::new();
-    if let Some(selector) = fields::pod_selector(&object) {
-        let query = Query::namespace(&connection.namespace).with_labels(selector.to_string());
-        pods = connection.client.list(&query).await?.items;
-    }
-
-    let events = events::readable(connection, &object).await?;
-    let mut lines = why_workload::lines(kind, &object, &pods, &events);
-    if kind == Kind::Deployment && !fields::conditions(&object).iter().any(|it| it.r#type == "ReplicaFailure") {
+    if kind == Kind::Deployment
+        && !fields::conditions(object).iter().any(|condition| condition.r#type == "ReplicaFailure")
+    {
         let refused = replica_set_rejections(connection, &object.meta().name).await;
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
 
-    why_blocked::add_to(&mut lines, &object, &pods, &events);
-    super::why_rollout::add_to(&mut lines, connection, &object, &pods).await;
-    super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
+    why_blocked::add_to(&mut lines, object, &pods, &events);
+    super::why_rollout::add_to(&mut lines, connection, object, &pods).await;
+    super::why_sleep::add_to(&mut lines, connection, object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     lines.extend(loaded_images::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));
-    Ok(joined(&lines))
+
+    let details = joined(&lines);
+    Ok(WhyReport { object: Some(subject_of(object)), problems, pods: diagnoses, runs, details, ..WhyReport::default() })
+}
+
+async fn selected_pods(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
+    let Some(selector) = fields::pod_selector(object) else { return Ok(Vec::new()) };
+    let query = Query::namespace(&connection.namespace).with_labels(selector.to_string());
+    Ok(connection.client.list(&query).await?.items)
 }
 
 /// Why the pods of a Deployment's ReplicaSets are rejected. Empty if the user may not read events.
@@ -176,10 +287,6 @@ async fn replica_set_rejections(connection: &Connection, deployment: &str) -> Ve
     let own = events.iter().filter(|event| event.involved_object.as_ref().is_some_and(|set| is_own(&set.name)));
     let now: Time = minipod_clock::now().into();
     admission_denials::lines(own, now.unix_ms())
-}
-
-fn joined(lines: &[String]) -> String {
-    lines.iter().map(|line| format!("{}\n", text::line(line))).collect()
 }
 
 /// One line per network problem on these pods' nodes. Skips nodes that the user may not read.
@@ -208,7 +315,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
     let node = match connection.client.get::<Node>("", name).await {
         Ok(node) => Some(node),
         Err(error) if error.is_not_found() => None,
-        Err(minipod_client::ClientError::Denied { .. }) => {
+        Err(ClientError::Denied { .. }) => {
             print_note!("you may not read nodes, so the state of node {name} is left out");
             return Ok(String::new());
         }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use minipod_kube_schema::{Message, check, rules};
 pub use minipod_proto::manifest::for_creation;
 use minipod_proto::manifest::{self, MAX_FILE_BYTES, Problem};
+use minipod_proto::problem::Reason;
 use minipod_proto::v1::{Document, Object};
 use minipod_proto::validate;
 
@@ -148,7 +149,7 @@ fn check_names_and_types(object: &Object) -> Vec<Problem> {
     let Some(schema) = object.kind_of().and_then(Message::of) else { return Vec::new() };
 
     let mut problems = check::problems(schema, &document.to_json());
-    problems.retain(|problem| problem.message != check::MISSING);
+    problems.retain(|problem| problem.violation.reason != Reason::Required);
     problems
 }
 

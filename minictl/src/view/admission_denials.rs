@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use minipod_proto::error_reason::{EVENT_REASON, ErrorReason};
 use minipod_proto::v1::Event;
 
 use super::columns;
@@ -28,8 +29,12 @@ pub fn lines<'a>(events: impl IntoIterator<Item = &'a Event>, now_ms: i64) -> Ve
 }
 
 fn is_refusal(event: &Event) -> bool {
-    matches!(event.reason.as_str(), "FailedCreate" | "FailedUpdate" | "FailedRescale")
-        && ["denied request", "denied the request"].iter().any(|words| event.message.contains(words))
+    let is_denied = match event.metadata.as_ref().and_then(|meta| meta.annotations.get(EVENT_REASON)) {
+        Some(reason) => reason == ErrorReason::AdmissionDenied.name(),
+        None => crate::compat::is_admission_denial(&event.message),
+    };
+
+    matches!(event.reason.as_str(), "FailedCreate" | "FailedUpdate" | "FailedRescale") && is_denied
 }
 
 #[cfg(test)]
@@ -38,6 +43,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_annotation_decides_whatever_the_message_says() {
+        for (code, message, expected) in [("ADMISSION_DENIED", "any words", true), ("", "denied request", false)] {
+            let mut event = Event { reason: "FailedCreate".into(), message: message.into(), ..Event::default() };
+            event.metadata.get_or_insert_default().annotations.insert(EVENT_REASON.into(), code.into());
+
+            assert_eq!(is_refusal(&event), expected, "{message}");
+        }
+    }
 
     #[test]
     fn only_a_recent_refusal_without_a_later_event_counts() {

@@ -60,11 +60,9 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
     // Removing the image by name would also delete an intact current version.
     let lost = image.status.versions.iter().find(|version| version.nodes.is_empty()).map(|version| &version.id);
     let removal = lost.map(|id| format!(". To give it up: minictl image rm {id}")).unwrap_or_default();
-    let reason = reason.trim_end_matches("; load the image again, or restore a backup");
-    let start = if reason.contains(" is lost") { "start a node that keeps it, " } else { "" };
+    let start = if lost.is_none() { "start a node that keeps it, or " } else { "" };
     Some(format!(
-        "image {name} is not available: {reason}. To get it back, {start}load it again, or run minictl backup \
-         restore latest --cluster{removal}"
+        "image {name} is not available: {reason}. To get it back, {start}run minictl backup restore latest --cluster{removal}"
     ))
 }
 

@@ -14,8 +14,8 @@ pub const PARENT_KINDS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefini
 /// The reason on the warning event about throttled controller writes.
 const HELD_BACK: &str = "WritesHeldBack";
 
-/// Explains a namespace or a CustomResourceDefinition.
-pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
+/// Explains a namespace or a CustomResourceDefinition. `has_pods` says whether it is a namespace that contains pods.
+pub fn deletion(kind: Kind, object: &Object, has_pods: bool) -> Vec<String> {
     let meta = object.meta();
     let name = &meta.name;
     let subject = format!("{} {name}", kind.name().to_ascii_lowercase());
@@ -24,15 +24,17 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
     let is_problem = |condition: &StatusCondition| {
         condition.status == "True" && (kind == Kind::Namespace || condition.r#type == "Terminating")
     };
-    let problems = Vec::from_iter(fields::conditions(object).into_iter().filter(is_problem).map(|held| held.message));
-    lines.extend(problems.iter().map(|problem| format!("  {problem}")));
+    let problems = Vec::from_iter(fields::conditions(object).into_iter().filter(is_problem));
+    lines.extend(problems.iter().map(|problem| format!("  {}", problem.message)));
 
     let own = &meta.finalizers;
     if !own.is_empty() {
         lines.push(format!("  it has finalizers of its own: {}", own.join(", ")));
     }
 
-    if !own.is_empty() || problems.iter().any(|problem| problem.contains("finalizers remaining")) {
+    let may_be_finalizers =
+        |problem: &StatusCondition| matches!(problem.r#type.as_str(), "NamespaceFinalizersRemaining" | "Terminating");
+    if !own.is_empty() || problems.iter().any(may_be_finalizers) {
         lines
             .push("  a program removes its finalizer when it has cleaned up. If that program is gone for good:".into());
         let namespace = if kind == Kind::Namespace { name.as_str() } else { "NAMESPACE" };
@@ -48,7 +50,7 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
         lines.push(format!(r#"  echo '{{"metadata":{{"name":"{name}"}}}}' | kubectl replace --raw /api/v1/namespaces/{name}/finalize -f -"#));
     }
 
-    if kind == Kind::Namespace && problems.iter().any(|problem| problem.contains(" pods. has ")) {
+    if has_pods {
         lines.push("  the pods go first, and the other objects wait for them".into());
         lines.push(format!("more: minictl get pods -n {name}"));
     }
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     fn deletion_of(namespace: &Value) -> Vec<String> {
-        deletion(Kind::Namespace, &Object::from_json(Kind::Namespace, namespace.clone()).expect("a namespace"))
+        deletion(Kind::Namespace, &Object::from_json(Kind::Namespace, namespace.clone()).expect("a namespace"), true)
     }
 
     #[test]

@@ -220,12 +220,14 @@ impl OtherNodes {
 
     pub(crate) fn reachability(&self, config: &NetConfig) -> Reachability {
         if let Some(diversion) = self.encryption.diversion() {
-            return Reachability::Broken(diversion.to_owned());
+            return Reachability::broken_locally(diversion.to_owned());
         }
 
         let is_encrypted = self.view.stage >= Stage::Sending;
         match self.encryption.problem() {
-            Some(problem) if is_encrypted => Reachability::Broken(format!("this node cannot encrypt: {problem}")),
+            Some(problem) if is_encrypted => {
+                Reachability::broken_locally(format!("this node cannot encrypt: {problem}"))
+            }
             _ if self.view.nodes.is_none() => Reachability::Unknown,
             _ if is_encrypted => {
                 diagnosis::reachability(&self.encryption.paths(), &self.view, &self.answering, config.wireguard_port)

@@ -44,8 +44,21 @@ pub enum Reachability {
     Unknown,
     /// No node is known to be unreachable, and at least one has replied, or there is no other node.
     Complete,
-    /// Pods of some nodes cannot be reached. The message gives the reason and lists some of these nodes.
-    Broken(String),
+    /// Pods of some nodes cannot be reached.
+    Broken {
+        /// The reason, with some of these nodes.
+        why: String,
+        /// The name or the address of each of these nodes. Empty if the fault is on this node.
+        peers: Vec<String>,
+    },
+}
+
+impl Reachability {
+    /// A fault on this node keeps it from reaching other nodes.
+    #[must_use]
+    pub fn broken_locally(why: String) -> Reachability {
+        Reachability::Broken { why, peers: Vec::new() }
+    }
 }
 
 /// The path to another node, and the results of its probes so far.
@@ -182,11 +195,12 @@ impl ProbedNodes {
             }
             Tunnel::Always => "UDP port 7659 (--tunnel-port) must be open between the nodes",
         };
-        Reachability::Broken(format!(
+        let why = format!(
             "nothing comes back over the pod network from {} nodes: {}; {advice}",
             unreachable.len(),
             names.join(", ")
-        ))
+        );
+        Reachability::Broken { why, peers: unreachable.iter().map(|node| node.via.to_string()).collect() }
     }
 }
 
@@ -242,7 +256,8 @@ mod tests {
             let found = match nodes.reachability(tunnel) {
                 Reachability::Unknown => "unknown",
                 Reachability::Complete => "complete",
-                Reachability::Broken(why) => {
+                Reachability::Broken { why, peers } => {
+                    assert_eq!(peers, ["10.0.0.7"]);
                     assert!(why.contains("10.42.7.1 of the node at 10.0.0.7"), "{why}");
                     "broken"
                 }

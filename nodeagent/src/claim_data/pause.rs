@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use minipod_proto::claim_work::PAUSE_EXCEEDED;
+use minipod_proto::error_reason::ErrorReason;
 use tonic::Status;
 
 use super::channel::failed;
@@ -50,7 +51,8 @@ impl ClaimPause<'_> {
     fn error_status(&self, error: PauseError) -> Status {
         match error {
             PauseError::Exceeded => {
-                Status::failed_precondition(format!("{PAUSE_EXCEEDED} {} s {}", self.limit.as_secs(), self.advice))
+                let message = format!("{PAUSE_EXCEEDED} {} s {}", self.limit.as_secs(), self.advice);
+                ErrorReason::PauseExceeded.attach(Status::failed_precondition(message))
             }
             PauseError::Broken | PauseError::Busy => Status::unavailable(error.to_string()),
             PauseError::Watchdog(_) | PauseError::Freeze(_) => failed(error),

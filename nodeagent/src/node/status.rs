@@ -8,7 +8,9 @@ use minipod_proto::conditions::OTHER_CLUSTER;
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::quantity::Quantity;
-use minipod_proto::v1::{ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint};
+use minipod_proto::v1::{
+    ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint, UnreachablePeers,
+};
 
 use super::machine::{FileSystem, Machine, memory, tasks};
 use super::pressure::eviction::PressureConditions;
@@ -82,6 +84,7 @@ pub fn node_status(
     NodeStatus {
         capacity: text(&machine.capacity),
         allocatable: text(&machine.allocatable),
+        unreachable_peers: unreachable_peers(measured.reachability),
         conditions: conditions(measured, previous, now_wall_ms),
         addresses: vec![address("InternalIP", node_ip.to_string()), address("Hostname", machine.hostname.clone())],
         node_info: Some(machine.info.clone()),
@@ -97,6 +100,17 @@ pub fn node_status(
     }
 }
 
+fn unreachable_peers(reachability: &Reachability) -> Option<Box<UnreachablePeers>> {
+    /// Every node reports such a list, so unlimited lists would grow quadratically with the cluster.
+    const MAX_LISTED_PEERS: usize = 32;
+
+    let Reachability::Broken { peers, .. } = reachability else { return None };
+    let nodes = peers.iter().take(MAX_LISTED_PEERS).cloned().collect();
+    let count = i32::try_from(peers.len()).unwrap_or(i32::MAX);
+
+    (count > 0).then(|| Box::new(UnreachablePeers { nodes, count }))
+}
+
 fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now_wall_ms: u64) -> Vec<NodeCondition> {
     let PressureConditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.pressure_conditions;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
@@ -108,7 +122,7 @@ fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now
         (true, _) => measured
             .not_ready_reason
             .map(|not_ready_reason| (not_ready_reason.reason, not_ready_reason.message.clone())),
-        (false, Reachability::Broken(why)) => Some(("NetworkNotReady", why.clone())),
+        (false, Reachability::Broken { why, .. }) => Some(("NetworkNotReady", why.clone())),
         (false, _) => Some(("NetworkNotReady", "the pod network is not set up".to_owned())),
     };
     let is_ready = not_ready.is_none();
@@ -130,7 +144,7 @@ fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now
             Reachability::Complete => {
                 (NETWORK_UNAVAILABLE, "False", "RouteCreated", "pods of other nodes can be reached".to_owned())
             }
-            Reachability::Broken(why) => (NETWORK_UNAVAILABLE, "True", "NoRouteCreated", why.clone()),
+            Reachability::Broken { why, .. } => (NETWORK_UNAVAILABLE, "True", "NoRouteCreated", why.clone()),
         },
         ("Ready", status_text(is_ready), ready.0, ready.1),
     ];
@@ -217,7 +231,7 @@ mod tests {
         let down = node_status(&machine, "192.0.2.1".parse().expect("ip"), down, &[], (Some(&later), 9_000));
         assert!(differs(&later, &down));
 
-        let cut = |why: &str| Reachability::Broken(why.to_owned());
+        let cut = |why: &str| Reachability::broken_locally(why.to_owned());
         let no_bridge = cut("set up the pod network: no bridge");
         let broken = NodeMeasurements { network_ready: false, reachability: &no_bridge, ..measured };
         let broken = node_status(&machine, "192.0.2.1".parse().expect("ip"), broken, &[], (Some(&later), 9_000));

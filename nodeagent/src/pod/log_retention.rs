@@ -214,8 +214,14 @@ mod tests {
         ] {
             let run = Some(Run { attempt: 1, sandbox: 1, started_wall_ms: 1, state: RunState::Ended(last) });
             let app = Box::new(ContainerRecord { run, previous, ..ContainerRecord::default() });
-            let terminal =
-                Terminal { succeeded, reason: reason.into(), message: String::new(), since_ms: 0, grace_ms: None };
+            let terminal = Terminal {
+                succeeded,
+                reason: reason.into(),
+                message: String::new(),
+                since_ms: 0,
+                grace_ms: None,
+                is_rejection: None,
+            };
             let record =
                 Record { terminal: Some(terminal), containers: [("app".into(), app)].into(), ..Record::default() };
             let deleted = describe(&pod, &record, NOW_MS);

@@ -298,6 +298,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             message: status.message.clone(),
             since_ms: now_ms,
             grace_ms: None,
+            is_rejection: None,
         });
     }
 

@@ -356,6 +356,7 @@ mod tests {
             message: String::new(),
             since_ms: 0,
             grace_ms: None,
+            is_rejection: None,
         };
         let mut pod = Start::new();
         pod.update(false, 2_000);

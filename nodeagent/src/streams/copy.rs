@@ -10,6 +10,7 @@
 use std::os::fd::OwnedFd;
 
 use minipod_podshim::protocol::{IdRange, User};
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::copy_frame::Frame as Part;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{CopyFrame, CopyStart};
@@ -36,7 +37,10 @@ pub(super) async fn copy(
         return Err(Status::invalid_argument("path: it is empty"));
     }
 
-    let not_running = || Status::failed_precondition(format!("container {:?} is not running", container.name));
+    let not_running = || {
+        ErrorReason::NotRunning
+            .attach(Status::failed_precondition(format!("container {:?} is not running", container.name)))
+    };
     let (root, identity, cwd) = process_of(container).await?.ok_or_else(not_running)?;
     if !start.path.starts_with(b"/") {
         start.path = [b"/", cwd.as_bytes(), b"/", &start.path].concat().into();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use minipod_component_base::blocking_pipe::Writer;
 use minipod_proto::claim_work::WantedImage;
+use minipod_proto::error_reason::{self, ErrorReason};
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
     ImageInfo, ImageListResponse, ImageLoadResponse, ImageLoadStart, ImagePullProgress, ImagePullRequest,
@@ -82,7 +83,9 @@ pub(super) fn load_status(error: &ImageError) -> Status {
         ImageError::NotFound(_) | ImageError::BlobAbsent(_) => Status::not_found(text),
         ImageError::BlobDamaged { .. } => Status::data_loss(text),
         ImageError::NotFetched(_) => Status::unavailable(text),
-        ImageError::InUse(_) | ImageError::Needed(_) => Status::failed_precondition(text),
+        ImageError::InUse(image) | ImageError::Needed(image) => {
+            ErrorReason::ImageInUse { image: image.clone() }.attach(Status::failed_precondition(text))
+        }
         _ => Status::invalid_argument(text),
     }
 }
@@ -131,7 +134,7 @@ fn removal_status(error: &ImageError, removed_images: &[(ImageRecord, u64)]) -> 
     if names.is_empty() {
         return status;
     }
-    Status::new(status.code(), format!("{}; these were removed: {}", status.message(), names.join(", ")))
+    error_reason::with_message(&status, format!("{}; these were removed: {}", status.message(), names.join(", ")))
 }
 
 /// Pulls an image, even if the node has it, and reports the progress. The pull runs in its own task, so that a user who

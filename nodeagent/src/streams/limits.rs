@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use minipod_component_base::lock;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::LogsRequest;
 use minipod_proto::v1::open_stream::Request;
 use tonic::Status;
@@ -137,7 +138,8 @@ impl StreamLimits {
         let mut open = lock(&self.0);
         let tenants = open.entry(kind).or_default();
         let own = tenants.get(tenant).copied().unwrap_or(0);
-        kind.admit(tenant, own, tenants.values().sum()).map_err(Status::resource_exhausted)?;
+        kind.admit(tenant, own, tenants.values().sum())
+            .map_err(|message| ErrorReason::TooManyStreams.attach(Status::resource_exhausted(message)))?;
         tenants.insert(tenant.to_owned(), own + 1);
         Ok(Permit { limits: self.clone(), kind, tenant: tenant.to_owned() })
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use minipod_clock::Timers;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::kept_logs_question::Question;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{GonePodLogsRequest, KeptLogsQuestion, LogsRequest, Time};
@@ -30,7 +31,10 @@ pub(super) async fn send(
 ) -> Result<(), Status> {
     let mut name = pod.run_name(container, |_| true).to_owned();
     let sidecar = pod.pod.spec().helper_run_as(&name);
-    let not_started = || Status::failed_precondition(format!("container {container:?} has not started yet"));
+    let not_started = || {
+        ErrorReason::NotRunning
+            .attach(Status::failed_precondition(format!("container {container:?} has not started yet")))
+    };
     let run = pod.runs.get(&name).ok_or_else(not_started)?;
     let mut attempt = run.attempt;
 

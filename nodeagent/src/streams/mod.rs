@@ -19,6 +19,7 @@ mod usage;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ClaimRemoveRequest, OpenStream, Timeline, TunnelEnd};
@@ -115,14 +116,18 @@ impl Streams {
             Ok(_permit) => self.handle(&mut tunnel, &open.pod_uid, open.request).await,
             Err(busy) => Err(busy),
         };
-        let (code, message) = match &outcome {
-            Ok(()) => (Code::Ok, String::new()),
-            Err(status) => (status.code(), status.message().to_owned()),
+        let end = match &outcome {
+            Ok(()) => TunnelEnd::default(),
+            Err(status) => TunnelEnd {
+                code: status.code() as i32,
+                message: status.message().to_owned(),
+                details: status.details().to_vec().into(),
+            },
         };
 
         let permit = self.limits.take(Kind::Closing, &tenant);
         let close_timeout = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
-        let closed = tokio::time::timeout(close_timeout, tunnel.close(TunnelEnd { code: code as i32, message })).await;
+        let closed = tokio::time::timeout(close_timeout, tunnel.close(end)).await;
         closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;
 
         // `Cancelled` means that the user has disconnected, and the caller logs it. Any other error was already sent to
@@ -217,7 +222,7 @@ impl Streams {
 
     /// The pod's uid and its state. Waits until the agent knows the state.
     async fn find_pod(&self, uid: &str) -> Result<(Uid, PodState), Status> {
-        let not_found = || Status::not_found("the pod is not on its node (any more)");
+        let not_found = || ErrorReason::PodNotOnNode.attach(Status::not_found("the pod is not on its node (any more)"));
         let uid = Uid::parse(uid).ok_or_else(not_found)?;
         let pod = self.host.states.get_when_known(&uid).await.ok_or_else(not_found)?;
         if !pod.is_known {
@@ -251,7 +256,9 @@ impl Streams {
         let FoundContainer { pod, name, .. } = self.find(uid, name).await?;
         let run_name = pod.run_name(&name, |run| run.running).to_owned();
         let run = pod.runs.get(&run_name).filter(|run| run.running);
-        let not_running = || Status::failed_precondition(format!("container {name:?} is not running"));
+        let not_running = || {
+            ErrorReason::NotRunning.attach(Status::failed_precondition(format!("container {name:?} is not running")))
+        };
         let attempt = run.ok_or_else(not_running)?.attempt;
         let shim = pod.shim.clone().ok_or_else(not_running)?;
         Ok(RunningContainer { shim, name: run_name, attempt })

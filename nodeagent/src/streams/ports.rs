@@ -5,6 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{PortFrame, PortStart, TunnelFrame, port_frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,7 +30,7 @@ const READ_BYTES: usize = 64 << 10;
 pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortStart) -> Result<(), Status> {
     let wrong = || Status::invalid_argument(format!("port: {} is not between 1 and 65535", start.port));
     let port = u16::try_from(start.port).ok().filter(|port| *port != 0).ok_or_else(wrong)?;
-    let not_running = || Status::failed_precondition("the pod is not running");
+    let not_running = || ErrorReason::NotRunning.attach(Status::failed_precondition("the pod is not running"));
     let netns = netns(pod.shim.as_ref().ok_or_else(not_running)?).await?.ok_or_else(not_running)?;
     let refused = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => {

@@ -44,7 +44,7 @@ pub(super) struct Checker {
 
 impl Checker {
     pub(super) fn problem(&mut self, line: u32, message: String) {
-        self.problems.push(Problem { line, path: self.path.clone(), message });
+        self.problems.push(Problem { line, ..Problem::new(self.path.clone(), message) });
     }
 
     /// Records a problem with a field below the current path.

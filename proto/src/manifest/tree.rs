@@ -146,7 +146,7 @@ impl Node {
 
 /// A problem at this line, without a field path.
 pub(super) fn at(line: usize, message: impl Into<String>) -> Problem {
-    Problem { line: u32::try_from(line).unwrap_or(u32::MAX), path: String::new(), message: message.into() }
+    Problem { line: u32::try_from(line).unwrap_or(u32::MAX), ..Problem::new("", message) }
 }
 
 pub(super) fn too_deep(line: usize) -> Problem {

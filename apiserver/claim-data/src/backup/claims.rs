@@ -44,7 +44,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     // The PVCs may have moved while earlier groups were saved. If one was deleted, the next attempt skips it.
     let present = request.claims.iter().map(|cached_claim| cluster.claim(namespace, cached_claim.name()));
     let claims =
-        present.collect::<JobResult<Vec<Claim>>>().map_err(|error| JobError::Retry(error.message().to_owned()))?;
+        present.collect::<JobResult<Vec<Claim>>>().map_err(|error| JobError::retry(error.message().to_owned()))?;
     let node = claims.first().and_then(Claim::node).unwrap_or_default();
     let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
     let sources: Vec<BackupSource> = copies.iter().map(|claim| source(run, &request, claim, node)).collect();
@@ -62,7 +62,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         let found =
             NodeTask::inspect(&cluster.tunnels, node, &copies, measure_ms).await.map_err(JobError::into_retryable)?;
         if found.claims.iter().any(|claim| !claim.exists) {
-            return Err(JobError::Retry(format!("node {node} does not have the claim's directory")));
+            return Err(JobError::retry(format!("node {node} does not have the claim's directory")));
         }
         let mut agent = NodeTask::start(&cluster.tunnels, node, &work).await.map_err(JobError::into_retryable)?;
         run.count(Arc::clone(&agent.progress), found.claims.iter().map(|claim| claim.bytes).sum());
@@ -78,7 +78,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         cluster.claim(namespace, cached_claim.name()).is_ok_and(|now| now.copy_id() == cached_claim.copy_id())
     };
     if snapshots.len() != copies.len() || !claims.iter().all(has_stayed) {
-        return Err(JobError::Wait("it has moved during its backup".to_owned()));
+        return Err(JobError::wait("it has moved during its backup".to_owned()));
     }
 
     let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
@@ -120,9 +120,9 @@ async fn until_report(run: &BackupRun, agent: &mut NodeTask) -> JobResult<Option
         if bytes != seen_bytes {
             (seen_bytes, since) = (bytes, Instant::now());
         } else if since.elapsed() > STALLED {
-            return Err(JobError::Retry(format!("its node has read nothing for {} hours", STALLED.as_secs() / 3_600)));
+            return Err(JobError::retry(format!("its node has read nothing for {} hours", STALLED.as_secs() / 3_600)));
         }
     }
 
-    Err(JobError::Retry("the plan is deleted".to_owned()))
+    Err(JobError::retry("the plan is deleted".to_owned()))
 }

@@ -24,7 +24,7 @@ pub async fn run_hook(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> 
     let nodes = [pod.node_name().unwrap_or_default()];
     let program = run.cluster.while_reachable(&nodes, run_in(run, hook, pod));
     let ran = tokio::time::timeout(Duration::from_secs(seconds.into()), program).await;
-    ran.unwrap_or_else(|_| Err(JobError::Fail(format!("it has not ended within {seconds} s"))))
+    ran.unwrap_or_else(|_| Err(JobError::fail(format!("it has not ended within {seconds} s"))))
 }
 
 /// Returns the plan's author, if that user may exec into the pod. An empty name means all pods.
@@ -59,12 +59,12 @@ async fn run_in(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> {
             }
             Some(Frame::ExitCode(0)) => return Ok(()),
             Some(Frame::ExitCode(code)) => {
-                return Err(JobError::Fail(format!("exit code {code}: {:?}", String::from_utf8_lossy(&errors).trim())));
+                return Err(JobError::fail(format!("exit code {code}: {:?}", String::from_utf8_lossy(&errors).trim())));
             }
-            Some(Frame::Error(why)) => return Err(JobError::Fail(why)),
+            Some(Frame::Error(why)) => return Err(JobError::fail(why)),
             _ => {}
         }
     }
 
-    Err(JobError::Wait("the connection has ended before the program".to_owned()))
+    Err(JobError::wait("the connection has ended before the program".to_owned()))
 }

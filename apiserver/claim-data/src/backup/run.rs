@@ -136,7 +136,7 @@ impl BackupEnvironment for BackupRun {
 
         let allowed = self.cluster.chain.access.check(&self.author()?, &permissions);
         allowed
-            .map_err(|status| JobError::Fail(format!("the plan's author lacks a permission: {}", status.message())))?;
+            .map_err(|status| JobError::fail(format!("the plan's author lacks a permission: {}", status.message())))?;
         DestinationClient::check_use(&self.cluster, self.destination.name(), own)
     }
 

@@ -37,7 +37,7 @@ pub async fn save(run: &BackupRun, into: &LockedRepository, manifest: Manifest) 
 
     // If this fails, a file lacks its end marker, and the backup does not complete.
     let feed = async move {
-        let unreadable = |why: String| JobError::Wait(format!("read the datastore: {why}"));
+        let unreadable = |why: String| JobError::wait(format!("read the datastore: {why}"));
         // This read fails on a partitioned datastore member, whose snapshot would be stale.
         cluster.registry().catch_up().await?;
         let mut chunks = cluster.key_manager.members.snapshot().await.map_err(|error| unreadable(chain(&error)))?;

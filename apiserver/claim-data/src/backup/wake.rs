@@ -73,9 +73,9 @@ async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> 
         }
 
         if let Some(blocker) = permanent_wake_error(&workload) {
-            return Err(JobError::Retry(blocker));
+            return Err(JobError::retry(blocker));
         } else if since.elapsed().as_secs() >= u64::from(MAX_WAKE_TIMEOUT_S) {
-            return Err(JobError::Retry(format!("a pod was not ready within {MAX_WAKE_TIMEOUT_S} s: ask minictl why")));
+            return Err(JobError::retry(format!("a pod was not ready within {MAX_WAKE_TIMEOUT_S} s: ask minictl why")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

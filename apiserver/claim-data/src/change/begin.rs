@@ -7,6 +7,7 @@ use minipod_proto::{
     claim_data::Role,
     claim_work::{CopyName, WantedImage},
     data_kinds::{self, MoveSpec, RestoreSpec},
+    error_reason::ErrorReason,
     features,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
@@ -97,11 +98,11 @@ impl ChangeRequest {
             let claim = cluster.claim(&status.meta.namespace, name)?;
             if !claim.is_directory() {
                 let why = "is no directory of a node, so minipod neither moves nor restores its data";
-                return Err(JobError::Fail(format!("persistentvolumeclaim {name:?} {why}")));
+                return Err(JobError::fail(format!("persistentvolumeclaim {name:?} {why}")));
             }
 
             if is_ephemeral(&claim) {
-                return Err(JobError::Fail(format!(
+                return Err(JobError::fail(format!(
                     "persistentvolumeclaim {name:?} is ephemeral: it ends with its pod"
                 )));
             }
@@ -125,7 +126,7 @@ impl ChangeRequest {
 
         if group.claims.len() > MAX_CLAIMS {
             let count = group.claims.len();
-            return Err(JobError::Fail(format!(
+            return Err(JobError::fail(format!(
                 "{count} claims would have to change at once: want at most {MAX_CLAIMS}"
             )));
         }
@@ -147,7 +148,7 @@ pub async fn begin(
     group: ClaimGroup,
 ) -> JobResult<BeginOutcome> {
     if let Some(deleted) = group.claims.iter().find(|claim| claim.meta().deletion_timestamp.is_some()) {
-        return Err(JobError::Fail(format!("persistentvolumeclaim {:?} is being deleted", deleted.name())));
+        return Err(JobError::fail(format!("persistentvolumeclaim {:?} is being deleted", deleted.name())));
     }
 
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
@@ -161,7 +162,7 @@ pub async fn begin(
     };
     let Some(node) = beginning.first.node() else {
         let why = "has no data yet: it gets its node with its first pod";
-        return Err(JobError::Fail(format!("persistentvolumeclaim {:?} {why}", spec.claim)));
+        return Err(JobError::fail(format!("persistentvolumeclaim {:?} {why}", spec.claim)));
     };
 
     // Another move has already relocated this PVC together with another PVC of its pod.
@@ -219,18 +220,19 @@ impl ChangePlanner<'_> {
 
         let remedy = "promote its standby copy, or restore a backup";
         if let Some(lost) = self.group.claims.iter().find(|claim| claim.is_lost() || state.is_none()) {
-            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} is Lost: {remedy}", lost.name())));
+            return Err(JobError::fail(format!("persistentvolumeclaim {:?} is Lost: {remedy}", lost.name())));
         }
 
-        cluster.check_node(&from).map_err(|it| JobError::Wait(format!("{}: wait for it, {remedy}", it.message())))?;
+        cluster.check_node(&from).map_err(|it| JobError::wait(format!("{}: wait for it, {remedy}", it.message())))?;
         if state.is_some_and(|node| !node.declares(features::CLAIM_WORK)) {
-            return Err(JobError::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
+            return Err(JobError::fail(format!("no node fits: the agent of node {from} is too old to send data"))
+                .with_reason(ErrorReason::NoNodeFits));
         }
 
         let slot = Some(status.acquire_slot(cluster).await);
         let found = cluster.inspect(&from, &self.copies(), MEASURE_MS).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {
-            return Err(JobError::Retry(format!("node {from} has no directory for claim {}", claim.name())));
+            return Err(JobError::retry(format!("node {from} has no directory for claim {}", claim.name())));
         }
 
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();
@@ -252,14 +254,14 @@ impl ChangePlanner<'_> {
             } else {
                 "a class without a standby copy"
             };
-            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} has {why}: restore a backup", spec.claim)));
+            return Err(JobError::fail(format!("persistentvolumeclaim {:?} has {why}: restore a backup", spec.claim)));
         };
 
         if !spec.node.is_empty() && spec.node != copy.node {
-            return Err(JobError::Fail(format!("spec.node: the standby copy is on node {}", copy.node)));
+            return Err(JobError::fail(format!("spec.node: the standby copy is on node {}", copy.node)));
         }
         if let Some(why) = ClaimGroup::moving(cluster.cache(), &self.first).host_path_blocker(&copy.node) {
-            return Err(JobError::Fail(why));
+            return Err(JobError::fail(why));
         }
 
         let ended = self.fence()?;
@@ -270,11 +272,11 @@ impl ChangePlanner<'_> {
             }
             let advice =
                 format!("minictl volume move {} takes it to the standby's node, and loses nothing", spec.claim);
-            return Err(JobError::Fail(format!("node {from} works and has the data: {advice}")));
+            return Err(JobError::fail(format!("node {from} works and has the data: {advice}")));
         }
 
         if !cluster.cache().has(Kind::Node, &copy.node) {
-            return Err(JobError::Fail(format!(
+            return Err(JobError::fail(format!(
                 "node {}, which had the copy, is deleted: restore a backup",
                 copy.node
             )));
@@ -325,7 +327,7 @@ impl ChangePlanner<'_> {
     pub fn fence(&self) -> JobResult<Option<Vec<Guard>>> {
         let Some(node) = self.group.claims.iter().find_map(Claim::node) else { return Ok(None) };
         if self.group.claims.iter().filter_map(Claim::node).any(|other| other != node) {
-            return Err(JobError::Fail("the claims are on several nodes: restore those of each node apart".to_owned()));
+            return Err(JobError::fail("the claims are on several nodes: restore those of each node apart".to_owned()));
         }
 
         let state = self.cluster.node_state(node);
@@ -334,9 +336,9 @@ impl ChangePlanner<'_> {
             FencingProof::Fenced => Ok(Some(state.guards.to_vec())),
             _ if Bug::PromoteWithoutProof.is_injected() => Ok(Some(Vec::new())),
             FencingProof::AfterLease => {
-                Err(JobError::Wait(format!("the lease of the pods on node {node} has not ended yet")))
+                Err(JobError::wait(format!("the lease of the pods on node {node} has not ended yet")))
             }
-            FencingProof::Missing => Err(JobError::Fail(why_missing(node))),
+            FencingProof::Missing => Err(JobError::fail(why_missing(node))),
         }
     }
 }

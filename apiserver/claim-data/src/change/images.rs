@@ -60,7 +60,7 @@ impl ImagePuller<'_> {
         match refusal.code() {
             Code::FailedPrecondition => Ok(Some(refusal.message().to_owned())),
             Code::Unimplemented => self.provide_by_earlier_agent(node, image).await,
-            _ => Err(JobError::Wait(format!("node {node}: {}", refusal.message()))),
+            _ => Err(JobError::wait(format!("node {node}: {}", refusal.message()))),
         }
     }
 

@@ -37,6 +37,7 @@ use std::{
 use minipod_proto::{
     Kind, Resource,
     data_kinds::{Phase, VolumeMove, VolumeRestore},
+    error_reason::ErrorReason,
     v1::{Object, PersistentVolumeClaim as Claim, Pod},
 };
 
@@ -48,7 +49,7 @@ use crate::{
     Cluster,
     cluster::{POLL, change_lock_names, pause_at_failpoint, request_lock_name, uids},
     decide::group::ClaimGroup,
-    error::{JobError, JobResult},
+    error::{JobError, JobErrorKind, JobResult},
     housekeeping, maintenance,
     named_locks::NamedLockGuard,
 };
@@ -93,7 +94,11 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
             status.finish(cluster, Phase::Succeeded, message).await
         }
         Ok(None) => housekeeping::delete(cluster, status.kind, &status.meta).await,
-        Err(message) => {
+        Err(error) => {
+            let code = error.reason.as_ref().map_or("", ErrorReason::name);
+            status.change(|progress| code.clone_into(&mut progress.reason));
+
+            let message = error.message().to_owned();
             let reason = if status.kind == Kind::VolumeMove { "MoveFailed" } else { "RestoreFailed" };
             if let Ok(claim) = cluster.claim(&status.meta.namespace, request.first_claim()) {
                 cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), reason, message.clone());
@@ -104,7 +109,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
 }
 
 /// Returns the final status message. `None` means that the request was automatic and is no longer needed.
-async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> Result<Option<String>, String> {
+async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> JobResult<Option<String>> {
     let mut first_in_line = None;
     // A request that has already committed skips the queue: after a leader change, it must detect its own commit before
     // the next request commits.
@@ -124,12 +129,12 @@ async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeSta
             Err(error) => error,
         };
         tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change claims has failed");
-        failures += u32::from(matches!(error, JobError::Retry(_)) || status.get().phase == Phase::Switching);
+        failures += u32::from(error.kind == JobErrorKind::Retry || status.get().phase == Phase::Switching);
 
         // The transaction may have succeeded although its response was lost. The next attempt finds that out.
         let is_certain = cluster.registry().catch_up().await.is_ok() && !is_committed(cluster, request, status);
-        if is_certain && (failures >= MAX_ATTEMPTS || matches!(error, JobError::Fail(_))) {
-            return Err(error.message().to_owned());
+        if is_certain && (failures >= MAX_ATTEMPTS || error.kind == JobErrorKind::Fail) {
+            return Err(error);
         }
 
         status.set(Phase::Waiting, error.message().to_owned());
@@ -164,7 +169,7 @@ async fn attempt(
 
         let group = request.group(cluster, status)?;
         if uids(&group.claims) != uids(&wanted.claims) {
-            return Err(JobError::Wait("the pods of the claim have changed".to_owned()));
+            return Err(JobError::wait("the pods of the claim have changed".to_owned()));
         }
 
         switch::release(cluster, &group, request.is_promotion()).await?;

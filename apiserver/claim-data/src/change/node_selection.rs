@@ -3,7 +3,7 @@
 //! A PVC's replication state (`claim.data()`) lists its *standby copy*, a replica on a second node, and its *spares*,
 //! such as partial copies. A node's *ledger* records its capacity and its pods' resource requests.
 
-use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase};
+use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase, error_reason::ErrorReason};
 use tokio::time::Instant;
 
 use super::{
@@ -60,8 +60,10 @@ impl ChangePlanner<'_> {
         // The node of an earlier attempt may only be rebooting.
         let is_unreachable = cluster.node_state(&status.get().to_node).node.is_some_and(|node| !node.is_ready());
         match ranking.nodes.is_empty() {
-            true if is_unreachable => Err(JobError::Wait(ranking.no_fit_message())),
-            true => Err(JobError::Fail(ranking.no_fit_message())),
+            true if is_unreachable => {
+                Err(JobError::wait(ranking.no_fit_message()).with_reason(ErrorReason::NoNodeFits))
+            }
+            true => Err(JobError::fail(ranking.no_fit_message()).with_reason(ErrorReason::NoNodeFits)),
             false => Ok(ranking),
         }
     }

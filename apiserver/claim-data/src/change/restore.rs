@@ -23,7 +23,7 @@ use crate::{
     cluster::{change_lock_names, request_lock_name},
     decide::restore::{node_for_undo, saved_copy, source_namespace},
     destination::DestinationClient,
-    error::{JobError, JobResult},
+    error::{JobError, JobErrorKind, JobResult},
     housekeeping,
 };
 
@@ -34,7 +34,7 @@ impl ChangePlanner<'_> {
         let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
         if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
             let advice = "restore into a new claim, or say overwrite to replace its data";
-            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
+            return Err(JobError::fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
         }
 
         let namespace = source_namespace(spec, &status.meta.namespace);
@@ -49,7 +49,7 @@ impl ChangePlanner<'_> {
         let backups = destination.backups(namespace).await?;
         let missing =
             || format!("destination {} has no backup {:?} of namespace {namespace}", spec.destination, spec.backup);
-        let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| JobError::Fail(missing()))?;
+        let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| JobError::fail(missing()))?;
         let mut saved = Vec::new();
         for (wanted, copy) in spec.claims.iter().zip(self.copies()) {
             saved.push(saved_copy(&backups, backup, wanted.source(), &copy)?);
@@ -91,7 +91,7 @@ impl ChangePlanner<'_> {
     pub async fn undo(self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {
         let cluster = self.cluster;
         let target = node_for_undo(&self.group.claims)?;
-        let refusal = |why: String| JobError::Fail(format!("the replaced data is on node {target}, but {why}"));
+        let refusal = |why: String| JobError::fail(format!("the replaced data is on node {target}, but {why}"));
         if !spec.node.is_empty() && spec.node != target {
             return Err(refusal(format!("spec.node is {}", spec.node)));
         }
@@ -125,7 +125,7 @@ impl ChangePlanner<'_> {
             runs && target != self.node() && !self.first.is_lost() && self.cluster.check_node(self.node()).is_ok();
         match missing_images.first().filter(|_| leaves && spec.node.is_empty()) {
             Some(why) => {
-                Err(JobError::Fail(format!("the running pods would have to leave node {}, but {why}", self.node())))
+                Err(JobError::fail(format!("the running pods would have to leave node {}, but {why}", self.node())))
             }
             None => Ok(()),
         }
@@ -159,7 +159,7 @@ impl ChangePlanner<'_> {
         let most_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(copy.bytes)).collect();
         let least_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(0)).collect();
         match self.choose(ranking.clone(), &most_bytes, MissingImagePolicy::Continue).await {
-            Err(JobError::Fail(_)) if least_bytes != most_bytes => {
+            Err(error) if error.kind == JobErrorKind::Fail && least_bytes != most_bytes => {
                 self.choose(ranking, &least_bytes, MissingImagePolicy::Continue).await
             }
             chosen => chosen,
@@ -187,7 +187,7 @@ impl ChangePlanner<'_> {
 
             let name = claim.name();
             self.status.change(|progress| progress.newer_standby = Some(name.to_owned()));
-            return Err(JobError::Fail(format!(
+            return Err(JobError::fail(format!(
                 "node {} has a standby copy of claim {name} that is newer than the backup: run minictl volume promote \
                  {name}, or say overwrite",
                 copy.node

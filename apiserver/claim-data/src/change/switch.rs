@@ -137,7 +137,7 @@ impl Switch<'_> {
     /// change. A promotion already holds the first, and no backup can read a lost PVC.
     async fn copy_until_pods_may_stop(&mut self) -> JobResult<Option<(NamedLockGuard, NamedLockGuard)>> {
         if matches!(self.change.source, Source::Standby(_)) {
-            return self.disruption_budget_violation().await?.map_or(Ok(None), |refusal| Err(JobError::Wait(refusal)));
+            return self.disruption_budget_violation().await?.map_or(Ok(None), |refusal| Err(JobError::wait(refusal)));
         }
 
         let begun = Instant::now();
@@ -173,7 +173,7 @@ impl Switch<'_> {
             let deadline = tokio::time::Instant::now() + MOVE_TIMEOUT;
             let supply = ImagePuller { cluster, namespace: &status.meta.namespace, wanted, deadline };
             if let Some(why) = supply.missing_on(&self.change.target).await?.pop() {
-                return Err(JobError::Retry(why));
+                return Err(JobError::retry(why));
             }
         }
 
@@ -251,7 +251,7 @@ impl Switch<'_> {
         let group = &change.group;
         let from = group.claims.iter().find_map(Claim::node).unwrap_or_default();
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), from) {
-            return Err(JobError::Wait(format!("node {from} is no longer cordoned")));
+            return Err(JobError::wait(format!("node {from} is no longer cordoned")));
         }
 
         let present = group.claims.iter().map(|claim| cluster.claim(claim.namespace(), claim.name()));
@@ -268,14 +268,14 @@ impl Switch<'_> {
         let next: Vec<CopyName> = group.claims.iter().map(|claim| CopyName::of(claim).at(hold.epoch)).collect();
         let inspection = NodeTask::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
         if inspection.claims.iter().any(|found| found.exists) {
-            return Err(JobError::Wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
+            return Err(JobError::wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
         }
 
         let now = cluster.registry().now();
         let set = |_, claim: &mut Claim| {
             let data = claim.data();
             if data.hold.is_some() || data.last_epoch >= hold.epoch || claim.meta().deletion_timestamp.is_some() {
-                return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
+                return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             }
             claim.change_data(|data| match change.source {
                 Source::Replaced => record::lock_for_undo(data, &hold),
@@ -290,7 +290,7 @@ impl Switch<'_> {
         let around = |claim: &Claim| uids(&ClaimGroup::around(cluster.cache(), claim, Claim::is_directory).claims);
         let is_move = matches!(change.source, Source::Node(_));
         if is_move && group.claims.iter().flat_map(around).any(|uid| !moving.contains(&uid)) {
-            return Err(JobError::Wait("the pods of the claim have changed".to_owned()));
+            return Err(JobError::wait("the pods of the claim have changed".to_owned()));
         }
 
         status.set(Phase::Switching, format!("the pods end, and node {} gets the rest of the data", change.target));
@@ -306,7 +306,7 @@ impl Switch<'_> {
             for pod in present.bound_pods() {
                 let Some(entry) = cluster.cache().get(Kind::Pod, &pod.key()) else { continue };
                 if matches!(cluster.registry().move_pod(&entry, self.guards()).await?, UpdateDecision::Keep) {
-                    return Err(JobError::Wait(format!("pod {} or its node has changed", pod.name())));
+                    return Err(JobError::wait(format!("pod {} or its node has changed", pod.name())));
                 }
             }
             return Ok(count);
@@ -316,7 +316,7 @@ impl Switch<'_> {
             // A disruption budget that allows evicting each pod individually, but not all together, would fail every
             // attempt here.
             self.evict(pod, false).await.map_err(|error| match error {
-                ApiError::Budget { .. } => JobError::Fail(format!("all pods of the claims must end at once: {error}")),
+                ApiError::Budget { .. } => JobError::fail(format!("all pods of the claims must end at once: {error}")),
                 other => other.into(),
             })?;
         }
@@ -369,7 +369,7 @@ impl Switch<'_> {
         let loses_writes = *reason == housekeeping::PROMOTED;
         let commit = |position: usize, claim: &mut Claim| {
             if claim.data().hold.as_ref() != Some(hold) {
-                return Err(JobError::Wait("another API server has ended the hold".to_owned()));
+                return Err(JobError::wait("another API server has ended the hold".to_owned()));
             }
 
             let path = paths.get(position).filter(|path| claims::is_path_for(path, &copy_id(claim.uid(), hold.epoch)));

@@ -14,7 +14,7 @@ use crate::{
     Cluster,
     cluster::uids,
     decide::{group::ClaimGroup, idle::supports_checks, record},
-    error::{JobError, JobResult},
+    error::{JobError, JobErrorKind, JobResult},
     named_locks::NamedLockGuard,
     node_task::{NodeTask, unexpected_response},
     standby::{self, RoundScope},
@@ -33,7 +33,7 @@ impl Verification<'_> {
     /// As [`Verification::run`], after a replication round whose result was `copied`.
     pub async fn run_after(&self, copied: JobResult<()>) -> JobResult<()> {
         let Err(error) = copied else { return self.run().await };
-        if matches!(error, JobError::Wait(_)) {
+        if error.kind == JobErrorKind::Wait {
             return Err(error);
         }
 
@@ -115,7 +115,7 @@ impl Verification<'_> {
 
         match self.find_damaged().await?.first() {
             None => Ok(()),
-            Some(claim) => Err(JobError::Fail(format!(
+            Some(claim) => Err(JobError::fail(format!(
                 "the new copy of claim {} on node {target} is damaged too: check its disk, or choose another node",
                 claim.name()
             ))),

@@ -14,11 +14,11 @@ use crate::error::{JobError, JobResult};
 pub fn author_of(view: &dyn ClusterView, meta: &ObjectMeta) -> JobResult<User> {
     let author = meta.annotations.get(AUTHOR).and_then(|json| serde_json::from_str(json).ok());
     let Author { name, groups, uid } =
-        author.ok_or_else(|| JobError::Fail("the object has no author: create it again".to_owned()))?;
+        author.ok_or_else(|| JobError::fail("the object has no author: create it again".to_owned()))?;
     if let Some(account) = name.strip_prefix("system:serviceaccount:") {
         let stored = view.get(Kind::ServiceAccount, &account.replacen(':', "/", 1));
         if stored.is_none_or(|stored| !uid.is_empty() && stored.meta().uid != uid) {
-            return Err(JobError::Fail(format!("the author {name} is deleted: change the spec to become its author")));
+            return Err(JobError::fail(format!("the author {name} is deleted: change the spec to become its author")));
         }
     }
 

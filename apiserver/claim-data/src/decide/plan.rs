@@ -14,7 +14,8 @@ use super::{
     content::{awaits_data, claims_of, is_wanted},
     retention::{is_complete, is_damaged},
 };
-use crate::error::{JobError, mebibytes};
+use crate::compat;
+use crate::error::{JobError, JobErrorKind, mebibytes};
 
 /// The name prefix of cluster backups. Plan names contain no dot, so a tenant's backup cannot have this prefix.
 pub const CLUSTER_PREFIX: &str = "cluster.";
@@ -117,11 +118,13 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
     status
 }
 
-/// The name of the backup that the plan has begun and not completed. Older versions record it only in the status
-/// message.
+/// The name of the backup that the plan has begun and not completed.
 pub fn unfinished(status: &PlanStatus) -> &str {
-    let in_message = status.message.strip_prefix("backup ").and_then(|rest| rest.strip_suffix(" is being made"));
-    in_message.filter(|_| status.unfinished.is_empty()).unwrap_or(&status.unfinished)
+    if status.unfinished.is_empty() {
+        return compat::unfinished_backup(&status.message).unwrap_or_default();
+    }
+
+    &status.unfinished
 }
 
 /// The status at the start of an attempt, with the backup's name in `unfinished`. `all` are the backups in the plan's
@@ -201,7 +204,7 @@ pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> 
     status.warnings = warnings.take(MAX_WARNINGS).cloned().collect();
     if let [first, others @ ..] = &outcome.failures[..] {
         status.failures += 1;
-        let is_hopeless = outcome.failures.iter().all(|error| matches!(error, JobError::Fail(_)));
+        let is_hopeless = outcome.failures.iter().all(|error| error.kind == JobErrorKind::Fail);
         let is_last = is_hopeless || status.failures >= ONE_OFF_ATTEMPTS;
         status.phase = if is_last || !plan.spec.schedule.is_empty() { Phase::Failed } else { Phase::Waiting };
         status.message = match others.len() {

@@ -141,7 +141,7 @@ pub fn renew_standby(data: &mut DataRecord, copy: &Standby, now: Time) {
         data.add_spare(spare(&former.node, epoch, Role::Standby, Some(0), now));
     }
     data.standby_idle = false;
-    data.standby_problem.clear();
+    data.clear_standby_problem();
 }
 
 /// Whether `node` has a standby copy of the PVC's current epoch, complete or not.
@@ -190,7 +190,7 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
         data.hold = None;
         data.standby_idle = false;
         data.awaits_restore = false;
-        data.standby_problem.clear();
+        data.clear_standby_problem();
         data.no_failover.clear();
     });
     claim.place(Some(&hold.node));

@@ -17,7 +17,7 @@ use crate::error::{JobError, JobResult, mebibytes};
 pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> JobResult<ClaimCopy> {
     let name = &backup.name;
     let Some(found) = backup.claims.iter().find(|copy| copy.name == source) else {
-        return Err(JobError::Fail(format!(
+        return Err(JobError::fail(format!(
             "backup {name} has no data of a claim {source:?}: {}",
             advice(all, source)
         )));
@@ -25,7 +25,7 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
 
     if let Some(damage) = &found.damage {
         let advice = advice(all, source);
-        return Err(JobError::Fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
+        return Err(JobError::fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
     }
 
     // Older versions recorded only apparent file sizes, which ignore sparse files and hard links.
@@ -35,7 +35,7 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
     let room_bytes = if found.name == into.name { ceiling(size_bytes) } else { size_bytes };
     if found.uid != into.uid && needed_bytes > room_bytes {
         let needed = mebibytes(needed_bytes);
-        return Err(JobError::Fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
+        return Err(JobError::fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
     }
 
     Ok(found.clone())
@@ -65,7 +65,7 @@ pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<C
 pub fn node_for_undo(claims: &[Claim]) -> JobResult<String> {
     let mut nodes = claims.iter().map(node_of_replaced).collect::<JobResult<Vec<String>>>()?;
     nodes.dedup();
-    let apart = || JobError::Fail("the replaced data is on several nodes: undo each restore apart".to_owned());
+    let apart = || JobError::fail("the replaced data is on several nodes: undo each restore apart".to_owned());
     nodes.pop().filter(|_| nodes.is_empty()).ok_or_else(apart)
 }
 
@@ -76,7 +76,7 @@ fn node_of_replaced(claim: &Claim) -> JobResult<String> {
         None if data.restored_by.is_empty() => "has no record of a restore that has replaced its data",
         None => "no longer has the data that its last restore has replaced: a node keeps it for a day",
     };
-    Err(JobError::Fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
+    Err(JobError::fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
 }
 
 /// The namespace that the backup belongs to. `own` is the VolumeRestore's namespace.

@@ -8,7 +8,7 @@ use minipod_backup::{Manifest, Repository};
 use minipod_proto::Kind;
 use tokio::task::JoinSet;
 
-use super::{JobError, JobResult, UNLIMITED, attempt::BackupAttempt, images, namespace_backup};
+use super::{JobError, JobErrorKind, JobResult, UNLIMITED, attempt::BackupAttempt, images, namespace_backup};
 use crate::decide::plan::{AttemptOutcome, next_time};
 
 /// The next namespace starts when one finishes, or after this time, so that small namespaces do not all load the nodes
@@ -39,7 +39,7 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
     for namespace in cluster_backup.namespaces() {
         cluster_backup
             .parts
-            .insert(namespace.clone(), JobError::Wait("its backup has not ended yet".to_owned()).into());
+            .insert(namespace.clone(), JobError::wait("its backup has not ended yet".to_owned()).into());
         cluster_backup.start(namespace);
         cluster_backup.next_part(&mut attempt.destination.timer(HEAD_START)).await;
     }
@@ -121,7 +121,7 @@ impl ClusterBackup<'_> {
             () = deadline => None,
         };
         let Some(Ok((namespace, outcome))) = joined else { return false };
-        if outcome.too_slow.is_empty() && outcome.failures.iter().any(|error| matches!(error, JobError::Wait(_))) {
+        if outcome.too_slow.is_empty() && outcome.failures.iter().any(|error| error.kind == JobErrorKind::Wait) {
             self.to_retry.push(namespace.clone());
         }
 

@@ -152,14 +152,14 @@ impl Hooks {
         }
 
         let selector =
-            LabelSelector::from_message(&hook.selector).map_err(|error| JobError::Fail(error.to_string()))?;
+            LabelSelector::from_message(&hook.selector).map_err(|error| JobError::fail(error.to_string()))?;
         let needs_hook = |pod: &Pod| uses_any(pod, &self.pending) || !uses_any(pod, &self.settled);
         let SleepingPods { has_stopped, failed_wakes } =
             self.woken.wake(&self.attempt, &self.namespace, &selector, &needs_hook).await;
         let selected = self.attempt.destination.view().select(Kind::Pod, &self.namespace, &selector);
         let mut pods: Vec<Pod> = selected.iter().filter_map(|object| object.as_pod().cloned()).collect();
         if pods.is_empty() && !has_stopped {
-            return Err(JobError::Retry(format!("no running pod has the labels {selector}")));
+            return Err(JobError::retry(format!("no running pod has the labels {selector}")));
         }
         if has_stopped || pods.iter().any(is_running) {
             pods.retain(is_running);
@@ -172,7 +172,7 @@ impl Hooks {
     async fn run(&self, hook: &Hook, path: &str, pod: &Pod) -> JobResult<()> {
         let ran = match is_running(pod) {
             true => self.attempt.environment.run_hook(hook, pod).await,
-            false => Err(JobError::Retry("the pod does not run".to_owned())),
+            false => Err(JobError::retry("the pod does not run".to_owned())),
         };
         ran.map_err(|error| error.context(&format!("{path} in pod {}", pod.name())))
     }

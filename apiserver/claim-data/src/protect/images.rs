@@ -102,7 +102,7 @@ pub(super) async fn save(
             let has_replica = !version.nodes.is_empty();
             let (key, sentence) =
                 missing_entry(&image.spec.image, if has_replica { reason } else { "no node has a copy" });
-            failures.extend(has_replica.then(|| JobError::Wait(sentence.clone())));
+            failures.extend(has_replica.then(|| JobError::wait(sentence.clone())));
             lacking.insert(key, sentence);
         }
     }

@@ -55,8 +55,9 @@ pub use self::{
     maintenance::{maintain, prune, verify, verify_parts},
     report::{summaries, summary},
 };
-pub use crate::error::{JobError, JobResult};
+pub use crate::error::{JobError, JobErrorKind, JobResult};
 use crate::{cluster::blocking, destination::used_bytes};
+pub use report::BackupProblem;
 
 /// A backup destination's repositories, and the API objects that record their state.
 pub trait Destination: Send + Sync {
@@ -75,7 +76,12 @@ pub trait Destination: Send + Sync {
     /// Opens or creates a repository as its only writer. Waits at most `timeout` for another writer.
     fn lock<'a>(&'a self, namespace: &'a str, timeout: Duration) -> BoxFuture<'a, JobResult<LockedRepository>>;
     /// Records a PVC's newest good backup and its backup error on the PVC.
-    fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()>;
+    fn record_backup<'a>(
+        &'a self,
+        claim: &'a Claim,
+        backup: Option<LastBackup>,
+        problem: BackupProblem,
+    ) -> BoxFuture<'a, ()>;
     /// Records a repository's corruption in the destination's maintenance status.
     fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
 }

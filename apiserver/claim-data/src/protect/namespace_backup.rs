@@ -8,9 +8,12 @@ use std::{
 };
 
 use minipod_backup::{ClaimCopy, Manifest, Repository};
-use minipod_proto::{Kind, Resource, claim_work::PAUSE_EXCEEDED, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Kind, Resource, error_reason::ErrorReason, v1::PersistentVolumeClaim as Claim};
 
-use super::{JobError, JobResult, LockedRepository, SaveClaimsRequest, attempt::BackupAttempt, hooks::Hooks, report};
+use super::{
+    BackupProblem, JobError, JobErrorKind, JobResult, LockedRepository, SaveClaimsRequest, attempt::BackupAttempt,
+    hooks::Hooks, report,
+};
 use crate::{
     decide::{content::BackupContent, group::ClaimGroup, plan::AttemptOutcome, retention::is_damaged},
     error::mebibytes,
@@ -57,7 +60,7 @@ impl NamespaceBackup<'_> {
             self.outcome.manifest = Some(earlier.clone());
             // A second manifest would drop the damaged copies, whose files may be only temporarily unavailable.
             if is_damaged(earlier) {
-                return Err(JobError::Retry("this backup is damaged, and the next one begins anew".to_owned()));
+                return Err(JobError::retry("this backup is damaged, and the next one begins anew".to_owned()));
             }
             self.copies.clone_from(&earlier.claims);
             content.retain_missing(earlier);
@@ -65,7 +68,7 @@ impl NamespaceBackup<'_> {
 
         let settled = self.retain_pending(&mut content);
         if earlier.is_none() || !content.groups.is_empty() {
-            check_limit(&locked).await.inspect_err(|error| self.is_over_limit = matches!(error, JobError::Fail(_)))?;
+            check_limit(&locked).await.inspect_err(|error| self.is_over_limit = error.kind == JobErrorKind::Fail)?;
             hooks.arm(content.groups.iter().flat_map(ClaimGroup::names).collect(), settled);
             if hooks.has_pre_backup_hooks() {
                 // A hook may be slow, and must not block other backup plans.
@@ -95,11 +98,11 @@ impl NamespaceBackup<'_> {
     fn retain_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
         let plan = &self.attempt.plan;
         if !plan.spec.claims.is_empty() {
-            self.outcome.failures.extend(content.absent.values().cloned().map(JobError::Fail));
+            self.outcome.failures.extend(content.absent.values().cloned().map(JobError::fail));
         }
         let is_too_slow = |claim: &Claim| plan.status.too_slow.contains(&claim.key());
         for group in content.groups.extract_if(.., |group| group.claims.iter().any(is_too_slow)) {
-            self.fail(&group, JobError::Fail(STILL_TOO_SLOW.to_owned()), true);
+            self.fail(&group, JobError::fail(STILL_TOO_SLOW.to_owned()), true);
         }
         content.absent.keys().chain(self.results.keys()).cloned().collect()
     }
@@ -114,10 +117,10 @@ impl NamespaceBackup<'_> {
                 self.results.extend(group.names().into_iter().map(|name| (name, String::new())));
             }
             Err(error) => {
-                if error.message().contains(PAUSE_EXCEEDED) {
+                if error.reason == Some(ErrorReason::PauseExceeded) {
                     self.outcome.too_slow.extend(group.claims.iter().map(Resource::key));
                 }
-                let is_caused_by_claim = matches!(error, JobError::Fail(_));
+                let is_caused_by_claim = error.kind == JobErrorKind::Fail;
                 self.fail(group, error, is_caused_by_claim);
                 into.free_space().await;
             }
@@ -149,7 +152,9 @@ impl NamespaceBackup<'_> {
 
         let claims: Vec<Claim> = content.groups.into_iter().flat_map(|group| group.claims).collect();
         for claim in claims {
-            destination.record_backup(&claim, claim.data().backup, error.message().to_owned()).await;
+            destination
+                .record_backup(&claim, claim.data().backup, BackupProblem::failure(error.message().to_owned()))
+                .await;
         }
         self.count(error, self.is_over_limit);
     }
@@ -191,7 +196,7 @@ impl NamespaceBackup<'_> {
         for name in written.missing.iter().filter(|name| !expected.contains(name)) {
             let problem = "its snapshot names blocks that the repository lacks: run minictl backup verify";
             self.results.insert(name.clone(), problem.to_owned());
-            self.outcome.failures.push(JobError::Retry(format!("claim {name}: {problem}")));
+            self.outcome.failures.push(JobError::retry(format!("claim {name}: {problem}")));
         }
 
         self.outcome.manifest = Some(written);
@@ -205,7 +210,7 @@ async fn check_limit(locked: &LockedRepository) -> JobResult<()> {
     if locked.used_bytes().await? < limit_bytes || locked.call(Repository::prune).await?.used_bytes < limit_bytes {
         return Ok(());
     }
-    Err(JobError::Fail(format!(
+    Err(JobError::fail(format!(
         "the namespace's backups have reached their limit of {}: delete some, or ask an administrator to raise the \
          destination's namespaceLimit",
         mebibytes(limit_bytes)

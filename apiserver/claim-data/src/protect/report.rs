@@ -7,22 +7,54 @@ use futures_util::{StreamExt, stream};
 use minipod_backup::{Manifest, Repository};
 use minipod_proto::{
     Resource,
-    claim_data::LastBackup,
+    claim_data::{DataRecord, LastBackup},
     v1::{BackupSummary, PersistentVolumeClaim as Claim, Time, backup_summary},
 };
 
-use super::{Destination, JobError, JobResult, LockedRepository};
+use super::{Destination, JobErrorKind, JobResult, LockedRepository};
 use crate::decide::{
     content::claims_of,
     retention::{copies_of, is_damaged, plan_of},
 };
 
-/// The prefix of a PVC's backup error if it is about corruption.
-const DAMAGED: &str = "its newest backup is damaged";
 /// Maximum number of backups listed in a corruption message.
 const NAMED_BACKUPS: usize = 3;
 /// How many repositories are read concurrently when listing cluster backups.
 const CONCURRENT_LISTS: usize = 4;
+
+/// What is wrong with a PVC's backup. The default means that nothing is.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct BackupProblem {
+    /// The message for users.
+    pub message: String,
+    /// The destination, if the PVC's newest backup there is damaged.
+    damaged_in: Option<String>,
+}
+
+impl BackupProblem {
+    pub(super) fn failure(message: String) -> BackupProblem {
+        BackupProblem { message, damaged_in: None }
+    }
+
+    fn damage(destination: &str, backup: &str, damage: &str) -> BackupProblem {
+        let message = format!("its newest backup is damaged in destination {destination}: {backup}: {damage}");
+        BackupProblem { message, damaged_in: Some(destination.to_owned()) }
+    }
+
+    fn of(record: &DataRecord) -> BackupProblem {
+        BackupProblem {
+            message: record.backup_problem.clone(),
+            damaged_in: record.damaged_destination().map(str::to_owned),
+        }
+    }
+
+    /// Writes this problem and the PVC's newest good backup to its record.
+    pub fn store(&self, backup: Option<LastBackup>, record: &mut DataRecord) {
+        record.backup = backup;
+        record.backup_problem.clone_from(&self.message);
+        record.backup_damaged_in.clone_from(&self.damaged_in);
+    }
+}
 
 pub(super) fn owner(namespace: &str) -> String {
     if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
@@ -42,7 +74,7 @@ pub(super) async fn refresh(
     for claim in claims {
         let (backup, problem) = protection(&claim, destination.name(), &all, results.get(claim.name()));
         let record = claim.data();
-        if (&backup, &problem) != (&record.backup, &record.backup_problem) {
+        if backup != record.backup || problem != BackupProblem::of(&record) {
             destination.record_backup(&claim, backup, problem).await;
         }
     }
@@ -59,9 +91,8 @@ pub(super) async fn record_missing_repositories(destination: &dyn Destination, n
             && namespaces.iter().all(|name| name != claim.namespace())
             && destination.backups(claim.namespace()).await.is_ok_and(|all| all.is_empty())
         {
-            destination
-                .record_backup(&claim, None, format!("its repository in destination {} is gone", destination.name()))
-                .await;
+            let message = format!("its repository in destination {} is gone", destination.name());
+            destination.record_backup(&claim, None, BackupProblem::failure(message)).await;
         }
     }
 }
@@ -79,9 +110,9 @@ fn protection(
     destination: &str,
     all: &[Manifest],
     result: Option<&String>,
-) -> (Option<LastBackup>, String) {
+) -> (Option<LastBackup>, BackupProblem) {
     let record = claim.data();
-    let mut problem = result.cloned().unwrap_or(record.backup_problem);
+    let mut problem = result.cloned().map_or_else(|| BackupProblem::of(&record), BackupProblem::failure);
     let is_elsewhere = record.backup.as_ref().is_some_and(|last| last.destination != destination);
     if is_elsewhere && !result.is_some_and(String::is_empty) {
         return (record.backup, problem);
@@ -89,10 +120,9 @@ fn protection(
 
     let mut copies = copies_of(all, claim.name());
     copies.retain(|(_, copy)| copy.uid == claim.uid());
-    let about_here = format!("{DAMAGED} in destination {destination}:");
-    if problem.is_empty() || problem.starts_with(&about_here) {
+    if problem.message.is_empty() || problem.damaged_in.as_deref() == Some(destination) {
         let newest = copies.first().and_then(|(backup, copy)| Some((&backup.name, copy.damage.as_ref()?)));
-        problem = newest.map(|(name, damage)| format!("{about_here} {name}: {damage}")).unwrap_or_default();
+        problem = newest.map(|(name, damage)| BackupProblem::damage(destination, name, damage)).unwrap_or_default();
     }
 
     let last = copies.iter().find(|(_, copy)| copy.damage.is_none()).map(|(backup, copy)| LastBackup {
@@ -123,7 +153,7 @@ pub async fn summaries(destination: &dyn Destination, namespace: &str) -> JobRes
     let mut lists = stream::iter(lists).buffered(CONCURRENT_LISTS);
     while let Some((namespace, parts)) = lists.next().await {
         let parts = match parts {
-            Err(error @ JobError::Wait(_)) => return Err(error),
+            Err(error) if error.kind == JobErrorKind::Wait => return Err(error),
             // One repository that cannot be read must not hide the backups of all others.
             parts => parts.unwrap_or_default(),
         };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use minipod_backup::Manifest;
 use minipod_proto::{Kind, data_kinds::BackupPlan};
 
-use super::{Destination, JobError, JobResult};
+use super::{Destination, JobErrorKind, JobResult};
 use crate::decide::retention::plan_id;
 
 /// The plan's backups that are newer than its status. `all` are the backups in its own repository.
@@ -45,7 +45,7 @@ pub(super) async fn claims(
         let prefix = format!("{namespace}/");
         let parts = match destination.backups(namespace).await {
             Ok(parts) => parts,
-            Err(error @ JobError::Wait(_)) => return Err(error),
+            Err(error) if error.kind == JobErrorKind::Wait => return Err(error),
             // One repository that cannot be read must not stop the backups of all others.
             Err(_) => {
                 found.extend(noted.iter().filter(|key| key.starts_with(&prefix)).cloned());

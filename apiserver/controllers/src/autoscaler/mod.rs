@@ -20,7 +20,7 @@ use metric::MetricSource;
 use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, inactive::is_enforced};
 use minipod_decisions::autoscaler::{MetricQuery, Reference, Scale};
 use minipod_proto::{Kind, v1::ContainerUsage};
-use proposal::{Proposal, WorkloadState, tolerated_ratios};
+use proposal::{MetricError, Proposal, WorkloadState, tolerated_ratios};
 
 use crate::{
     ClusterView, Conditions, ControllerPlan, PlanContext, PlannedWrite,
@@ -267,15 +267,17 @@ impl<'a> Decision<'a> {
             history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
         self.highest(scale.replicas, |metric| match metric::source(metric) {
             MetricSource::Resource(source) => resource::propose(&source, &measurements, &situation),
-            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(INACTIVE.to_owned()),
-            MetricSource::Adapter(source) => adapter::propose(&source, &inputs.answers, &situation),
+            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(MetricError::Failed(INACTIVE.to_owned())),
+            MetricSource::Adapter(source) => {
+                adapter::propose(&source, &inputs.answers, &situation).map_err(MetricError::Failed)
+            }
         })
     }
 
     fn highest(
         &mut self,
         present: i64,
-        propose: impl Fn(&MetricSpec) -> Result<Proposal, String>,
+        propose: impl Fn(&MetricSpec) -> Result<Proposal, MetricError>,
     ) -> Option<Recommendation<'a>> {
         let mut recommendations = Vec::new();
         let mut problem = None;
@@ -289,10 +291,11 @@ impl<'a> Decision<'a> {
                     measured = Some(current);
                     recommendations.push(Recommendation { replicas, metric });
                 }
-                Err(why) => {
+                Err(error) => {
+                    let (MetricError::NotMeasuredYet(why) | MetricError::Failed(why)) = &error;
                     let message = format!("unable to get {}: {why}", metric::title(metric));
                     let failure = (metric::failure_reason(metric), message);
-                    if !why.starts_with(resource::NO_METRICS) {
+                    if matches!(error, MetricError::Failed(_)) {
                         self.plan.warning.get_or_insert_with(|| failure.clone());
                     }
                     problem.get_or_insert(failure);

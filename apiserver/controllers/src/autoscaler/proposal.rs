@@ -40,3 +40,11 @@ pub(super) struct Proposal {
     /// The metric's current value, for `status.currentMetrics`.
     pub current: MetricValueStatus,
 }
+
+/// Why a metric gives no proposal, with the message for the user.
+pub(super) enum MetricError {
+    /// No pod has measurements. Every new autoscaler starts like this, so it is not worth a warning.
+    NotMeasuredYet(String),
+    /// The metric cannot be read.
+    Failed(String),
+}

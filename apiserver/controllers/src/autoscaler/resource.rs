@@ -12,23 +12,20 @@ use super::{
     PERIOD_S,
     meter::AveragedUsage,
     metric::ResourceSource,
-    proposal::{Proposal, WorkloadState},
+    proposal::{MetricError, Proposal, WorkloadState},
 };
 use crate::{owner::count, pods};
-
-/// The prefix of the error that every new autoscaler reports until it has metrics.
-pub(super) const NO_METRICS: &str = "no ready pod has figures";
 
 pub(super) fn propose(
     source: &ResourceSource,
     usage: &[AveragedUsage],
     situation: &WorkloadState,
-) -> Result<Proposal, String> {
+) -> Result<Proposal, MetricError> {
     let present = situation.scale.replicas;
     let target = source.target;
     let resource = source.name;
     if ![CPU, MEMORY].contains(&resource) {
-        return Err("minipod measures only the resources cpu and memory".to_owned());
+        return Err(MetricError::Failed("minipod measures only the resources cpu and memory".to_owned()));
     }
 
     let amount =
@@ -57,8 +54,9 @@ pub(super) fn propose(
         let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
         let pod_target = match target.average_utilization {
             Some(percent) => {
-                request.ok_or_else(|| format!("a container of pod {} requests no {resource}", pod.name()))?
-                    * percent as f64
+                request.ok_or_else(|| {
+                    MetricError::Failed(format!("a container of pod {} requests no {resource}", pod.name()))
+                })? * percent as f64
                     / 100.0
             }
             None => target.average_value().parse().map(amount).unwrap_or_default(),
@@ -82,7 +80,7 @@ pub(super) fn propose(
 
     if target_value <= 0.0 {
         let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
-        return Err(format!("{NO_METRICS} of its {resource}{delay}"));
+        return Err(MetricError::NotMeasuredYet(format!("no ready pod has figures of its {resource}{delay}")));
     }
 
     let current = MetricValueStatus {

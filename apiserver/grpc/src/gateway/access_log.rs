@@ -29,7 +29,10 @@ pub(super) async fn collect(
     mut cursors: BTreeMap<String, String>,
 ) -> Result<AccessLogResponse, ApiError> {
     if let Some(long) = cursors.values().find(|cursor| cursor.len() > CURSOR_BYTES) {
-        return Err(ApiError::Invalid(format!("cursors: one has {} bytes, want at most {CURSOR_BYTES}", long.len())));
+        return Err(ApiError::invalid_field(
+            "cursors",
+            format!("one has {} bytes, want at most {CURSOR_BYTES}", long.len()),
+        ));
     }
 
     let start = Instant::now();

@@ -64,7 +64,8 @@ impl GatewayApi {
             return Ok(None);
         }
 
-        let unknown = || ApiError::Invalid(format!("kind: {kind:?}, want Gateway, HTTPRoute, GRPCRoute or TLSRoute"));
+        let unknown =
+            || ApiError::invalid_field("kind", format!("{kind:?}, want Gateway, HTTPRoute, GRPCRoute or TLSRoute"));
         let kind = ApiKind::parse(kind).filter(|kind| kind.has_explanation()).ok_or_else(unknown)?;
         let source = Source::new(kind, namespace, name);
         if !self.chain.registry.cache.has(Kind::Custom, &source.stored_key()) {
@@ -160,7 +161,7 @@ impl GatewayApi {
         let user = Caller::of(&request).user;
         let ExplainRouteRequest { namespace, name, url, kind } = request.into_inner();
         if name.is_empty() == url.is_empty() {
-            return Err(ApiError::Invalid("name, url: want exactly one of them".into()).into());
+            return Err(ApiError::invalid_request("name, url: want exactly one of them").into());
         }
 
         let table = self.table().await?;
@@ -175,7 +176,7 @@ impl GatewayApi {
             Ok(RequestTrace { steps, rules: vec![MatchedRule { source, rule: None }], ..RequestTrace::default() })
         });
         let RequestTrace { mut steps, addresses, rules, objects } =
-            trace.await?.map_err(|error| ApiError::Invalid(error.to_string()))?;
+            trace.await?.map_err(|error| ApiError::invalid_request(error.to_string()))?;
 
         let sources: BTreeSet<String> = rules.iter().map(|rule| rule.source.clone()).collect();
         let nodes = nodes::with_gateway(&*self.chain.registry.cache, &table);

@@ -37,7 +37,7 @@ impl AlertsApi {
             }
         };
         let target = AlarmTarget::read(&object).filter(|_| object.kind_of() == Some(Kind::AlarmTarget));
-        let target = target.ok_or_else(|| ApiError::invalid(["target: want a valid AlarmTarget"]))?;
+        let target = target.ok_or_else(|| ApiError::invalid_field("target", "want a valid AlarmTarget"))?;
         let receiver = match is_stored {
             true => read_receiver(&self.0.cache, &target.spec.secret_name).map(|(receiver, _)| receiver),
             false => Receiver::read(|key| secret.get(key).cloned().unwrap_or_default()),

@@ -86,7 +86,7 @@ impl Controller for CredentialController {
         match written {
             // After a conflict, the newer state triggers the task again.
             Ok(()) | Err(ApiError::Stale { .. } | ApiError::NotFound { .. }) => {}
-            Err(ApiError::Invalid(why)) => tracing::warn!(%kind, key, why, "the object cannot take its credentials"),
+            Err(ApiError::Invalid(why)) => tracing::warn!(%kind, key, %why, "the object cannot take its credentials"),
             Err(error) => return Err(error),
         }
 

@@ -256,7 +256,7 @@ async fn write(
         (CertificateStep::Issue, Some(inputs), _) => {
             let issued =
                 inputs.planner(chain.registry.now().seconds).issue(&site.host, managed.map(|managed| &managed.record));
-            issued.map_err(|error| ApiError::Invalid(error.to_string()))?
+            issued.map_err(|error| ApiError::invalid_request(error.to_string()))?
         }
         _ => return Ok(()),
     };
@@ -265,5 +265,12 @@ async fn write(
 
 /// Whether a write fails until an administrator acts, because of a quota, a policy or an immutable object.
 fn is_permanent(error: &ApiError) -> bool {
-    matches!(error, ApiError::Invalid(_) | ApiError::Refused { .. } | ApiError::Forbidden(_) | ApiError::Denied(_))
+    matches!(
+        error,
+        ApiError::Invalid(_)
+            | ApiError::Refused { .. }
+            | ApiError::Forbidden(_)
+            | ApiError::ForbiddenBecause { .. }
+            | ApiError::Denied(_)
+    )
 }

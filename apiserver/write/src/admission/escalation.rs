@@ -48,7 +48,7 @@ fn check_grants(
 }
 
 fn read<T: DeserializeOwned>(object: &ObjectDraft) -> Result<T, ApiError> {
-    object.read().map_err(|error| ApiError::Invalid(format!("object: {error}")))
+    object.read().map_err(|error| ApiError::invalid_field("object", error.to_string()))
 }
 
 /// A write needs the permission for each external IP that it adds, and for all of them if it adds a port.

@@ -15,6 +15,7 @@ use minipod_decisions::{
 };
 use minipod_proto::{
     Kind,
+    problem::Problem,
     v1::{Object, ObjectMeta},
 };
 
@@ -25,7 +26,7 @@ pub fn check(registry: &Registry, old: &Exposure, new: &Exposure) -> Result<(), 
     ApiError::unless_valid([address_problems(registry, old, new), node_port_problems(registry, old, new)].concat())
 }
 
-fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
+fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<Problem> {
     let mut problems = Vec::new();
     if new.external_ips().next().is_none() {
         return problems;
@@ -48,14 +49,17 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
                 .map(|range| format!("{}, the range of the ServiceCIDR {}", range.network, range.name)),
             IpAddr::V6(_) => None,
         };
-        problems.extend(range.map(|range| format!("spec.externalIPs: found {ip}: want an address outside of {range}")));
+        problems.extend(range.map(|range| {
+            Problem::found_unquoted("spec.externalIPs", ip, format!("want an address outside of {range}"))
+        }));
 
         for port in new.ports.iter().filter(|port| port.protocol == "TCP") {
             let is_of_server = |server: &SocketAddr| server.ip() == ip && u64::from(server.port()) == port.number;
             if servers.iter().any(is_of_server) && !old.wants(exposed_at, port) {
-                problems.push(format!(
-                    "spec.externalIPs: found {ip} with the port {port}: an API server has it: want another address \
-                         or port"
+                problems.push(Problem::found_unquoted(
+                    "spec.externalIPs",
+                    format!("{ip} with the port {port}"),
+                    "an API server has it: want another address or port",
                 ));
             }
         }
@@ -100,16 +104,17 @@ fn server_ports(registry: &Registry) -> BTreeSet<SocketAddr> {
 
 /// A node port is open on all node addresses. So it conflicts with the same port of another LoadBalancer, and the same
 /// port at an external IP that is a node's address.
-fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
+fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<Problem> {
     let mut problems = Vec::new();
     let in_node_port_range = |number: u64| u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number));
     for (index, port) in new.ports.iter().enumerate().filter(|(_, port)| in_node_port_range(port.number)) {
         if new.places.iter().any(|&exposed_at| !old.wants(exposed_at, port) && is_on_nodes(registry, exposed_at))
             && let Some(owner) = exposure::node_port_owner(&*registry.cache, &new.key, port)
         {
-            problems.push(format!(
-                "spec.ports[{index}].port: found {}: service {owner} has it as its node port: want another port",
-                port.number
+            problems.push(Problem::found_unquoted(
+                format!("spec.ports[{index}].port"),
+                port.number,
+                format!("service {owner} has it as its node port: want another port"),
             ));
         }
     }
@@ -120,10 +125,10 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
         let has_port_on_nodes =
             |other: &&Exposure| other.ports.contains(port) && other.places.iter().any(|at| is_on_nodes(registry, *at));
         if let Some(owner) = others.iter().find(has_port_on_nodes) {
-            problems.push(format!(
-                "spec.ports: found the nodePort {}: service {} has this port of the nodes: want another one, or \
-                     none",
-                port.number, owner.key
+            problems.push(Problem::found_unquoted(
+                "spec.ports",
+                format!("the nodePort {}", port.number),
+                format!("service {} has this port of the nodes: want another one, or none", owner.key),
             ));
         }
     }
@@ -151,7 +156,11 @@ pub fn check_balancer_switch(old: Option<&ObjectMeta>, new: &ObjectMeta) -> Resu
     match new.annotations.get(BALANCER_SWITCH).filter(|_| new.name == SWITCH_NAMESPACE) {
         Some(value) if value != "on" && value != "off" && Some(value) != stored => {
             let value: String = value.chars().take(64).collect();
-            Err(ApiError::Invalid(format!("metadata.annotations[{BALANCER_SWITCH}]: found {value:?}: want on or off")))
+            Err(ApiError::invalid([Problem::found(
+                format!("metadata.annotations[{BALANCER_SWITCH}]"),
+                value,
+                "want on or off",
+            )]))
         }
         _ => Ok(()),
     }

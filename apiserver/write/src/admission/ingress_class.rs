@@ -49,7 +49,7 @@ pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Res
         Some(text) if old.is_some_and(|old| old.meta().annotations.get(ADDRESSES) == Some(text)) => {}
         Some(text) => {
             parse_addresses(text)
-                .map_err(|cause| ApiError::Invalid(format!("metadata.annotations[{ADDRESSES}]: {cause}")))?;
+                .map_err(|cause| ApiError::invalid_field(format!("metadata.annotations[{ADDRESSES}]"), cause))?;
         }
         None if ![CLASS, "nginx", "traefik"].contains(&name.as_str())
             || cache.all(Kind::IngressClass).iter().any(is_additional_class) =>

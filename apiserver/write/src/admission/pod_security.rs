@@ -31,7 +31,7 @@ fn default_level(registry: &Registry) -> Level {
 /// Checks a new object: a pod against the standard of its namespace, and a namespace for invalid labels.
 ///
 /// # Errors
-/// [`ApiError::Forbidden`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for invalid labels.
+/// [`ApiError::Refused`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for invalid labels.
 pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(), ApiError> {
     if object.kind_of() == Some(Kind::Namespace) {
         return ApiError::unless_valid(Policy::of(&object.meta().labels, default_level(registry)).1);
@@ -160,7 +160,9 @@ fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSe
     note_violations(Kind::Pod, pod.meta(), outcome.audit);
     notes::add(|notes| notes.warnings.extend(outcome.warnings));
     match outcome.refuse {
-        Some(why) => Err(ApiError::Forbidden(format!("pods {:?} is forbidden: {why}", pod.name()))),
+        Some(why) => {
+            Err(ApiError::Refused { code: 403, message: format!("pods {:?} is forbidden: {why}", pod.name()) })
+        }
         None => Ok(()),
     }
 }

@@ -63,9 +63,10 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
     };
 
     if let Some(given) = spec.priority.filter(|given| *given != value) {
-        return Err(ApiError::Invalid(format!(
-            "spec.priority: {given}, but the pod's priority class says {value}; leave it empty"
-        )));
+        return Err(ApiError::invalid_field(
+            "spec.priority",
+            format!("{given}, but the pod's priority class says {value}; leave it empty"),
+        ));
     }
 
     if let Some(class) = class {

@@ -4,7 +4,7 @@ use minipod_api_types::{ClusterView, DecodedObject, SharedObject};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_decisions::quota;
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{Kind, error_reason::ErrorReason, v1::Object};
 
 use crate::registry::{Registry, UpdateDecision};
 
@@ -29,8 +29,7 @@ pub async fn charge(
     new: &DecodedObject,
     dry_run: bool,
 ) -> Result<(), ApiError> {
-    let charged_status =
-        |quota: &Object| quota::charge(quota, (counted, new), &*registry.cache).map_err(ApiError::Forbidden);
+    let charged_status = |quota: &Object| quota::charge(quota, (counted, new), &*registry.cache).map_err(rejection);
     let with_charge = |quota: &Object| {
         let (Some(status), Some(quota)) = (charged_status(quota)?, quota.as_document()) else {
             return Ok(UpdateDecision::Keep);
@@ -57,4 +56,13 @@ pub async fn charge(
     }
 
     Ok(())
+}
+
+fn rejection(error: quota::QuotaError) -> ApiError {
+    match error {
+        quota::QuotaError::Exceeded(message) => {
+            ApiError::ForbiddenBecause { reason: ErrorReason::QuotaExceeded, message }
+        }
+        quota::QuotaError::Uncountable(message) => ApiError::Forbidden(message),
+    }
 }

@@ -8,6 +8,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind, Resource as _,
     accounts::DEFAULT_ACCOUNT,
+    error_reason::ErrorReason,
     names,
     v1::{Pod, PodSpec},
 };
@@ -32,16 +33,18 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
         }
         // Another API server may have created the account a moment ago.
         None => Box::pin(registry.read(Kind::ServiceAccount, &key)).await?.map(Arc::new).ok_or_else(|| {
-            // The dry run of `minictl apply` looks for the words "has no ServiceAccount".
-            ApiError::Forbidden(format!(
+            let message = format!(
                 "error looking up service account {key}: serviceaccount {name:?} not found; namespace {namespace} has \
                  no ServiceAccount of that name, create it first: minictl create serviceaccount {name} -n {namespace}"
-            ))
+            );
+            ApiError::ForbiddenBecause { reason: ErrorReason::ServiceAccountMissing, message }
         })?,
     };
     if let Some(parsed) = account.object.decoded().parsed::<ServiceAccount>() {
-        let unreadable = |error| ApiError::Invalid(format!("spec.serviceAccountName: {error}"));
-        inherit(pod.spec_mut(), parsed.checked(account.object.meta()).map_err(unreadable)?);
+        let checked = parsed
+            .checked(account.object.meta())
+            .map_err(|error| ApiError::invalid_field("spec.serviceAccountName", error.to_string()))?;
+        inherit(pod.spec_mut(), checked);
     }
 
     Ok(())

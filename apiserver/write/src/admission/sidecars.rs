@@ -105,14 +105,20 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
             let name = &container.name;
             let source = &injected.source;
             if injected.run_name == *name || injected.previous_run_name == *name {
-                return Err(ApiError::Invalid(format!("spec: container {name:?}: want another name, {source} has it")));
+                return Err(ApiError::invalid_field(
+                    "spec",
+                    format!("container {name:?}: want another name, {source} has it"),
+                ));
             }
 
             let is_of_sidecar = |name: &&String| injected.volumes.iter().any(|volume| volume.name == **name);
             if let Some(volume) = used_volumes(container).find(is_of_sidecar) {
-                return Err(ApiError::Invalid(format!(
-                    "spec: container {name:?} uses the volume {volume:?} of {source}: want a volume of the pod itself"
-                )));
+                return Err(ApiError::invalid_field(
+                    "spec",
+                    format!(
+                        "container {name:?} uses the volume {volume:?} of {source}: want a volume of the pod itself"
+                    ),
+                ));
             }
         }
     }
@@ -135,7 +141,7 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
             let advice = || format!("container {name:?} comes from {source}, and changes only with that object");
             let amounts = |container: &Container| container.resources.clone().unwrap_or_default();
             if subresource == Subresource::Resize && amounts(sent) != amounts(stored) {
-                return Err(ApiError::Invalid(format!("spec.initContainers: {}", advice())));
+                return Err(ApiError::invalid_field("spec.initContainers", advice()));
             } else if (&sent.image, &sent.command, &sent.args) != (&stored.image, &stored.command, &stored.args) {
                 notes::add(|notes| notes.warnings.push(advice()));
             }
@@ -149,7 +155,9 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
 /// them.
 pub(crate) fn add_sources_to_error(mut error: ApiError, refused: &Object) -> ApiError {
     let message = match &mut error {
-        ApiError::Forbidden(message) | ApiError::Refused { message, .. } => message,
+        ApiError::Forbidden(message)
+        | ApiError::ForbiddenBecause { message, .. }
+        | ApiError::Refused { message, .. } => message,
         ApiError::Denied(denial) => &mut denial.message,
         _ => return error,
     };

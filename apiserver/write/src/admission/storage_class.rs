@@ -85,12 +85,13 @@ pub async fn check_expansion(registry: &Registry, old: &Object, new: &Object) ->
         return Ok(());
     }
 
-    Err(ApiError::Forbidden(format!(
+    let message = format!(
         "persistentvolumeclaims {:?} is forbidden: only dynamically provisioned pvc can be resized: want a storage \
          driver and allowVolumeExpansion: true in its class {:?}",
         new.name(),
         new.class()
-    )))
+    );
+    Err(ApiError::Refused { code: 403, message })
 }
 
 #[cfg(test)]

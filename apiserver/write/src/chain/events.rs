@@ -58,6 +58,9 @@ impl WriteChain {
         };
 
         let meta = event.metadata.get_or_insert_default();
+        for (key, value) in &pending.annotations {
+            meta.annotations.insert((*key).to_owned(), value.chars().take(MESSAGE_LIMIT).collect());
+        }
         meta.namespace.clone_from(&report.namespace);
         meta.name = name;
 

@@ -238,7 +238,7 @@ impl<'a> Admission<'a> {
             && is_from_client
             && let Some(pod) = new.as_pod()
         {
-            kinds::pod::check_pod_of_client(pod).map_err(|problems| ApiError::invalid([problems]))?;
+            kinds::pod::check_pod_of_client(pod).map_err(ApiError::Invalid)?;
         }
 
         if self.request.resource.kind() == Kind::CustomResourceDefinition {
@@ -366,8 +366,10 @@ impl WriteChain {
 /// Joins the results of two checks, so that a client gets all errors at once.
 fn merge_results(first: Result<(), ApiError>, second: Result<(), ApiError>) -> Result<(), ApiError> {
     match (first, second) {
-        (Err(ApiError::Invalid(first)), Err(ApiError::Invalid(second))) => {
-            Err(ApiError::Invalid(format!("{first}\n{second}")))
+        (Err(ApiError::Invalid(mut first)), Err(ApiError::Invalid(second))) => {
+            first.list.extend(second.list);
+            first.more += second.more;
+            Err(ApiError::Invalid(first))
         }
         (first, second) => first.and(second),
     }

@@ -16,6 +16,7 @@ use minipod_decisions::{
 };
 use minipod_proto::{
     Kind, Resource,
+    error_reason::ErrorReason,
     helpers::Role,
     v1::{Object, Pod, PodHelper},
 };
@@ -103,7 +104,8 @@ impl WriteChain {
             return Ok(None);
         }
 
-        let new = change.apply(old, self.registry.now()).map_err(|blocker| ApiError::Invalid(blocker.message))?;
+        let new =
+            change.apply(old, self.registry.now()).map_err(|blocker| ApiError::invalid_request(blocker.message))?;
         Ok((new != *old).then_some(new))
     }
 
@@ -191,10 +193,10 @@ fn blocker_of(error: &ApiError) -> InjectionBlocker {
     let reason = match error {
         ApiError::Budget { detail, .. } => return BlockerReason::DisruptionBudget.because(detail),
         ApiError::NoRoom { .. } => BlockerReason::NoRoom,
-        ApiError::Forbidden(message) if message.starts_with(minipod_decisions::quota::EXCEEDED) => {
-            BlockerReason::NoRoom
+        ApiError::ForbiddenBecause { reason: ErrorReason::QuotaExceeded, .. } => BlockerReason::NoRoom,
+        ApiError::Forbidden(_) | ApiError::ForbiddenBecause { .. } | ApiError::Refused { code: ..500, .. } => {
+            BlockerReason::Refused
         }
-        ApiError::Forbidden(_) | ApiError::Refused { code: ..500, .. } => BlockerReason::Refused,
         ApiError::Denied(denial) if denial.code < 500 => BlockerReason::Refused,
         ApiError::Invalid(_) | ApiError::TooLarge(_) => BlockerReason::Invalid,
         _ => BlockerReason::Delayed,

@@ -14,6 +14,7 @@ use minipod_identity::{
 use minipod_proto::{
     Kind, Resource,
     accounts::{DEFAULT_ACCOUNT, DEFAULT_LIFE_S},
+    problem::Problem,
     v1::{CreateTokenRequest, Pod, TokenResponse},
 };
 use serde_json::{Value as Json, json};
@@ -109,7 +110,7 @@ impl WriteChain {
 }
 
 fn invalid_bound_kind(request: &CreateTokenRequest) -> ApiError {
-    ApiError::Invalid(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind))
+    ApiError::invalid([Problem::found("boundKind", &request.bound_kind, "want Pod, Secret or Node")])
 }
 
 /// Kubernetes' `TokenRequest`, for webhooks and policies.

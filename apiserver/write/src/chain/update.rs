@@ -125,7 +125,7 @@ impl Update<'_> {
 
         if new.kind_of() != Some(kind) || new.key() != key {
             let other = new.key();
-            return Err(ApiError::Invalid(format!(
+            return Err(ApiError::invalid_request(format!(
                 "the patch makes {kind} {key} another object ({other}); name, namespace and kind stay"
             )));
         }

@@ -4,7 +4,7 @@ use minipod_apiserver_custom::Scale;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::autoscaler::{self, Reference};
 use minipod_kube_schema::rules::{at, pod_selector};
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{Kind, problem::Problem, v1::Object};
 use serde_json::{Value as Json, json};
 
 use super::Extensions;
@@ -93,7 +93,7 @@ pub(super) fn of_json(mut json: Json, resource: &ApiResource) -> Json {
 pub fn replicas(scale: &Json) -> Result<i32, ApiError> {
     let wanted = &scale["spec"]["replicas"];
     let count = if wanted.is_null() { Some(0) } else { wanted.as_u64().and_then(|count| count.try_into().ok()) };
-    count.ok_or_else(|| ApiError::Invalid(format!("spec.replicas: found {wanted}: want 0 or more")))
+    count.ok_or_else(|| ApiError::invalid([Problem::found_unquoted("spec.replicas", wanted, "want 0 or more")]))
 }
 
 /// The merge patch that gives an object of this resource a number of replicas.

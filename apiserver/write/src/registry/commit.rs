@@ -405,7 +405,7 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
 /// The ledger change that an object's change implies, with the node's name. A bound pod never changes its node, so only
 /// one ledger can change.
 fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String, LedgerChange)>, ApiError> {
-    let invalid_requests = |error| ApiError::Invalid(format!("spec: the requests cannot be summed: {error}"));
+    let invalid_requests = |error| ApiError::invalid_field("spec", format!("the requests cannot be summed: {error}"));
     let either = new.or(old);
     if either.is_some_and(|object| object.as_pod().is_some()) {
         let charge = |object: Option<&Object>| -> Result<Option<(String, Charge)>, ApiError> {
@@ -496,7 +496,7 @@ fn apply_ledger_change(
             next.take(&after);
         }
         LedgerChange::NodeChanged(object) => {
-            next.follow(&object).map_err(|error| ApiError::Invalid(format!("status.allocatable: {error}")))?;
+            next.follow(&object).map_err(|error| ApiError::invalid_field("status.allocatable", error.to_string()))?;
         }
         LedgerChange::NodeGone => next.deleting = true,
     }

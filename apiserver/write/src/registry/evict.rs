@@ -208,7 +208,7 @@ fn decide(
     why: (&str, &str),
     now: Time,
 ) -> Result<Disruption, ApiError> {
-    let Some(pod) = object.as_pod() else { return Err(ApiError::Invalid("only a pod can be evicted".into())) };
+    let Some(pod) = object.as_pod() else { return Err(ApiError::invalid_request("only a pod can be evicted")) };
     Ok(Disruption { charge: charge(pod, budgets, now)?, decision: delete_with_reason(object, grace, why, now)? })
 }
 

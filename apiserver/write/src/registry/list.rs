@@ -29,7 +29,10 @@ impl Registry {
         max_bytes: usize,
     ) -> Result<EncodedList, ApiError> {
         if request.limit < 0 {
-            return Err(ApiError::Invalid(format!("limit: {} is negative; 0 stands for everything", request.limit)));
+            return Err(ApiError::invalid_field(
+                "limit",
+                format!("{} is negative; 0 stands for everything", request.limit),
+            ));
         }
 
         let limit = if request.limit == 0 { usize::MAX } else { usize::try_from(request.limit).unwrap_or(usize::MAX) };
@@ -72,8 +75,9 @@ impl Registry {
         let prefix = keys::kind_prefix(kind) + &filter.prefix();
         let store_key = if last_key.is_empty() { prefix.clone().into_bytes() } else { keys::object(kind, last_key) };
         if !store_key.starts_with(prefix.as_bytes()) {
-            return Err(ApiError::Invalid(
-                "continue: the token belongs to another list; repeat the list's other parameters".into(),
+            return Err(ApiError::invalid_field(
+                "continue",
+                "the token belongs to another list; repeat the list's other parameters",
             ));
         }
 
@@ -114,7 +118,10 @@ impl Registry {
     /// When the revision is invalid, or the changes since that revision are no longer kept.
     pub async fn subscribe(&self, kind: Kind, filter: Filter, revision: i64) -> Result<Subscription, ApiError> {
         if revision < 0 {
-            return Err(ApiError::Invalid(format!("revision: {revision} is negative; 0 begins with what there is")));
+            return Err(ApiError::invalid_field(
+                "revision",
+                format!("{revision} is negative; 0 begins with what there is"),
+            ));
         }
         if let Some(error) = futures_util::FutureExt::now_or_never(self.cache.watchers_disconnected()) {
             return Err(error);
@@ -176,6 +183,6 @@ impl PageBuilder {
 fn parse_token(token: &str) -> Result<(i64, &str), ApiError> {
     let parts = token.split_once('/').and_then(|(revision, key)| Some((revision.parse().ok()?, key)));
     let is_key = |key: &str| key.is_empty() || key.split('/').all(|part| names::path_segment(part).is_ok());
-    let wrong = || ApiError::Invalid("continue: no token of this server; repeat it as the page before gave it".into());
+    let wrong = || ApiError::invalid_field("continue", "no token of this server; repeat it as the page before gave it");
     parts.filter(|(revision, key): &(i64, &str)| *revision > 0 && is_key(key)).ok_or_else(wrong)
 }

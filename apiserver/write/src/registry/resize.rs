@@ -23,7 +23,7 @@ impl Registry {
         dry_run: bool,
     ) -> Result<Option<i64>, ApiError> {
         let (Some(old_pod), Some(requested)) = (old.object.as_pod(), new.as_pod().cloned()) else {
-            return Err(ApiError::Invalid("only a pod can be resized".into()));
+            return Err(ApiError::invalid_request("only a pod can be resized"));
         };
         *new = granted(old_pod, requested.clone(), self.now()).into();
         if dry_run {

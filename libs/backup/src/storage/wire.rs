@@ -268,7 +268,7 @@ impl Storage for Remote {
 
     fn directories(&self, dir: &str) -> io::Result<Vec<String>> {
         match self.call(DIRECTORIES, dir, &[]) {
-            Err(error) if error.to_string().ends_with(NO_REPOSITORY) => Err(io::Error::new(
+            Err(error) if crate::compat::lacks_directory_listing(&error) => Err(io::Error::new(
                 ErrorKind::Unsupported,
                 format!("the node's agent cannot list the directories in {dir:?}"),
             )),

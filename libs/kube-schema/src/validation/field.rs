@@ -117,7 +117,7 @@ impl<'a> Field<'a> {
     /// Records errors whose paths are relative to this field.
     pub fn record_below(&self, problems: Vec<Problem>) {
         for problem in problems {
-            self.record(Problem::new(format!("{}.{}", self.path, problem.path), problem.message));
+            self.record(Problem { path: format!("{}.{}", self.path, problem.path), ..problem });
         }
     }
 

@@ -18,6 +18,7 @@ use std::collections::HashSet;
 
 use clap::{ArgAction, Args};
 use minipod_client::ClientError;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, helpers, validate};
 use serde_json::Value;
@@ -192,7 +193,7 @@ fn without_injected_sidecars(mut object: Object) -> Object {
 /// `namespace/name` of a pod's service account, if the error says that this account does not exist.
 fn missing_service_account(object: &Object, error: &CliError) -> Option<String> {
     let pod = object.as_pod()?;
-    if !error.to_string().contains("has no ServiceAccount") {
+    if error.reason() != Some(ErrorReason::ServiceAccountMissing) {
         return None;
     }
 
@@ -339,7 +340,7 @@ async fn with_hint(connection: &Connection, object: &Object, error: CliError) ->
             CliError::usage(message, "create it by `minictl create -f`, and change it by `minictl replace -f`")
         }
         CliError::Client(ClientError::Invalid { operation, problems })
-            if operation.to_string().starts_with("patch") && is_valid_as_new_object(connection, object).await =>
+            if operation.verb() == "patch" && is_valid_as_new_object(connection, object).await =>
         {
             let namespace = &object.meta().namespace;
             let namespace_flag = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };

@@ -2,6 +2,7 @@
 //! set which field.
 
 use minipod_client::{ClientError, HttpRequest};
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::Object;
 
 use super::{Applied, ApplyArgs};
@@ -51,8 +52,8 @@ pub(super) async fn apply(
 
 /// Adds a hint to the error if it reports a conflict with another field manager.
 fn with_conflict_hint(error: ClientError) -> CliError {
-    match &error {
-        ClientError::Refused { message, .. } if message.starts_with("Apply failed") => CliError::usage(
+    match error.reason() {
+        Some(ErrorReason::FieldManagerConflict) => CliError::usage(
             error.to_string(),
             "remove these fields from the manifest, or take them over with --force-conflicts",
         ),

@@ -59,7 +59,7 @@ async fn with_namespace_passwords(
     }
 
     if namespaces.is_empty() {
-        return Err(CliError::FailedWithoutHint("its passwords open no backups at this place".to_owned()));
+        return Err(CliError::WrongBackupPasswords);
     }
     Ok(DestinationContents { cluster_backups: None, namespaces })
 }

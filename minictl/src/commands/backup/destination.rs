@@ -9,11 +9,11 @@ use minipod_proto::data_kinds::{
     BackupDestination, DestinationSpec, DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, new_object,
     password_secret,
 };
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{Object, ObjectMeta, Secret};
 use minipod_proto::{Kind, names};
 
-use super::compat::is_about_password;
 use super::contents::{self, DestinationContents};
 use super::location::{self, DEFAULT_REGION, S3Credentials};
 use super::passwords::{self, PasswordChange};
@@ -225,9 +225,11 @@ async fn save_with(
                 }
             }
             // Directory and S3 errors already carry their own hint.
-            let hint = match is_about_password(&error) {
-                true => "a place with backups needs their password: --password-file FILE",
-                false => "correct that, and run the command again",
+            let hint = match error.reason() {
+                Some(ErrorReason::BackupPasswordInvalid) => {
+                    "a place with backups needs their password: --password-file FILE"
+                }
+                _ => "correct that, and run the command again",
             };
             Err(CliError::failed(format!("destination {name} is not saved: {error}"), hint))
         }

@@ -15,13 +15,12 @@ use minipod_proto::v1::Time;
 use super::location::{self, DEFAULT_REGION};
 use super::namespace_backups::NamespaceBackups;
 use super::repository::LATEST;
+use crate::compat;
 use crate::console::{print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::output_file;
 
 const CREATE: &str = "minictl backup create --cluster";
-/// Older versions mark a PVC whose data was missing only by these phrases in `left_out`.
-const MISSING_DATA_PHRASES: [&str; 2] = [" is Lost, ", " waits for its restore, "];
 
 #[derive(Debug, Args)]
 pub struct FetchArgs {
@@ -83,8 +82,7 @@ impl BackupSelector {
 }
 
 fn is_complete(backup: &Manifest) -> bool {
-    let lacks_claim =
-        backup.left_out.iter().any(|sentence| MISSING_DATA_PHRASES.iter().any(|words| sentence.contains(words)));
+    let lacks_claim = compat::lacks_volume_data(&backup.left_out);
     !backup.is_partial && backup.missing.is_empty() && backup.damage.is_none() && !lacks_claim
 }
 

@@ -1,6 +1,5 @@
 //! `minictl backup`: configures backup destinations, and creates, lists, verifies, restores and deletes backups.
 
-mod compat;
 mod contents;
 mod create;
 mod destination;

@@ -1,10 +1,12 @@
 //! The hostname ownership records of the gateway (the built-in ingress proxy), which assign each hostname to a
 //! namespace. A record's key is the host with `_` in place of `*`, which is not allowed in a ConfigMap key. Its value
-//! is `NAMESPACE`, `NAMESPACE used` or `NAMESPACE until TIME`.
+//! is a [`Record`].
 
 use std::collections::BTreeMap;
 
+use minipod_apiserver_ingress::hosts::{Record, RecordState};
 use minipod_proto::names;
+use minipod_proto::v1::Time;
 use minipod_proto::v1::Time;
 use serde::Serialize;
 
@@ -26,23 +28,24 @@ pub fn key(host: &str) -> String {
 }
 
 /// Extracts the namespace from a record's value.
-pub fn owner(record: &str) -> &str {
-    record.split(' ').next().unwrap_or_default()
+pub fn owner(record: &str) -> Option<String> {
+    Record::read(record).map(|record| record.namespace)
 }
 
 pub fn is_in_use(record: &str) -> bool {
-    record.ends_with(" used")
+    Record::read(record).is_some_and(|record| record.tenure == RecordState::Used)
 }
 
 pub fn table(records: &BTreeMap<String, String>) -> Table {
     let mut table = Table::new(&["HOST", "NAMESPACE", "STATE"]);
     for (key, record) in records {
-        let state = match record.split_once(' ') {
-            None => "given".to_owned(),
-            Some((_, "used")) => "in use".to_owned(),
-            Some((_, until)) => format!("unused, kept {until}"),
+        let state = match Record::read(record).map(|record| record.tenure) {
+            Some(RecordState::Granted) => "given".to_owned(),
+            Some(RecordState::Used) => "in use".to_owned(),
+            Some(RecordState::Until(end_s)) => format!("unused, kept until {}", Time::from_unix(end_s, 0)),
+            Some(RecordState::Unreadable(_)) | None => format!("invalid: {record:?}"),
         };
-        table.row([key.replace('_', "*"), owner(record).to_owned(), state]);
+        table.row([key.replace('_', "*"), owner(record).unwrap_or_default(), state]);
     }
 
     table

@@ -94,7 +94,7 @@ async fn give(connection: &Connection, host: &str, owner: &str) -> Result<(), Cl
     let key = hosts::key(host);
     let before = read(connection, HOSTS).await?.remove(&key);
     write(connection, HOSTS, &[Change { key, value: Some(owner.to_owned()) }]).await?;
-    if let Some(former) = before.as_deref().map(hosts::owner).filter(|former| *former != owner) {
+    if let Some(former) = before.as_deref().and_then(hosts::owner).filter(|former| former != owner) {
         print_note!("the namespace {former} loses the host");
     }
     print(&format!("host {host} given to namespace {owner}\n"))

@@ -5,7 +5,7 @@ use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::v1::Secret;
 use minipod_routing::NAMESPACE;
-use minipod_routing::certificate_names::{HOST_ANNOTATION, RENEW_ANNOTATION, STATE_ANNOTATION};
+use minipod_routing::certificate_names::{self, HOST_ANNOTATION, NOTES_KEY, RENEW_ANNOTATION};
 
 use crate::connection::Connection;
 use crate::console::{print, print_note};
@@ -20,7 +20,7 @@ pub async fn run(connection: &Connection, host: &str) -> Result<(), CliError> {
     for secret in connection.client.list::<Secret>(&query).await?.items {
         let annotation = |key: &str| secret.meta().annotations.get(key).map_or("", String::as_str);
         let name = annotation(HOST_ANNOTATION);
-        let is_unused = annotation(STATE_ANNOTATION).starts_with("no route needs");
+        let is_unused = secret.data.get(NOTES_KEY).is_some_and(|notes| certificate_names::is_unused(notes));
         if !is_unused && (name == host || Some(name) == wildcard.as_deref()) {
             connection.client.patch::<Secret>(NAMESPACE, secret.name(), &request).await?;
             print(&format!("certificate for {name} requested\n"))?;

@@ -9,6 +9,7 @@ use minipod_proto::v1::{ImageListSummary, Pod};
 use minipod_proto::{Resource, images};
 
 use super::table::print_images;
+use crate::compat;
 use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::error::CliError;
@@ -47,15 +48,17 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         return Err(CliError::usage(message, "see: minictl image ls"));
     }
 
-    let refusal = removed.nodes.iter().find_map(|node| node.error.split_once(" is in use"));
-    if let Some((image, _)) = refusal.filter(|_| references.len() == 1 && nodes.is_empty())
+    let is_in_use = |node: &PerNode| !node.image_in_use.is_empty() || compat::is_image_in_use(&node.error);
+    if let [image] = &references[..]
+        && nodes.is_empty()
+        && removed.nodes.iter().any(is_in_use)
         && removed.nodes.iter().all(|node| node.images.is_empty())
     {
         let pods = connection.client.list::<Pod>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
-        let users = Vec::from_iter(pods.iter().filter(|pod| uses(pod, &references[0])));
+        let users = Vec::from_iter(pods.iter().filter(|pod| uses(pod, image)));
         if let Some(first) = users.first() {
             let others = if users.len() > 1 { format!(" and {} more", users.len() - 1) } else { String::new() };
-            let message = format!("{image} is in use by pod {}{others}", first.key());
+            let message = format!("image {image:?} is in use by pod {}{others}", first.key());
             return Err(CliError::failed(message, "delete the workload first, or give it another image"));
         }
     }

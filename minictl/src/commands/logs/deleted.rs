@@ -4,6 +4,7 @@
 use std::io::IsTerminal;
 
 use minipod_client::ClientError;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
 use minipod_proto::{Kind, kept_logs, templates};
 
@@ -103,7 +104,7 @@ async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliError)
     let may_be_gone = is_missing(&error)
         || (is_of_workload && matches!(error, CliError::Failed { .. }))
         // A finalizer can keep a Pod object around after its node has removed the pod.
-        || error.message_with_causes().contains("the pod is not on its node");
+        || error.reason() == Some(ErrorReason::PodNotOnNode);
     if !may_be_gone {
         return error;
     }
@@ -114,10 +115,9 @@ async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliError)
     CliError::failed(error.message_with_causes(), hint)
 }
 
-/// Whether the error says that a pod or a workload is missing. Errors about individual logs do not start with a kind.
+/// Whether a pod or a workload is missing, as opposed to a single log.
 fn is_missing(error: &CliError) -> bool {
-    let CliError::Client(ClientError::NotFound { message, .. }) = error else { return false };
-    message.split(' ').next().and_then(Kind::from_name).is_some_and(|kind| kind != Kind::Namespace)
+    matches!(error.reason(), Some(ErrorReason::ObjectNotFound { kind, .. }) if kind != Kind::Namespace)
 }
 
 fn now() -> Time {

@@ -8,13 +8,11 @@ use minipod_proto::v1::{CreateJoinTokenRequest, JoinTokenInfo, Time};
 use serde::Serialize;
 
 use crate::args::{self, JsonArgs};
+use crate::compat;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr, print_table_or, print_warning};
 use crate::error::CliError;
 use crate::view::{age, table::Table};
-
-/// The error message of an older API server that does not support `--for=machine`.
-const OLD_SERVER_ERROR: &str = "want node, scheduler or apiserver";
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
@@ -123,7 +121,7 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
 }
 
 fn with_advice(error: ClientError) -> CliError {
-    if !error.to_string().contains(OLD_SERVER_ERROR) {
+    if !compat::lacks_machine_tokens(&error.description()) {
         return error.into();
     }
     let hint = "upgrade it, or let the machine join twice, with tokens --for=apiserver and --for=node";

@@ -54,10 +54,13 @@ pub struct CallFailure {
 impl From<CliError> for CallFailure {
     fn from(error: CliError) -> CallFailure {
         let is_denied = matches!(error, CliError::Client(ClientError::Denied { .. }));
-        // A client error starts with its operation. Strip that, because the dashboard itself says what is missing.
-        let sentence = error.message_with_causes();
-        let cause = sentence.split_once(": ").filter(|_| matches!(error, CliError::Client(_)));
-        CallFailure { is_denied, reason: cause.map_or(sentence.as_str(), |(_, cause)| cause).to_owned() }
+        // Omits the operation, because the dashboard itself says what is missing.
+        let reason = match &error {
+            CliError::Client(error) => error.description(),
+            other => other.message_with_causes(),
+        };
+
+        CallFailure { is_denied, reason }
     }
 }
 

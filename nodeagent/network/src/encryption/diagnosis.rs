@@ -82,19 +82,19 @@ pub(crate) fn reachability(
         } else {
             return None;
         };
-        Some(format!("{}: {cause}", peer.name))
+        Some((peer.name.clone(), format!("{}: {cause}", peer.name)))
     });
-    let mut causes: Vec<String> = causes.collect();
+    let (peers, mut causes): (Vec<String>, Vec<String>) = causes.unzip();
     let count = causes.len();
     causes.truncate(MAX_NAMED_NODES);
 
     match count {
         0 if has_working || paths.is_empty() => Reachability::Complete,
         0 => Reachability::Unknown,
-        _ => Reachability::Broken(format!(
-            "nothing comes back through WireGuard from {count} nodes: {}",
-            causes.join("; ")
-        )),
+        _ => Reachability::Broken {
+            why: format!("nothing comes back through WireGuard from {count} nodes: {}", causes.join("; ")),
+            peers,
+        },
     }
 }
 
@@ -119,6 +119,7 @@ mod tests {
             (&[Broken, Works], "", "Complete"),
             (&[Broken, Works], "answers", "1 nodes: n1: it answers only at its own address"),
             (&[Broken, Works], "answers", "UDP must reach it at 192.0.2.1:7657, and this node at port 7000"),
+            (&[Broken, Broken], "", r#"peers: ["n1", "n2"]"#),
             (&[Broken, Broken], "", "2 nodes: n1: it may be down"),
             (&[Broken, Works], "NAT", "n1: both nodes are behind NAT"),
             (&[Broken, Works], "NAT and a relay", "Complete"),

@@ -41,6 +41,7 @@ use nix::unistd::{chdir, execve, setsid, write};
 
 use self::report::{ChildReport, Context as _, Reporter, SetupError, SetupResult, c_string};
 use self::users::{UserNamespace, node_id};
+use crate::protocol::Refused;
 use crate::sys::Tree;
 use crate::{sys, terminal};
 
@@ -329,13 +330,13 @@ fn exec_program(
 
 /// Looks up the command in PATH like a shell, and executes it.
 fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
-    let empty = || SetupError::container("run the program", "", Errno::ENOENT).because("there is no command");
+    let empty = || SetupError::container(Refused::STEP_RUN, "", Errno::ENOENT).because("there is no command");
     let program = argv.first().filter(|program| !program.is_empty()).ok_or_else(empty)?;
     let name = String::from_utf8_lossy(program.to_bytes()).into_owned();
     let failure = |file: &CStr, errno: Errno| {
         let failure = match errno {
-            Errno::ENOMEM | Errno::EAGAIN | Errno::ENFILE => SetupError::node("run the program", &name, errno),
-            errno => SetupError::container("run the program", &name, errno),
+            Errno::ENOMEM | Errno::EAGAIN | Errno::ENFILE => SetupError::node(Refused::STEP_RUN, &name, errno),
+            errno => SetupError::container(Refused::STEP_RUN, &name, errno),
         };
         match hint::explain(errno, file, (argv, env)) {
             Some(hint) => failure.because(&hint),
@@ -370,7 +371,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
 
     Err(match error_to_report {
         Some((file, errno)) => failure(&file, errno),
-        None => SetupError::container("run the program", &name, Errno::ENOENT).because("it is not in the PATH either"),
+        None => SetupError::container(Refused::STEP_RUN, &name, Errno::ENOENT).because("it is not in the PATH either"),
     })
 }
 

@@ -30,6 +30,7 @@ use super::paths::{MissingParts, is_dir, open_in_root, open_mount_point, open_or
 use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::users::{UserNamespace, node_id};
 use super::{devices, hooks};
+use crate::protocol::Refused;
 use crate::sys::{self, Tree};
 
 const RESTRICTED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
@@ -168,7 +169,7 @@ fn open_source(mount: &Mount, users: Option<&UserNamespace<'_>>) -> SetupResult<
 fn open_sub_path(mount: &Mount, users: Option<&UserNamespace<'_>>) -> SetupResult<Tree> {
     let path = Path::new(&mount.sub_path);
     let subpath_failure = |errno| {
-        let failure = SetupError::container("open subPath", &mount.sub_path, errno);
+        let failure = SetupError::container(Refused::STEP_SUB_PATH, &mount.sub_path, errno);
         if errno == Errno::EXDEV { failure.because("it leads out of the volume") } else { failure }
     };
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {

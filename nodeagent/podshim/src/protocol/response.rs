@@ -77,6 +77,13 @@ pub struct Refused {
     pub fault: i32,
 }
 
+impl Refused {
+    /// The `step` that executes the command. Agents compare it, so it never changes.
+    pub const STEP_RUN: &str = "run the program";
+    /// The `step` that opens a `subPath`. Agents compare it, so it never changes.
+    pub const STEP_SUB_PATH: &str = "open subPath";
+}
+
 /// The period during which the supervisor worked on a request. The agent records it as a span in the pod's trace.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Timing {

@@ -58,7 +58,7 @@ impl NodeNetwork {
         self.record_encryption(report);
         let before = std::mem::replace(&mut *lock(&self.reachability), reachability.clone());
         if before != reachability {
-            if let Reachability::Broken(why) = &reachability {
+            if let Reachability::Broken { why, .. } = &reachability {
                 tracing::warn!(why, "pods of other nodes cannot be reached");
             }
             // The paths explain the node's network condition, so the status shows both together.

@@ -386,14 +386,14 @@ impl NodeNetwork {
         let known = [&self.open_problem, &self.route_problem].map(|problem| lock(problem).clone());
         let problem = known.into_iter().find(|problem| !problem.is_empty());
         if let Some(problem) = problem {
-            return Reachability::Broken(problem);
+            return Reachability::broken_locally(problem);
         }
 
         let is_plain = self.wanted_stage() < Stage::Sending;
         let addresses = lock(&self.node_ip).zip(*lock(&self.seen_address));
         match (lock(&self.reachability).clone(), addresses) {
-            (Reachability::Broken(effect), Some((named, seen))) if is_plain && named != seen => {
-                Reachability::Broken(format!("{}; {effect}", translated_address(named, seen)))
+            (Reachability::Broken { why: effect, peers }, Some((named, seen))) if is_plain && named != seen => {
+                Reachability::Broken { why: format!("{}; {effect}", translated_address(named, seen)), peers }
             }
             (reachability, _) => reachability,
         }

@@ -115,8 +115,10 @@ fn routes_are_restored_when_their_link_returns() {
             let flap = async {
                 ip(&["link", "set", "up0", "down"]);
                 assert!(!has_route());
-                until("that there is no way is known", || matches!(network.reachability(), Reachability::Broken(_)))
-                    .await;
+                until("that there is no way is known", || {
+                    matches!(network.reachability(), Reachability::Broken { .. })
+                })
+                .await;
                 network.changed().await;
                 ip(&["link", "set", "up0", "up"]);
                 until("the route is back", has_route).await;
@@ -186,12 +188,12 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
 fn a_broken_unencrypted_network_reports_the_observed_source_address() {
     let network = NodeNetwork::new(config_of_test(Path::new("/nowhere")), PathBuf::new());
     *lock(&network.seen_address) = Some([203, 0, 113, 9].into());
-    *lock(&network.reachability) = Reachability::Broken("no response".to_owned());
+    *lock(&network.reachability) = Reachability::broken_locally("no response".to_owned());
     network.set_node_ip([10, 0, 0, 5].into());
-    let Reachability::Broken(why) = network.reachability() else { panic!("it is broken") };
+    let Reachability::Broken { why, .. } = network.reachability() else { panic!("it is broken") };
     assert!(why.contains("--node-ip=203.0.113.9") && why.ends_with("no response"), "{why}");
     network.set_node_ip([203, 0, 113, 9].into());
-    assert_eq!(network.reachability(), Reachability::Broken("no response".to_owned()));
+    assert_eq!(network.reachability(), Reachability::broken_locally("no response".to_owned()));
 }
 
 #[test]

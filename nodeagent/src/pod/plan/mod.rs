@@ -15,6 +15,7 @@
 use minipod_proto::container_reasons::TerminationReason;
 
 pub mod backoff;
+mod compat;
 pub mod handover;
 pub mod model;
 #[cfg(test)]
@@ -191,7 +192,8 @@ impl Planner<'_> {
 
         let never_ran = self.observed.containers.values().all(|container| container.run.is_none());
         if never_ran && let Some(refusal) = &self.spec.refusal {
-            return Some(self.terminal(false, refusal.reason, &format!("{REJECTED}{}", refusal.message)));
+            let failed = self.terminal(false, refusal.reason, &format!("{REJECTED}{}", refusal.message));
+            return Some(Terminal { is_rejection: Some(true), ..failed });
         }
 
         if let Some(deadline_ms) = self.spec.deadline_ms {
@@ -218,6 +220,7 @@ impl Planner<'_> {
             message: message.to_owned(),
             since_ms: self.now_ms,
             grace_ms: None,
+            is_rejection: Some(false),
         }
     }
 

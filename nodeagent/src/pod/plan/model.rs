@@ -496,6 +496,9 @@ pub struct Terminal {
     /// If set, this replaces the pod's own grace period. An eviction sets it.
     #[serde(default)]
     pub grace_ms: Option<u64>,
+    /// Whether the node rejected the pod before it started. `None` in the records of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_rejection: Option<bool>,
 }
 
 /// The observed state of the pod on this node.

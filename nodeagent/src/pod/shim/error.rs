@@ -58,7 +58,7 @@ impl ShimError {
     /// Whether a `subPath` cannot be used. Another container may still fix that.
     #[must_use]
     pub fn is_about_sub_path(&self) -> bool {
-        matches!(self, Self::Refused(refused) if refused.step == "open subPath")
+        matches!(self, Self::Refused(refused) if refused.step == Refused::STEP_SUB_PATH)
     }
 
     /// Shows the command or the `subPath` of a failed start unexpanded, as in the manifest, because `$(NAME)` may stand
@@ -70,9 +70,10 @@ impl ShimError {
 
         // With more arguments, the executable is the image's entrypoint.
         let is_own_program = container.command.len() + container.args.len() == argument_count;
-        if refused.step == "run the program" && is_own_program {
+        if refused.step == Refused::STEP_RUN && is_own_program {
             refused.object = container.command.first().or(container.args.first()).cloned().unwrap_or_default();
-        } else if refused.step == "open subPath" && mounts.iter().all(|mount| mount.sub_path != refused.object) {
+        } else if refused.step == Refused::STEP_SUB_PATH && mounts.iter().all(|mount| mount.sub_path != refused.object)
+        {
             let expressions = mounts.iter().map(|mount| mount.sub_path_expr.as_str()).filter(|text| !text.is_empty());
             refused.object = expressions.collect::<Vec<_>>().join(" or ");
         }
@@ -85,7 +86,7 @@ impl ShimError {
     #[must_use]
     pub fn shell_exit_code(&self) -> Option<i32> {
         match self {
-            Self::Refused(refused) if self.is_containers_fault() && refused.step == "run the program" => {
+            Self::Refused(refused) if self.is_containers_fault() && refused.step == Refused::STEP_RUN => {
                 Some(if matches!(refused.errno, libc::ENOENT | libc::ENOTDIR) { 127 } else { 126 })
             }
             _ => None,

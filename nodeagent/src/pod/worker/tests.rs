@@ -431,7 +431,8 @@ async fn a_pod_uses_its_images_until_only_its_logs_are_left() {
     worker.record.containers.entry("app".to_owned()).or_default().image_id.clone_from(&image);
 
     let (reason, message) = Default::default();
-    worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
+    worker.observed.terminal =
+        Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None, is_rejection: None });
     assert_eq!(worker.images_in_use(), BTreeSet::from([image]));
 
     worker.handle_outcome(Step::RemovePodData, Ok(StepOutput::Nothing)).await;
@@ -477,7 +478,8 @@ async fn an_unresponsive_supervisor_does_not_block_termination() {
 async fn the_stored_status_of_a_finished_pod_is_not_reported_again() {
     let mut fixture = Fixture::new(|_| {});
     let (reason, message) = Default::default();
-    fixture.worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
+    fixture.worker.observed.terminal =
+        Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None, is_rejection: None });
     fixture.update_pod(|_| {});
     let done = fixture.report().expect("a report");
 

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use clap::Args;
 use minipod_proto::Kind;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{BackupName, BackupSummary};
 
 use super::repository::{LATEST, RepositoryArgs};
@@ -122,10 +123,8 @@ impl<'a> RestoreRun<'a> {
     async fn backups(&self, namespace: &str) -> Result<Vec<BackupSummary>, CliError> {
         let listed = self.connection.client.list_backups(&self.backup_name(namespace, "")).await;
         let hint = "if the backups are at another place now, name it: minictl backup destination --help";
-        listed.map_err(|error| match error.to_string() {
-            message if message.contains(&format!("backupdestination {}: ", self.destination)) => {
-                CliError::failed(message, hint)
-            }
+        listed.map_err(|error| match error.reason() {
+            Some(ErrorReason::BackupDestinationUnusable) => CliError::failed(error.to_string(), hint),
             _ => error.into(),
         })
     }

@@ -136,7 +136,7 @@ pub async fn create(connection: &Connection, catalog: &mut ResourceCatalog, save
         None => "created",
         Some((error, exists)) if exists || error.is_already_exists() => "exists, and is kept",
         Some((error, _)) => {
-            let (service, port) = sanitize::without_taken_port(&object, &error.to_string()).ok_or(error)?;
+            let (service, port) = sanitize::without_taken_port(&object, error.reason()).ok_or(error)?;
             print_warning!("{} gets a new node port, because {port} is taken", objects::name(&object));
             return Box::pin(create(connection, catalog, &service)).await;
         }

@@ -3,6 +3,7 @@
 
 use minipod_api_types::service_traffic::{self, SOURCE_RANGES};
 use minipod_api_types::{Job, JsonField, KindContent, Service, ServiceType};
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{Document, Object, ObjectMeta, PersistentVolumeClaim};
 use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, manifest};
 
@@ -88,9 +89,12 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
 }
 
 /// Removes the node port that the API server rejected as already allocated. Returns the Service and that port.
-pub fn without_taken_port(service: &Object, refusal: &str) -> Option<(Object, i64)> {
-    let (before, _) = refusal.split_once("already allocated").filter(|_| service.kind_of() == Some(Kind::Service))?;
-    let taken: i64 = before.rsplit(|letter: char| !letter.is_ascii_digit()).find_map(|word| word.parse().ok())?;
+pub fn without_taken_port(service: &Object, reason: Option<ErrorReason>) -> Option<(Object, i64)> {
+    let Some(ErrorReason::NodePortAllocated { port: taken }) = reason else { return None };
+    if service.kind_of() != Some(Kind::Service) {
+        return None;
+    }
+
     let mut content = Service::of(service);
     let node_ports = content.spec.ports.iter_mut().map(|port| &mut port.node_port);
     let all = node_ports.chain([&mut content.spec.health_check_node_port]);

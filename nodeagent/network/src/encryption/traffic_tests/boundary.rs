@@ -66,7 +66,9 @@ fn assert_closed(neighbour: &Netns, source: Ipv4Addr, target: SocketAddrV4, back
 /// Asserts that the node reports the diverted range, and has no problem that would make it NotReady.
 #[track_caller]
 fn assert_diverted(node: &Node, taken: Cidr) {
-    let Reachability::Broken(why) = node.network.reachability() else { panic!("the node does not report {taken}") };
+    let Reachability::Broken { why, .. } = node.network.reachability() else {
+        panic!("the node does not report {taken}")
+    };
     assert!(why.contains(&format!("a routing rule of another program takes the packets for {taken}")), "{why}");
 
     let report = node.network.encryption();

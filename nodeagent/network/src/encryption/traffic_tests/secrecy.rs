@@ -297,7 +297,7 @@ fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
     let report = a.network.encryption();
     assert_eq!((report.wanted, report.stage), (Stage::On, Stage::Off));
     assert!(report.problem.is_some_and(|problem| problem.contains("UDP port 7657")));
-    assert!(matches!(a.network.reachability(), Reachability::Broken(why) if why.contains("cannot encrypt")));
+    assert!(matches!(a.network.reachability(), Reachability::Broken { why, .. } if why.contains("cannot encrypt")));
     send_everywhere(&a, &b);
     capture.assert_clean(&a, "without a device");
 
