@@ -13,6 +13,7 @@ mod claim_data;
 mod clocks;
 mod cluster_images;
 mod compose;
+mod diagnosis_agreement;
 mod encryption;
 mod examples;
 mod gangs_and_preemption;

@@ -42,6 +42,7 @@ use std::time::Duration;
 use clap::Args;
 use minipod_client::KUBECONFIG_VARIABLE;
 use minipod_component_base::clock::boot_ms;
+use minipod_page::{PageRoute, ViewPart};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
@@ -97,6 +98,19 @@ pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArg
         }
     };
     LocalSet::new().run_until(serving).await
+}
+
+/// Renders the cluster view once, as soon as the problems have loaded.
+pub async fn render_overview(connection: &Connection) -> Result<String, CliError> {
+    let sources = DashboardSources::connect(connection, None).await?;
+    let server = DashboardServer { keys: AccessKeys::new()?, users: None, sources };
+    let rendering = async {
+        while matches!(server.sources.begin_request(Some(&PageRoute::Cluster)).await.problems, ViewPart::Loading) {
+            tokio::task::yield_now().await;
+        }
+        server.view(Some(PageRoute::Cluster)).await
+    };
+    Ok(LocalSet::new().run_until(rendering).await)
 }
 
 /// Lists the flags that selected the cluster. Without them, a copied command would act on another cluster.

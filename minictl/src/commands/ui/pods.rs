@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_pod_is_good_only_while_it_is_ready() {
-        let runs = json!({"running": {}});
+        let runs = json!({"running": {"startedAt": "1970-01-01T00:00:10Z"}});
         let crashes = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         for (phase, ready, state, health, text) in [
             ("Running", "True", runs.clone(), Health::Good, "Running"),

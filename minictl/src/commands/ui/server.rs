@@ -130,7 +130,7 @@ impl DashboardServer {
         }
     }
 
-    async fn view(&self, route: Option<PageRoute>) -> String {
+    pub async fn view(&self, route: Option<PageRoute>) -> String {
         let context = self.sources.begin_request(route.as_ref()).await;
         let frame = || context.frame_with_gaps();
         let html = match &route {
