@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use minipod_clock::Timers;
+use minipod_diagnosis::NODE_WARNINGS;
 use minipod_proto::{Resource, error_reason::EVENT_MESSAGE, v1::Event};
 
 use crate::ProblemObject;
@@ -11,9 +12,6 @@ use crate::compat;
 
 /// The event reason when the API server rejects a controller's creation.
 const REFUSED: &str = "FailedCreate";
-/// The event reasons when a node cannot start or stop a pod.
-const OF_NODES: [&str; 6] =
-    ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox", "FailedSync", "FailedKillPod", "FailedUnmount"];
 /// A controller retries a rejected creation every 20 s, and a burst may push some of its events out. Tests cannot
 /// shorten that interval, so [`crate::TimeScale`] does not scale this time.
 const RECENT_MS: i64 = 120_000;
@@ -44,7 +42,7 @@ impl Warnings {
     pub fn note(&mut self, event: &Event) {
         let is_refusal = event.reason == REFUSED;
         let Some(involved) = event.involved_object.as_ref() else { return };
-        if !is_refusal && !OF_NODES.contains(&event.reason.as_str()) {
+        if !is_refusal && !NODE_WARNINGS.contains(&event.reason.as_str()) {
             return;
         }
 
