@@ -214,8 +214,7 @@ impl WakeState<'_> {
             Some(it) => WaitDecision::Fail(format!("cannot wake: {}", it.message)),
             None => {
                 let trouble =
-                    self.pods.iter().find_map(|it| Some(format!("pod {} {}", it.name(), why::first_problem(it)?)));
-                let trouble = trouble.unwrap_or_else(|| format!("{ready} of {wanted} pods are ready"));
+                    why::first_problem(&self.pods).unwrap_or_else(|| format!("{ready} of {wanted} pods are ready"));
                 WaitDecision::Fail(format!("is not awake after {} s: {trouble}", timeout.as_secs()))
             }
         }
@@ -272,7 +271,7 @@ mod tests {
             (Waking, Some(Obstacle::Config), "", one, 60, "cannot wake: the cause"),
             (WakeFailed, Some(Obstacle::NoReadyPod), "unready", one, 0, "Go"),
             (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 59, "Wait"),
-            (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 60, "after 60 s: pod db-0 "),
+            (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 60, "after 60 s: pod db-0: "),
         ] {
             let since = Time::default();
             let workload = SleepWorkload {

@@ -19,5 +19,7 @@ mod problems;
 mod restore;
 mod rollouts;
 mod sidecars;
+mod silences;
 mod terminal;
 mod ui;
+mod why;

@@ -23,6 +23,7 @@
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `silences` | marks the problems that must not alert |
 //! | `routes.rs` | the rules for Ingresses, Gateway API routes and Services |
+//! | `scenario.rs` | plays the scripts in `testdata`, for tests |
 //! | `data` | the rules for volumes, backups, certificates, images, clocks and the datastore |
 #![forbid(unsafe_code)]
 
@@ -40,7 +41,6 @@ mod nodes;
 mod pods;
 mod problem;
 mod routes;
-#[path = "tests/scenario.rs"]
 pub mod scenario;
 mod schedules;
 mod silences;

@@ -96,7 +96,7 @@ enum Command {
     /// Stop alerts for a known problem, or during planned work.
     #[command(subcommand)]
     Silence(silence::SilenceCommand),
-    /// Diagnose a pod, workload, Service, Sidecar or URL, or locate the data of a volume.
+    /// Show the problems of an object or URL, and explain its state.
     Why(why::WhyArgs),
     /// Serve a read-only web dashboard of the cluster, its workloads and its problems.
     #[command(visible_alias = "dashboard")]

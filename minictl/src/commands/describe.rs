@@ -16,6 +16,7 @@ use crate::targets::{self, TargetArgs};
 use crate::view::describe;
 use crate::view::json::describe::Description;
 use crate::view::network::NetworkReports;
+use crate::view::why_problems::subject_of;
 use crate::{resources, sleep_workloads};
 
 #[derive(Debug, Args)]
@@ -58,6 +59,8 @@ pub async fn run(connection: &Connection, args: &DescribeArgs) -> Result<(), Cli
     let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
     let all_nodes = super::network::list_nodes_for_findings(&connection.client, &nodes).await;
     let network_reports = NetworkReports::new(&all_nodes);
+    let claims = objects.iter().filter(|object| object.as_claim().is_some());
+    let problems = super::why_problems::of_subjects(connection, claims.map(subject_of).collect()).await;
     let now = minipod_clock::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
@@ -75,7 +78,7 @@ pub async fn run(connection: &Connection, args: &DescribeArgs) -> Result<(), Cli
                 let mut pods = readable_pods(connection, &query).await?;
                 let placeholder_pods = sleep_workloads::placeholder_pods(connection, claim.namespace(), &pods).await;
                 pods.extend(placeholder_pods);
-                describe::claim(claim, measured.as_ref(), &pods, &events, now)
+                describe::claim(claim, measured.as_ref(), &problems, &pods, &events, now)
             }
             _ => match object.as_document().and_then(Sidecar::read) {
                 Some(sidecar) => describe::sidecar(&sidecar, &events, now),

@@ -25,7 +25,9 @@ pub async fn with_lost_claims(connection: &Connection, pod: &Pod, reasons: Optio
 /// The warning for a workload or a Service whose `pods` all run on one node, although others exist.
 pub async fn one_node(connection: &Connection, kind: Kind, pods: &[Pod]) -> Option<String> {
     let pods: Vec<&Pod> = pods.iter().collect();
-    if kind == Kind::Job || why_placement::only_node(&pods).is_none() {
+    // The warning suggests deleting a pod, which must not be the only one that serves.
+    let ready = pods.iter().filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).count();
+    if matches!(kind, Kind::Job | Kind::CronJob) || ready < 2 || why_placement::only_node(&pods).is_none() {
         return None;
     }
     let nodes = connection.client.list::<Node>(&Query::all()).await.ok()?;

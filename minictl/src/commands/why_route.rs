@@ -7,16 +7,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use minipod_client::Query;
+use minipod_proto::Kind;
 use minipod_proto::v1::{ExplainRouteRequest, Node, RouteExplanation, route_explanation::Step};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT, matching};
 use tonic::codegen::http::Uri;
 
+use super::why_problems;
 use crate::connection::Connection;
-use crate::console::print;
 use crate::error::CliError;
 use crate::local::SitePorts;
+use crate::sites;
 use crate::view::network::{self, NetworkReports, Severity};
-use crate::{sites, view};
+use crate::view::why_problems::subject;
+use crate::view::why_report::WhyReport;
 
 /// Timeout for the local DNS lookup.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,17 +46,22 @@ impl Destination {
 }
 
 /// Explains a Gateway, or each rule of an Ingress or of a route.
-pub async fn object(connection: &Connection, served: sites::RouteObject<'_>) -> Result<(), CliError> {
+pub async fn object(connection: &Connection, served: sites::RouteObject<'_>) -> Result<WhyReport, CliError> {
     let request = ExplainRouteRequest {
         name: served.name.to_owned(),
         kind: served.kind.to_owned(),
         ..ExplainRouteRequest::default()
     };
-    print(&view::gateway::steps(&request_explanation(connection, request).await?.steps))
+    let steps = request_explanation(connection, request).await?.steps;
+
+    let kind = if served.kind.is_empty() { Kind::Ingress.name() } else { served.kind };
+    let object = subject(kind, &connection.namespace, served.name);
+    let problems = why_problems::of_subjects(connection, vec![object.clone()]).await;
+    Ok(WhyReport { object: Some(object), problems, steps, ..WhyReport::default() })
 }
 
 /// Explains one request.
-pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
+pub async fn url(connection: &Connection, url: &str) -> Result<WhyReport, CliError> {
     let Some(destination) = Destination::parse(url) else {
         let hint = "want one such as https://shop.example.org/cart, in ASCII and without spaces";
         return Err(CliError::usage(format!("{url:?} is not a URL of HTTP or HTTPS"), hint));
@@ -66,8 +74,8 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
     let port = destination.port.filter(|_| !sites::is_localhost(&destination.host));
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let url = format!("{}://{}{port}{path}", if destination.is_https { "https" } else { "http" }, destination.host);
-    let RouteExplanation { mut steps, addresses, .. } =
-        request_explanation(connection, ExplainRouteRequest { url, ..ExplainRouteRequest::default() }).await?;
+    let request = ExplainRouteRequest { url: url.clone(), ..ExplainRouteRequest::default() };
+    let RouteExplanation { mut steps, addresses, objects } = request_explanation(connection, request).await?;
     let nodes = connection.client.list::<Node>(&Query::all()).await.ok().map(|list| list.items);
     let first = match SitePorts::of_cluster(&connection.client.servers()) {
         _ if !addresses.is_empty() && sites::is_localhost(&destination.host) => wrong(format!(
@@ -83,7 +91,9 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
     };
     steps.insert(0, first);
     steps.extend(network_steps(&nodes.unwrap_or_default()));
-    print(&view::gateway::steps(&steps))
+
+    let problems = why_problems::of_subjects(connection, objects).await;
+    Ok(WhyReport { url: Some(url), problems, steps, ..WhyReport::default() })
 }
 
 async fn request_explanation(

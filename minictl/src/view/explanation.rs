@@ -144,11 +144,7 @@ fn pods(remedy: &Remedy) -> String {
 }
 
 /// An explanation as JSON.
-pub fn json(explanation: &Explanation) -> String {
-    format!("{:#}\n", value(explanation))
-}
-
-fn value(explanation: &Explanation) -> Value {
+pub fn value(explanation: &Explanation) -> Value {
     let nodes = explanation.nodes.iter().map(|node| {
         let shortfalls = node.shortfalls.iter().map(|short| {
             let amount = |amount| amount_text(&short.resource, amount);
@@ -278,7 +274,7 @@ it would fit
         assert!(short.contains("1000    not ready"), "{short}");
         assert_eq!(text(&told, true).lines().count(), 5_003);
 
-        let value: Value = serde_json::from_str(&json(&told)).expect("JSON");
+        let value = super::value(&told);
         assert_eq!(value["nodes"].as_array().map(Vec::len), Some(5_000));
         assert_eq!(value["nodes"][0]["shortfalls"][0]["missing"], "1Gi");
     }

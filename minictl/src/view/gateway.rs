@@ -7,6 +7,15 @@ use super::text;
 
 /// One line for each step, and a last line that identifies the first failing step.
 pub fn steps(steps: &[Step]) -> String {
+    let lines = step_lines(steps);
+    match steps.iter().find(|step| step.is_wrong) {
+        Some(step) => format!("{lines}The first wrong step is: {}\n", text::line(&step.name)),
+        None => lines + "No step is wrong.\n",
+    }
+}
+
+/// One line for each step, without a verdict.
+pub fn step_lines(steps: &[Step]) -> String {
     let mut lines = String::new();
     for step in steps {
         let verdict = match step {
@@ -17,10 +26,7 @@ pub fn steps(steps: &[Step]) -> String {
         lines += &format!("{verdict:<7}{:<13}{}\n", text::line(&step.name), text::line(&step.text));
     }
 
-    match steps.iter().find(|step| step.is_wrong) {
-        Some(step) => format!("{lines}The first wrong step is: {}\n", text::line(&step.name)),
-        None => lines + "No step is wrong.\n",
-    }
+    lines
 }
 
 /// One request as a line. Only the reason may have spaces, so a client cannot forge a column or a line.

@@ -131,13 +131,15 @@ sidecar proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
     }
 
     #[test]
-    fn only_a_required_sidecar_makes_a_pod_unready() {
+    fn a_sidecar_is_blamed_only_if_the_app_is_ready() {
         let mut pod = pod_with_overlapping_sidecars();
+        pod.spec_mut().helpers[0].required = true;
         pod.status_mut().init_container_statuses[0].ready = false;
-        pod.status_mut().container_statuses[0].ready = false;
-        for (required, culprit) in [(false, "container app"), (true, "sidecar proxy (sidecar/mesh, revision 1)")] {
-            pod.spec_mut().helpers[0].required = required;
-            assert_eq!(why::first_problem(&pod), Some(format!("is not ready: {culprit}: runs, not ready")));
+        for (is_app_ready, culprit) in [(false, "container app"), (true, "container proxy")] {
+            pod.status_mut().container_statuses[0].ready = is_app_ready;
+            let line = why::first_problem([&pod]).expect("the pod is not ready");
+            assert!(line.contains(culprit), "{line}");
+            assert_eq!(line.ends_with("(injected by sidecar/mesh)"), is_app_ready, "{line}");
         }
     }
 

@@ -25,8 +25,12 @@ pub mod timeline;
 pub mod usage;
 pub mod why;
 pub mod why_blocked;
+pub mod why_cron_job;
 pub mod why_operations;
+pub mod why_other;
 pub mod why_placement;
+pub mod why_problems;
+pub mod why_report;
 pub mod why_sleep;
 pub mod why_workload;
 

@@ -134,7 +134,7 @@ pub struct PrintedProblem<'a> {
 }
 
 #[derive(Serialize)]
-struct PrintedSubject<'a> {
+pub struct PrintedSubject<'a> {
     kind: &'a str,
     namespace: &'a str,
     name: &'a str,
@@ -150,7 +150,7 @@ struct PrintedSilence<'a> {
 }
 
 impl PrintedSubject<'_> {
-    fn of(subject: &ProblemSubject) -> PrintedSubject<'_> {
+    pub fn of(subject: &ProblemSubject) -> PrintedSubject<'_> {
         PrintedSubject { kind: &subject.kind, namespace: &subject.namespace, name: &subject.name }
     }
 }

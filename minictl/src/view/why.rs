@@ -3,14 +3,15 @@
 
 use std::fmt::Write as _;
 
+use minipod_diagnosis::{Cause, Context, Diagnosis, Exit, State, diagnose, last_crash};
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
-use minipod_proto::{Phase, Resource, resize};
+use minipod_proto::{Resource, resize};
 
 use super::pod_status::summary;
 use super::{age, columns, injected_sidecars, text, why_sleep};
-use crate::container_states::waiting_state;
+use crate::container_states::{status_of, statuses};
 
 /// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
@@ -19,12 +20,19 @@ const EVENTS: usize = 10;
 /// the text of [`node_problems`]. If the scheduler has not responded, the explanation uses the last message that the
 /// scheduler wrote into the pod's status.
 pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> String {
+    let context = Context { warning: minipod_diagnosis::node_warning(pod, events), ..Context::default() };
+    with_diagnosis(pod, &diagnose(pod, &context), reasons, events, now)
+}
+
+/// Like [`why`], for a caller that has already diagnosed the pod.
+pub fn with_diagnosis(pod: &Pod, diagnosis: &Diagnosis, reasons: Option<&str>, events: &[Event], now: Time) -> String {
     let mut out = String::new();
     let location = match pod.node_name() {
         Some(node) => format!("on {node}"),
         None => "on no node".to_owned(),
     };
     line(&mut out, 0, &format!("pod {}: {}, {location}", pod.key(), summary(pod).status));
+    causes(&mut out, pod, diagnosis);
     scheduling(&mut out, pod, reasons, now);
     containers(&mut out, pod);
     conditions(&mut out, pod, now);
@@ -50,31 +58,54 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
     out
 }
 
-/// The first reason why a pod does not serve, as the end of a sentence about the pod, such as `has no node: …`. `None`
-/// if the pod has succeeded, or is ready and not terminating.
-pub fn first_problem(pod: &Pod) -> Option<String> {
-    let status = pod.status();
-    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
-    let of_container = containers.find_map(|it| {
-        let title = match injected_sidecars::shown_version(pod, it) {
-            Some(sidecar) => sidecar.required.then(|| injected_sidecars::title(sidecar))?,
-            None => format!("container {}", it.name),
-        };
-        Some(format!("{title}: {}", container_problem(it)?))
-    });
+/// The [`pod_line`] of the first of these pods that has one.
+pub fn first_problem<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Option<String> {
+    pods.into_iter().find_map(|pod| pod_line(pod, &diagnose(pod, &Context::default())))
+}
 
-    let of_pod =
-        status.conditions.iter().find(|it| it.status != "True" && !it.message.is_empty()).map(|it| it.message.clone());
-    let reason = of_container.or(of_pod).unwrap_or_else(|| [summary(pod).status, status.message.clone()].join(" "));
-    match pod.phase() {
-        Phase::Succeeded => None,
-        // Most processes exit with an error on the termination signal.
-        _ if pod.is_terminating() => Some("is ending".to_owned()),
-        Phase::Failed => Some(format!("has failed: {reason}")),
-        _ if pod.condition_true("Ready") => None,
-        _ if pod.node_name().is_none() => Some(format!("has no node: {reason}")),
-        Phase::Running => Some(format!("is not ready: {reason}")),
-        _ => Some(format!("cannot start yet: {reason}")),
+/// Why a pod does not serve, as `pod NAME: CAUSE`. `None` if it is ready, asleep or has succeeded.
+pub fn pod_line(pod: &Pod, diagnosis: &Diagnosis) -> Option<String> {
+    if !matches!(diagnosis.state(), State::Progress | State::Fault) {
+        return None;
+    }
+
+    let output = termination_message(pod, diagnosis).map(|message| format!(": {message}")).unwrap_or_default();
+    let source = diagnosis.sidecar.as_ref().map(|source| format!(" (injected by {})", source.to_ascii_lowercase()));
+    Some(format!("pod {}: {diagnosis}{output}{}", pod.name(), source.unwrap_or_default()))
+}
+
+/// What a crashed container has reported. A diagnosis omits it, because it may be sent to alert receivers.
+fn termination_message<'a>(pod: &'a Pod, diagnosis: &Diagnosis) -> Option<&'a str> {
+    if !matches!(&diagnosis.cause, Cause::Crashed(crash) if matches!(crash.exit, Exit::Code { .. })) {
+        return None;
+    }
+
+    let status = status_of(pod, diagnosis.container.as_deref()?)?;
+    let end = [&status.state, &status.last_state].into_iter().find_map(|state| state.as_ref()?.terminated.as_ref())?;
+    Some(end.message.trim_end()).filter(|message| !message.is_empty())
+}
+
+/// Adds the pod's diagnosis, and the crashes that it does not cover. [`scheduling`] describes a lack of nodes.
+fn causes(out: &mut String, pod: &Pod, diagnosis: &Diagnosis) {
+    if diagnosis.root.is_some() || (diagnosis.is_fault() && pod.node_name().is_some()) {
+        cause(out, "cause", diagnosis);
+    }
+    // Most processes exit with an error on the termination signal.
+    if pod.is_terminating() {
+        return;
+    }
+
+    for crash in statuses(pod).filter_map(|status| last_crash(pod, status, &Context::default())) {
+        if crash.container != diagnosis.container || crash.cause != diagnosis.cause {
+            cause(out, "last crash", &crash);
+        }
+    }
+}
+
+fn cause(out: &mut String, title: &str, diagnosis: &Diagnosis) {
+    line(out, 0, &format!("{title}: {diagnosis}"));
+    if let Some(remedy) = diagnosis.remedy() {
+        line(out, 1, &format!("fix: {remedy}"));
     }
 }
 
@@ -175,16 +206,11 @@ fn containers(out: &mut String, pod: &Pod) {
     for (what, container) in (status.init_container_statuses.iter().map(|container| ("init container", container)))
         .chain(status.container_statuses.iter().map(|container| ("container", container)))
     {
-        if let Some(text) = container_problem(container) {
+        if let Some(text) = reported_state(container) {
             match injected_sidecars::shown_version(pod, container) {
                 Some(sidecar) => unready_sidecar(out, pod, sidecar, &text),
                 None => line(out, 0, &format!("{what} {}: {text}", container.name)),
             }
-        }
-
-        out_of_memory(out, pod, container);
-        if lacks_example(pod, container) {
-            line(out, 1, "an image of the examples: cargo xtask images makes it, minictl image load FILE brings it");
         }
     }
 
@@ -195,39 +221,13 @@ fn containers(out: &mut String, pod: &Pod) {
     }
 }
 
-/// Adds the limit and the remedy if the container's last run was OOM-killed.
-fn out_of_memory(out: &mut String, pod: &Pod, container: &ContainerStatus) {
-    let end = [&container.state, &container.last_state].into_iter().find_map(|it| it.as_ref()?.terminated.as_ref());
-    let Some(spec) = pod.spec().container(&container.name) else { return };
-    if end.is_none_or(|end| end.reason != "OOMKilled") {
-        return;
-    }
-
-    let own = spec.resources.as_ref().and_then(|resources| resources.limits.get("memory"));
-    let raise = "raise resources.limits.memory, or make the program use less";
-    let (limit, advice) = match (own, resize::pod_resources(pod.spec()).limits.get("memory")) {
-        (Some(limit), _) => (format!("its limit is {limit}"), raise),
-        (None, Some(limit)) => (format!("the limit of its pod is {limit}"), raise),
-        (None, None) => ("it has no limit".to_owned(), "set resources.requests.memory to the amount that it needs"),
-    };
-    line(out, 0, &format!("container {} was killed for lack of memory; {limit}", spec.name));
-    line(out, 1, advice);
-}
-
 fn unready_sidecar(out: &mut String, pod: &Pod, sidecar: &PodHelper, problem: &str) {
     line(out, 0, &format!("{}: {problem}", injected_sidecars::title(sidecar)));
     line(out, 1, &format!("more: {}", injected_sidecars::why_command(pod, sidecar)));
 }
 
-/// Whether the node has failed to pull one of minipod's example images (`minipod.local/…`) for this container. No
-/// registry has these images unless the user has pushed them.
-fn lacks_example(pod: &Pod, container: &ContainerStatus) -> bool {
-    let reason = waiting_state(container).map_or("", |waiting| waiting.reason.as_str());
-    let image = pod.spec().container(&container.name).map_or("", |container| container.image.as_str());
-    matches!(reason, "ErrImagePull" | "ImagePullBackOff") && image.starts_with("minipod.local/")
-}
-
-fn container_problem(container: &ContainerStatus) -> Option<String> {
+/// A container's state as its node reports it. `None` if it is ready or has exited with code 0.
+fn reported_state(container: &ContainerStatus) -> Option<String> {
     let state = container.state.clone().unwrap_or_default();
     let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
     let ended = |ended: &minipod_proto::v1::ContainerStateTerminated| {
@@ -296,9 +296,9 @@ mod tests {
     #[test]
     fn a_pod_terminated_by_deletion_is_not_shown_as_failed() {
         let mut pod: Pod = serde_json::from_str(r#"{"status": {"phase": "Failed"}}"#).expect("a pod");
-        assert!(super::first_problem(&pod).is_some_and(|text| text.starts_with("has failed")));
+        assert!(super::first_problem([&pod]).is_some_and(|text| text.contains("has failed")));
         pod.meta_mut().deletion_timestamp = Some(Time::default());
-        assert_eq!(super::first_problem(&pod).as_deref(), Some("is ending"));
+        assert!(super::first_problem([&pod]).is_some_and(|text| text.contains("the deleted pod waits")));
     }
 
     const CASES: &str = include_str!("../../testdata/why.txt");

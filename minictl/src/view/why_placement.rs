@@ -46,13 +46,19 @@ pub fn directory(claim: &PersistentVolumeClaim) -> String {
 }
 
 /// The node of these replicas, if there are several, all on one node. Terminated and terminating pods do not count.
-/// `None` also for pods that share a PVC, because they must be together.
+/// `None` also for pods that share a PVC, because they must be together, and for pods of different controllers, such
+/// as the old and the new pod of a rollout.
 pub fn only_node<'a>(pods: &[&'a Pod]) -> Option<&'a str> {
     let live = live(pods);
     let [first, second, ..] = live[..] else { return None };
     let node = first.node_name()?;
     let shares_claim = !claims::of_pod(first).is_disjoint(&claims::of_pod(second));
-    (!shares_claim && live.iter().all(|pod| pod.node_name() == Some(node))).then_some(node)
+    let are_together = live.iter().all(|pod| pod.node_name() == Some(node) && controller(pod) == controller(first));
+    (!shares_claim && are_together).then_some(node)
+}
+
+fn controller(pod: &Pod) -> Option<&str> {
+    pod.meta().controller().map(|owner| owner.name.as_str())
 }
 
 fn live<'a>(pods: &[&'a Pod]) -> Vec<&'a Pod> {
@@ -106,7 +112,7 @@ pub fn workload_of(pod: &Pod) -> String {
 #[cfg(test)]
 mod tests {
     use minipod_proto::manifest;
-    use minipod_proto::v1::Time;
+    use minipod_proto::v1::{OwnerReference, Time};
 
     use super::*;
 
@@ -147,6 +153,18 @@ mod tests {
                 text.is_none_or(|text| text.starts_with("all 3 replicas run on node a and fail with it, although b"))
             );
         }
+    }
+
+    #[test]
+    fn the_old_and_the_new_pod_of_a_rollout_are_not_two_replicas() {
+        let [old, new] = ["web-1", "web-2"].map(|set| {
+            let mut pod = pod("a", "");
+            let owner = OwnerReference { name: set.into(), controller: Some(true), ..OwnerReference::default() };
+            pod.meta_mut().owner_references.push(owner);
+            pod
+        });
+        assert_eq!(only_node(&[&old, &old]), Some("a"));
+        assert_eq!(only_node(&[&old, &new]), None);
     }
 
     #[test]

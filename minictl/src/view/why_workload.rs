@@ -5,6 +5,7 @@ use minipod_api_types::{
     CronJob, DaemonSet, DecodedObject, HorizontalPodAutoscaler, IntOrString, Job, JobStatus, ParsedContent, Service,
     ServiceSpec, ServiceType, StatusCondition, service_traffic,
 };
+use minipod_diagnosis::Diagnosis;
 use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Object, Pod};
 use minipod_proto::{Kind, Resource};
@@ -16,8 +17,9 @@ use crate::fields;
 /// Maximum number of pods whose problem is shown.
 const PODS: usize = 5;
 
-/// The lines of the explanation. `pods` are those that the object selects, and `events` those of the object.
-pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec<String> {
+/// The lines of the explanation. `pods` are those that the object selects, each with its entry in `diagnoses`. `events`
+/// are those of the object.
+pub fn lines(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis], events: &[Event]) -> Vec<String> {
     let subject = format!("{} {}", kind.name().to_ascii_lowercase(), object.key());
     let mut lines = vec![format!("{subject}: {}", state(kind, object, pods))];
 
@@ -41,8 +43,12 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
 
     let problems = fields::conditions(object).into_iter().filter(is_problem);
     lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));
-    let troubled: Vec<(&Pod, String)> = pods.iter().filter_map(|pod| Some((pod, why::first_problem(pod)?))).collect();
-    lines.extend(troubled.iter().take(PODS).map(|(pod, trouble)| format!("  pod {} {trouble}", pod.name())));
+
+    let mut diagnosed: Vec<(&Pod, &Diagnosis)> = pods.iter().zip(diagnoses).collect();
+    diagnosed.sort_by_key(|(_, diagnosis)| !diagnosis.is_fault());
+    let troubled: Vec<(&Pod, String)> =
+        diagnosed.into_iter().filter_map(|(pod, diagnosis)| Some((pod, why::pod_line(pod, diagnosis)?))).collect();
+    lines.extend(troubled.iter().take(PODS).map(|(_, line)| format!("  {line}")));
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
 
     // Events may be up to an hour old and out of date, so only the newest event is considered.
@@ -206,7 +212,7 @@ mod tests {
         ] {
             let text = format!("{{kind: {kind}, metadata: {{namespace: a, name: b}}, {fields}}}");
             let object = Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object");
-            let found = lines(kind, &object, &[], &[]).join("|");
+            let found = lines(kind, &object, &[], &[], &[]).join("|");
             assert!(found.contains(want), "{fields}: {found}");
         }
     }
@@ -215,7 +221,9 @@ mod tests {
     fn the_next_command_has_the_namespace() {
         let pod: Pod = serde_json::from_str(r#"{"metadata": {"namespace": "a", "name": "b-1"}}"#).expect("a pod");
         let json = manifest::parse_value("{kind: Job, metadata: {namespace: a, name: b}}").expect("YAML");
-        let found = lines(Kind::Job, &Object::from_json(Kind::Job, json).expect("an object"), &[pod], &[]);
+        let diagnosis = minipod_diagnosis::diagnose(&pod, &minipod_diagnosis::Context::default());
+        let found =
+            lines(Kind::Job, &Object::from_json(Kind::Job, json).expect("an object"), &[pod], &[diagnosis], &[]);
         assert_eq!(found.last().expect("a line"), "more: minictl why b-1 -n a");
     }
 
@@ -243,7 +251,8 @@ mod tests {
             let text =
                 format!("{{kind: Service, metadata: {{name: b, {meta}}}, spec: {{type: LoadBalancer, {spec}}}}}");
             let json = manifest::parse_value(&text).expect("YAML");
-            let found = lines(Kind::Service, &Object::from_json(Kind::Service, json).expect("an object"), &[], &[]);
+            let found =
+                lines(Kind::Service, &Object::from_json(Kind::Service, json).expect("an object"), &[], &[], &[]);
             assert_eq!(found.iter().any(|line| line.contains("allow no client")), is_named, "{text}: {found:?}");
         }
     }

@@ -111,7 +111,7 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
     stuck.until(cluster, State::WakeFailed).await;
     for object in ["deployment/stuck", "service/stuck"] {
         let said = shell.output_of(&format!("minictl why {object}"));
-        assert!(said.contains("no pod was ready within 2 s") && said.contains("has no node"), "{said}");
+        assert!(said.contains("no pod was ready within 2 s") && said.contains("no node can take the pod"), "{said}");
     }
 }
 

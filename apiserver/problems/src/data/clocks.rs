@@ -24,6 +24,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     }
 
     let mut is_hidden = false;
+    let mut skewed = Vec::new();
     for node in nodes {
         let Some(offset) = node.status().warnings.as_ref().and_then(|warnings| warnings.clock.as_ref()) else {
             continue;
@@ -31,6 +32,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
         if is_lost(evaluation.view, node.name()) {
             is_hidden = true;
         } else {
+            skewed.push(ProblemObject::of_cluster("Node", node.name()));
             let server = offset.server.rsplit('/').next().unwrap_or_default();
             differences
                 .push((offset.since, difference(&format!("node {}", node.name()), offset.ahead_seconds, server)));
@@ -43,6 +45,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     let object = ProblemObject::of_cluster("Clock", "");
     let mut problem = Problem::new(ProblemKind::ClockOff, object, &cause, "timedatectl set-ntp true".to_owned());
     problem.count = u32::try_from(differences.len()).unwrap_or(u32::MAX);
+    problem.relate(skewed);
     if !differences.is_empty() {
         evaluation
             .report(differences.iter().filter_map(|(since, _)| *since).min_by_key(|since| since.seconds), problem);

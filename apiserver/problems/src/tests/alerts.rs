@@ -12,7 +12,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use super::scenario::Scenario;
+use crate::scenario::Scenario;
 use crate::{Problem, ProblemId, ProblemKind, ProblemReport};
 
 /// How long the last problem list stays in effect. This is longer than all alerting delays.

@@ -1,8 +1,7 @@
-//! Runs the problem detection scenarios in `testdata`. `scenario.rs` describes their syntax. A *problem* is a bad state
+//! Runs the problem detection scenarios in `testdata`. `../scenario.rs` has their syntax. A *problem* is a bad state
 //! that has lasted for some time.
 
 pub(crate) mod alerts;
-mod scenario;
 
 use std::{
     cell::Cell,
@@ -12,8 +11,8 @@ use std::{
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{Kind, selector::LabelSelector};
-use scenario::Scenario;
 
+use crate::scenario::Scenario;
 use crate::{Problem, ProblemId, ProblemKind, ProblemObject, problem::minictl};
 
 const SCENARIOS: [&str; 5] = [

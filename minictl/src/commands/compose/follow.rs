@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minipod_client::Query;
 use minipod_compose::PlannedUpload;
+use minipod_diagnosis::{Context, Diagnosis, diagnose};
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
@@ -23,7 +24,6 @@ use crate::commands::apply::{self, Applied, ApplyOptions};
 use crate::commands::{cp, rollout};
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_progress};
-use crate::container_states::statuses;
 use crate::error::{CliError, if_found};
 use crate::view::{guarded_rollout, text};
 use crate::waiting::{self, WatchedObjects};
@@ -260,17 +260,17 @@ impl ProjectWriter<'_> {
             return rollouts::last_lines(self.connection, workload).await;
         }
 
-        let containers = project.pods_of(workload).flat_map(|pod| statuses(pod).map(move |container| (pod, container)));
-        let unready = containers.filter(|(_, container)| !container.ready).last();
-        let Some((pod, container)) = unready else { return Vec::new() };
+        let diagnoses = project.pods_of(workload).map(|pod| diagnose(pod, &Context::default()));
+        let culprit = diagnoses.max_by_key(|diagnosis| (diagnosis.container.is_some(), diagnosis.is_fault()));
+        let Some(Diagnosis { pod, container: Some(container), .. }) = culprit else { return Vec::new() };
         let request = LogsRequest {
             namespace: self.namespace.to_owned(),
-            pod: pod.name().to_owned(),
-            container: container.name.clone(),
+            pod,
+            container: container.clone(),
             tail_lines: Some(LAST_LINES),
             ..LogsRequest::default()
         };
-        rollouts::quoted_log(self.connection, request, &container.name).await
+        rollouts::quoted_log(self.connection, request, &container).await
     }
 }
 

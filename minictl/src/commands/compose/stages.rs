@@ -7,23 +7,20 @@ use std::time::Duration;
 
 use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
+use minipod_diagnosis::{Cause, Context, Diagnosis, diagnose, diagnose_containers};
 use minipod_proto::releases::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
 use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::{ContainerStatus, Event, Object, Pod, object};
-use minipod_proto::{Kind, Phase, Resource, claims, fill};
+use minipod_proto::{Kind, Phase, Resource, claims};
 
 use super::changes::{ServiceGroup, claims_of, job_failure};
 use super::stored::service_of;
-use crate::container_states::{is_running, statuses, terminated_state, waiting_state};
+use crate::container_states::{is_running, statuses, terminated_state};
 use crate::fields;
 use crate::view::progress::{self, UpdateProgress};
 use crate::view::{guarded_rollout, why};
 use crate::waiting::WatchedObjects;
 
-/// Container waiting reasons that indicate repeated failures. A controller evaluates them only during a rollout.
-const KEEPS_FAILING: [&str; 4] = ["CrashLoopBackOff", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
-/// Container waiting reasons that persist until someone fixes the cause.
-const CANNOT_START: [&str; 3] = ["CreateContainerConfigError", "CreateContainerError", "ErrImagePull"];
 /// How long a Job may be blocked. Rollouts have the same limit.
 const MAX_BLOCKED_TIME: Duration = Duration::from_secs(30);
 
@@ -86,10 +83,10 @@ impl WatchedProject {
     fn blocker(&self, job: &Object, pods: &[&Pod]) -> Option<String> {
         let mut cause = None;
         for pod in pods.iter().copied().filter(|pod| !pod.is_terminal()) {
-            if pod.phase() == Phase::Running || waits_with(pod, &[fill::AWAITS_UPLOAD]) {
+            if pod.phase() == Phase::Running || awaits_upload(pod) {
                 return None;
             }
-            cause = Some(if pod.node_name().is_none() || waits_with(pod, &CANNOT_START) {
+            cause = Some(if pod.node_name().is_none() || diagnose(pod, &Context::default()).is_fault() {
                 pod_problem(&[pod])?
             } else {
                 format!("pod {} cannot start: {}", pod.name(), self.last_warning(pod.uid())?.message)
@@ -104,7 +101,7 @@ impl WatchedProject {
 
     /// Whether a Deployment's latest rollout has failed, or its pods keep failing after it completed.
     pub fn has_failed(&self, deployment: &Object) -> bool {
-        let has_failing_pod = || self.pods_of(deployment).any(|pod| waits_with(pod, &KEEPS_FAILING));
+        let has_failing_pod = || self.pods_of(deployment).any(|pod| failing_container(pod).is_some());
         guarded_rollout::failure(deployment).is_some()
             || (!guarded_rollout::is_undecided(deployment.meta()) && has_failing_pod())
     }
@@ -129,7 +126,7 @@ impl WatchedProject {
     /// A pod of this group that waits for the initial content of a volume.
     pub fn awaiting_upload(&self, group: &ServiceGroup) -> Option<&Pod> {
         let mut own = self.all_pods().filter(|pod| service_of(pod.meta()) == Some(group.workload.meta().name.as_str()));
-        own.find(|pod| !pod.is_terminating() && waits_with(pod, &[fill::AWAITS_UPLOAD]))
+        own.find(|pod| !pod.is_terminating() && awaits_upload(pod))
     }
 }
 
@@ -334,19 +331,25 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
         .flat_map(|pod| &pod.status().container_statuses)
         .any(|container| is_running(container) || terminated_state(container).is_some() || container.restart_count > 0);
     // The pod's own message would tell the user to run `up`, which is already running.
-    let awaits_upload = pods.iter().any(|pod| waits_with(pod, &[fill::AWAITS_UPLOAD]));
-    let state = if awaits_upload { "waits for its directories".to_owned() } else { pod_problem(pods).unwrap_or(state) };
+    let is_uploading = pods.iter().copied().any(awaits_upload);
+    let state = if is_uploading { "waits for its directories".to_owned() } else { pod_problem(pods).unwrap_or(state) };
     if has_started { GroupStage::Started(state) } else { GroupStage::Starting(state) }
 }
 
 fn repeated_failure(pods: &[&Pod]) -> Option<GroupStage> {
-    pod_problem(&[pods.iter().copied().find(|pod| waits_with(pod, &KEEPS_FAILING))?]).map(GroupStage::Failed)
+    pods.iter().find_map(|pod| why::pod_line(pod, &failing_container(pod)?)).map(GroupStage::Failed)
 }
 
 fn pod_problem(pods: &[&Pod]) -> Option<String> {
-    pods.iter().find_map(|pod| Some(format!("pod {} {}", pod.name(), why::first_problem(pod)?.trim_end())))
+    why::first_problem(pods.iter().copied())
 }
 
-fn waits_with(pod: &Pod, reasons: &[&str]) -> bool {
-    statuses(pod).filter_map(waiting_state).any(|waiting| reasons.contains(&waiting.reason.as_str()))
+/// A container that keeps an unready pod failing. A controller acts on that only during a rollout.
+fn failing_container(pod: &Pod) -> Option<Diagnosis> {
+    Some(diagnose(pod, &Context::default())).filter(Diagnosis::keeps_failing)
+}
+
+fn awaits_upload(pod: &Pod) -> bool {
+    let containers = diagnose_containers(pod, &Context::default());
+    containers.iter().any(|container| matches!(container.cause, Cause::AwaitingUpload { .. }))
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use minipod_client::Query;
 use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{LogsRequest, Pod, Time};
-use minipod_proto::{Phase, Resource, templates};
+use minipod_proto::{Kind, Phase, Resource, templates};
 use tokio::time::{Instant, sleep};
 
 use crate::args::JsonFormat;
@@ -189,6 +189,8 @@ async fn workload_pods(
     choice: &ContainerArgs,
 ) -> Result<Vec<Pod>, CliError> {
     let timeout = options.pod_running_timeout;
+    let job = newest_job(connection, word).await?;
+    let word = job.as_deref().unwrap_or(word);
     let PodSelection { first, mut others, .. } =
         pod_choice::select(connection, word, PodPurpose::Logs, timeout).await?;
     if options.all_pods {
@@ -205,6 +207,20 @@ async fn workload_pods(
     }
 
     Ok(vec![first])
+}
+
+/// `job/NAME` for the newest Job of `cronjob/NAME`. `None` for any other kind.
+async fn newest_job(connection: &Connection, word: &str) -> Result<Option<String>, CliError> {
+    let Ok(name) = targets::name_of(Kind::CronJob, word) else { return Ok(None) };
+    let cron_job = connection.get(Kind::CronJob, name).await?;
+    let jobs = targets::owned(connection, &cron_job, Kind::Job).await?;
+
+    let Some(newest) = jobs.iter().max_by_key(|job| job.meta().creation_timestamp.map(|time| time.unix_ms())) else {
+        let hint = format!("see its last runs: minictl why cronjob/{name} -n {}", connection.namespace);
+        return Err(CliError::failed(format!("cronjob/{name} has no job"), hint));
+    };
+    print_stderr!("the newest job is {}", text::line(&newest.meta().name));
+    Ok(Some(format!("job/{}", newest.meta().name)))
 }
 
 /// The selected pods, sorted by name. With `--pod-running-timeout` it waits until one of them has started.

@@ -19,11 +19,13 @@ use crate::rollouts::{self, OutdatedStatus};
 use crate::targets::OneObjectArgs;
 use crate::view::json;
 use crate::view::progress::UpdateProgress;
-use crate::view::{sidecar, text};
-use crate::{objects, waiting};
+use crate::view::{sidecar, text, why};
+use crate::{objects, pod_choice, waiting};
 
 /// The assumed width, in characters, of a terminal that does not report one.
 const DEFAULT_WIDTH: usize = 80;
+/// How long the search for the cause may delay the error.
+const PODS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of a rollout when the command ends.
 #[derive(Serialize)]
@@ -104,10 +106,15 @@ pub async fn run(
     let ended = tokio::time::timeout_at(waiting::deadline(timeout), waited).await;
     let last = line.finish();
     let printed = if output.is_json() { print_json(&report) } else { Ok(()) };
+    let has_failed = stuck.is_some() || ended.is_err();
     if let Some(stuck) = stuck {
         for line in rollouts::last_lines(connection, &stuck).await {
             print_stderr!("{line}");
         }
+    }
+
+    if has_failed && !is_sidecar && !is_guarded(meta) {
+        print_pod_problem(connection, &object).await;
     }
 
     let ended = ended.map_err(|_| failed(&format!("is not rolled out after {} s: {last}", timeout.as_secs())))?;
@@ -121,6 +128,15 @@ pub async fn run(
     }
 
     Ok(())
+}
+
+/// Names the pod that blocks a rollout. The status of a guarded rollout or a Sidecar already has the cause.
+async fn print_pod_problem(connection: &Connection, workload: &Object) {
+    if let Ok(Ok(pods)) = tokio::time::timeout(PODS_TIMEOUT, pod_choice::pods_of(connection, workload)).await
+        && let Some(line) = why::first_problem(pods.iter().filter(|pod| !pod.is_terminal()))
+    {
+        print_stderr!("{}", text::line(&line));
+    }
 }
 
 fn progress_of(object: &Object, outdated: &OutdatedStatus) -> Result<UpdateProgress, CliError> {

@@ -14,7 +14,8 @@ use minipod_proto::resize::{IN_PROGRESS, PENDING};
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
     Condition, Container, ContainerState, ContainerStatus, Event, Node, NodeCondition, Object, ObjectMeta,
-    PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
+    PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget, ProblemList, ResourceRequirements, Time,
+    measured_claims, object,
 };
 
 use super::network::{self, NetworkReports};
@@ -406,6 +407,7 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
 pub fn claim(
     claim: &PersistentVolumeClaim,
     measured: Option<&measured_claims::Claim>,
+    problems: &ProblemList,
     pods: &[Pod],
     events: &[Event],
     now: Time,
@@ -425,6 +427,12 @@ pub fn claim(
 
     page.field("Size", &claim.capacity().unwrap_or_default());
     super::claim_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
+
+    let subject = super::why_problems::subject_of(&claim.clone().into());
+    for problem in problems.problems.iter().chain(&problems.pending).filter(|problem| problem.concerns(&subject)) {
+        page.field("Problem", &problem.cause);
+    }
+
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
     let users = super::claim_data::users(claim, pods);
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
@@ -489,7 +497,9 @@ mod tests {
                 Some(object::Kind::Pod(one)) => pod(one, &events, now),
                 Some(object::Kind::Node(one)) => node(one, &NetworkReports::default(), &pods, &events, now),
                 Some(object::Kind::PodDisruptionBudget(one)) => budget(one, &events, now),
-                Some(object::Kind::PersistentVolumeClaim(one)) => claim(one, None, &pods, &events, now),
+                Some(object::Kind::PersistentVolumeClaim(one)) => {
+                    claim(one, None, &ProblemList::default(), &pods, &events, now)
+                }
                 _ => other(&objects[0], &events, now),
             };
             assert_eq!(found.trim_end(), expected.trim_end());

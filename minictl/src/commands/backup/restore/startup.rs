@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minipod_diagnosis::{Context, Diagnosis, State, diagnose, diagnose_containers};
 use minipod_proto::v1::{Object, Pod};
-use minipod_proto::{Kind, Phase, Resource, claims, sleep};
+use minipod_proto::{Kind, Phase, Resource, claims};
 use tokio::time::Instant;
 
 use super::RestoreRun;
@@ -12,9 +13,8 @@ use super::objects::FailureCounter;
 use super::workloads::{self, Application};
 use crate::connection::Connection;
 use crate::console::print_stderr;
-use crate::container_states::waiting_state;
 use crate::error::CliError;
-use crate::view::{images, pod_status};
+use crate::view::images;
 use crate::{loaded_images, objects};
 
 /// How long pods may take to become ready if `--timeout` is not set.
@@ -23,8 +23,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum interval between pod listings. The interval grows the longer the wait lasts.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Container waiting reasons that mean the image is unavailable. A single failed pull does not count.
-const NO_IMAGE: [&str; 3] = ["ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName"];
 
 /// The applications that must start for the restore to succeed.
 pub enum WatchedApps<'a> {
@@ -41,7 +39,7 @@ pub enum WatchedApps<'a> {
 enum StartupBlocker {
     NoImage { image: String, node: String },
     NoPod { namespace: String, workload: String },
-    NotReady { namespace: String, pod: String, status: String },
+    NotReady { namespace: String, pod: String, cause: String },
 }
 
 impl WatchedApps<'_> {
@@ -104,23 +102,19 @@ impl WatchedApps<'_> {
 fn blockers_of(pod: &Pod) -> Vec<StartupBlocker> {
     let is_of_job = pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name());
     let is_working = is_of_job && pod.phase() == Phase::Running;
-    if is_working || pod.condition_true("Ready") || pod.condition_true(sleep::POD_CONDITION) {
+    let diagnosis = diagnose(pod, &Context::default());
+    if is_working || matches!(diagnosis.state(), State::Ready | State::Asleep) {
         return Vec::new();
     }
 
-    let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
-    let mut found = Vec::from_iter(statuses.filter_map(|status| {
-        waiting_state(status).filter(|waiting| NO_IMAGE.contains(&waiting.reason.as_str()))?;
-        let image = pod.spec().container(&status.name).map_or(&status.image, |container| &container.image).clone();
-        Some(StartupBlocker::NoImage { image, node: pod.spec().node_name.clone() })
-    }));
+    let containers = diagnose_containers(pod, &Context::default());
+    let missing = containers.iter().filter_map(Diagnosis::missing_image);
+    let mut found = Vec::from_iter(
+        missing.map(|image| StartupBlocker::NoImage { image: image.to_owned(), node: pod.spec().node_name.clone() }),
+    );
     if found.is_empty() {
-        let status = pod_status::summary(pod).status;
-        found.push(StartupBlocker::NotReady {
-            namespace: pod.namespace().to_owned(),
-            pod: pod.name().to_owned(),
-            status,
-        });
+        let cause = diagnosis.message();
+        found.push(StartupBlocker::NotReady { namespace: diagnosis.namespace, pod: diagnosis.pod, cause });
     }
 
     found
@@ -166,8 +160,8 @@ pub async fn check(
                 format!("{workload} of namespace {namespace} has no pod"),
                 format!("minictl why {workload} -n {namespace}"),
             ),
-            StartupBlocker::NotReady { namespace, pod, status } => failures.fail(
-                format!("pod {namespace}/{pod} is not ready: {status}"),
+            StartupBlocker::NotReady { namespace, pod, cause } => failures.fail(
+                format!("pod {namespace}/{pod} is not ready: {cause}"),
                 format!("minictl why {pod} -n {namespace}"),
             ),
         }

@@ -81,7 +81,7 @@ fn a_blocked_job_fails_after_30_s_with_its_cause() {
         (vec![], Some("has no pod")),
         (vec![event("j", "Warning", "1")], Some("gets no pod: the cause")),
         (vec![failed.clone(), event("j", "Warning", "1")], Some("gets no pod: the cause")),
-        (vec![patched(&starts, &no_node)], Some("has no node: no room")),
+        (vec![patched(&starts, &no_node)], Some("no node can take the pod: no room")),
         (vec![waits("CreateContainerConfigError")], Some("CreateContainerConfigError")),
         (vec![waits("ErrImagePull")], Some("ErrImagePull")),
         (vec![starts.clone(), event("p", "Warning", "1")], Some("pod p cannot start: the cause")),

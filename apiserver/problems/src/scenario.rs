@@ -38,17 +38,24 @@ use crate::{ClusterFacts, Problem, ProblemId, ProblemKind, ProblemReport, Proble
 /// Every termination message contains this text, which must never appear in a problem.
 const SECRET: &str = "hunter2";
 
-pub(super) struct Scenario {
+/// An in-memory cluster with its problem tracker. Other crates use it only in tests.
+pub struct Scenario {
     json: BTreeMap<(Kind, String), Json>,
+    /// The stored objects.
     pub objects: Objects,
+    /// What the API server knows besides the objects.
     pub facts: ClusterFacts,
+    /// The virtual clock.
     pub timers: Timers,
     skew_s: i64,
+    /// The tracker under test.
     pub tracker: ProblemTracker,
+    /// The result of the last evaluation.
     pub report: ProblemReport,
     /// The problems that an alert receiver would consider firing.
     open: BTreeSet<ProblemId>,
     news: Vec<String>,
+    /// The kinds that have been listed so far.
     pub seen_kinds: BTreeSet<ProblemKind>,
     /// Each new result of an evaluation, with its time.
     pub lists: Vec<(i64, ProblemReport)>,
@@ -135,6 +142,12 @@ fn assert_matches(problems: &[Problem], expected: &str) {
     let agrees = found.len() == expected.len()
         && found.iter().zip(&expected).all(|(text, fragments)| has_fragments(text, fragments));
     assert!(agrees, "found {found:#?}");
+}
+
+impl Default for Scenario {
+    fn default() -> Scenario {
+        Scenario::new()
+    }
 }
 
 impl Scenario {
@@ -262,6 +275,7 @@ impl Scenario {
         tracker
     }
 
+    /// Evaluates the rules, and checks the invariants of the report.
     pub fn evaluate(&mut self) {
         self.report = self.tracker.evaluate(&self.objects, &self.facts, self.timers);
         if self.lists.last().is_none_or(|(_, last)| *last != self.report) {
