@@ -42,7 +42,7 @@ image ls --copies | 0 | /items | []
 logs --list | 0 | /items | []
 network status | 0 | /nodes/0/name | "node-a"
 node list | 0 | /items/0/metadata/name | "node-a"
-problems | 0 |  | object
+problems | 0 | /problems | []
 silence list | 0 | /items | []
 store member list | 0 | /items/0/isLearner | false
 store status | 0 | /members/0/isLeader | true

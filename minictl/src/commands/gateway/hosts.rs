@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use minipod_apiserver_ingress::hosts::{Record, RecordState};
 use minipod_proto::names;
 use minipod_proto::v1::Time;
-use minipod_proto::v1::Time;
 use serde::Serialize;
 
 use crate::sites;
@@ -53,9 +52,9 @@ pub fn table(records: &BTreeMap<String, String>) -> Table {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct HostJson<'a> {
+pub struct HostJson {
     host: String,
-    namespace: &'a str,
+    namespace: Option<String>,
     state: HostState,
     /// When the namespace loses an unused host.
     kept_until: Option<Time>,
@@ -66,15 +65,17 @@ enum HostState {
     Given,
     InUse,
     Unused,
+    Invalid,
 }
 
-pub fn json(records: &BTreeMap<String, String>) -> Vec<HostJson<'_>> {
+pub fn json(records: &BTreeMap<String, String>) -> Vec<HostJson> {
     let mut hosts = Vec::new();
     for (key, record) in records {
-        let (state, kept_until) = match record.rsplit_once(' ') {
-            None => (HostState::Given, None),
-            Some(_) if is_in_use(record) => (HostState::InUse, None),
-            Some((_, time)) => (HostState::Unused, time.parse().ok()),
+        let (state, kept_until) = match Record::read(record).map(|record| record.tenure) {
+            Some(RecordState::Granted) => (HostState::Given, None),
+            Some(RecordState::Used) => (HostState::InUse, None),
+            Some(RecordState::Until(end_s)) => (HostState::Unused, Some(Time::from_unix(end_s, 0))),
+            Some(RecordState::Unreadable(_)) | None => (HostState::Invalid, None),
         };
         hosts.push(HostJson { host: key.replace('_', "*"), namespace: owner(record), state, kept_until });
     }
