@@ -12,7 +12,7 @@ const MAX_LISTED: usize = 50;
 const MIN_FAILURES: u64 = 3;
 const MIN_AGE_MS: u64 = 2_000;
 /// The values of `spanSeconds`. The last is the threshold of `RouteFailing`; the others serve shortened thresholds.
-const SPAN_STEPS_S: [u32; 4] = [2, 12, 40, 120];
+const SPAN_STEPS_S: [u32; 4] = [2, 4, 12, 120];
 /// The gateway is not trusted. No valid name is longer, in bytes.
 const MAX_NAME_BYTES: usize = 800;
 

@@ -69,7 +69,7 @@ pub(super) async fn collect(
 fn parse_log(json: &[u8]) -> Result<AccessLog, String> {
     match serde_json::from_slice::<AccessLog>(json) {
         Ok(log) if log.cursor.len() <= CURSOR_BYTES => Ok(log),
-        _ => Err(Status::internal("its response is not an access log")),
+        _ => Err("its response is not an access log".to_owned()),
     }
 }
 

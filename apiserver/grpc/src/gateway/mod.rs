@@ -142,8 +142,8 @@ impl GatewayApi {
         let request = request.into_inner();
         let kind = request.kind.as_str();
         if !["", Kind::Ingress.name()].contains(&kind) && !ApiKind::ROUTES.map(ApiKind::name).contains(&kind) {
-            let message = format!("kind: {kind:?}, want Ingress, HTTPRoute, GRPCRoute or TLSRoute");
-            return Err(ApiError::Invalid(message).into());
+            let message = format!("{kind:?}, want Ingress, HTTPRoute, GRPCRoute or TLSRoute");
+            return Err(ApiError::invalid_field("kind", message).into());
         }
 
         let table = self.table().await?;

@@ -47,7 +47,7 @@ impl GatewayNode {
 
         match timeout_at(start + limit, query_node(tunnels, &self.name, query)).await {
             Ok(response) => response.map_err(|status| status.message().to_owned()),
-            Err(_) => Err(format!("it did not answer within {} s", limit.as_secs())),
+            Err(_) => Err(format!("it did not respond within {} s", limit.as_secs())),
         }
     }
 }

@@ -165,7 +165,7 @@ impl Connection {
                 if let Action::Forward(forward) = action
                     && let Some(backend) = table.backend(&forward.backend)
                 {
-                    call = Some(BackendCall::new(found, backend, began, CallResult::of(&result)));
+                    call = Some(BackendCall::new(found, backend, began.into_std(), CallResult::of(&result)));
                 }
                 (&found.stats, result)
             }
