@@ -1,5 +1,5 @@
-//! Plays each scenario in `apiserver/problems/testdata`, and checks that `minictl why` and the dashboard name the causes
-//! that `minictl problems` names. A fake API server serves the scenario's objects, and everything runs in process.
+//! Plays each scenario in `apiserver/problems/testdata`, and checks that `minictl why` and the dashboard name the same
+//! causes as `minictl problems`. A fake API server serves the scenario's objects, and everything runs in process.
 
 use std::collections::BTreeSet;
 

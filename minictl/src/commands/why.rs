@@ -1,6 +1,6 @@
 //! `minictl why`: prints the problems of an object or URL, and then explains its state: why a pod, workload, Service or
-//! Sidecar (which injects a container into pods) is not ready, where a PersistentVolumeClaim's (PVC's) data is, or where
-//! a request fails. Also covers workloads that *sleep*, that is, pause or scale to zero while idle.
+//! Sidecar (which injects a container into pods) is not ready, where a PersistentVolumeClaim's (PVC's) data is, or
+//! where a request fails. Also covers workloads that *sleep*, that is, pause or scale to zero while idle.
 
 use std::collections::BTreeSet;
 
