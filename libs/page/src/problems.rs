@@ -55,7 +55,9 @@ fn problem(row: &ProblemRow) -> Markup {
                     @if !row.namespace.is_empty() { span.quiet { " in " (row.namespace) } }
                     " " span.badge { (row.kind) }
                     @if row.is_pending && row.silence.is_none() { " " span.badge.mark { "Pending: no alert yet" } }
-                    @if let Some(silence) = &row.silence { " " span.badge.mark { "Silenced " (truncate_message(silence)) } }
+                    @if let Some(silence) = &row.silence {
+                        " " span.badge.mark { "Silenced " (truncate_message(silence)) }
+                    }
                 }
                 p { (truncate_message(&row.cause)) }
                 @if !row.remedy.is_empty() { p.remedy { strong { "Fix:" } " " (truncate_message(&row.remedy)) } }

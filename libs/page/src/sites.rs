@@ -34,7 +34,9 @@ pub(crate) fn list(sites: &SiteList, mut rows: Vec<&SiteRow>, limit: usize, same
             ul { @for site in rows.iter().take(limit) { (row(site)) } }
             (more_to_search(rows.len(), limit, "site"))
         }
-        @if has_graphs { p.note { "The graphs show the last hour, with a bar for each minute. Errors are 5xx responses." } }
+        @if has_graphs {
+            p.note { "The graphs show the last hour, with a bar for each minute. Errors are 5xx responses." }
+        }
         (part(&sites.missing_nodes, "the request history", |nodes| missing_nodes_note(nodes)))
     };
     section("sites", "Sites", same_command, body)
@@ -133,7 +135,8 @@ impl Graph {
         html! {
             div.gauge.graph.(self.class) title=(label) {
                 p { span.quiet { (self.title) } " " strong { (self.figure) } }
-                svg viewBox={ "-.5 0 " (MINUTES) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label=(label) {
+                svg viewBox={ "-.5 0 " (MINUTES) " " (HEIGHT) } preserveAspectRatio="none"
+                    role="img" aria-label=(label) {
                     path d=(self.bars) {}
                 }
             }

@@ -73,7 +73,8 @@ pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
                     " " span { "A bar for CPU or memory shows the use of the pods, not of the machine." }
                 } @else if !of_pods.is_empty() {
                     " " span {
-                        "The CPU and memory bars of " (of_pods.join(", ")) " show the use of the pods, not of the machine."
+                        "The CPU and memory bars of " (of_pods.join(", "))
+                        " show the use of the pods, not of the machine."
                     }
                 }
                 @if boxes.iter().any(|node| node.facts.is_some_and(has_request_marker)) {

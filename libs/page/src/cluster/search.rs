@@ -46,7 +46,9 @@ pub(super) fn results(frame: &PageFrame, view: &ClusterView, query: &str) -> Str
         (found.site_list())
         @if !found.apps.is_empty() { (apps::table(&found)) }
         @if !nodes.is_empty() { (section("nodes", "Nodes", "minictl get nodes", node_list(nodes))) }
-        @if !found.pods.is_empty() { (section("pods", "Pods", &pods_command, app::pod_table(found.pods.clone(), true))) }
+        @if !found.pods.is_empty() {
+            (section("pods", "Pods", &pods_command, app::pod_table(found.pods.clone(), true)))
+        }
         (volumes::list(&found))
         (unsearched(&view.problems, "the problems"))
         (unsearched(&view.apps, "the apps"))

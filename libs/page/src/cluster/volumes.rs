@@ -40,7 +40,9 @@ fn row(volume: &VolumeRow) -> Markup {
     html! {
         li data-key={ (volume.namespace) " " (volume.name) } {
             p.title {
-                strong { @if let Some(app) = &volume.app { a href=(app.href()) { (volume.name) } } @else { (volume.name) } }
+                strong {
+                    @if let Some(app) = &volume.app { a href=(app.href()) { (volume.name) } } @else { (volume.name) }
+                }
                 " " span.quiet { "in " (volume.namespace) } " "
                 (state_of(&volume.state))
             }
