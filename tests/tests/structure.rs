@@ -6,6 +6,7 @@
 
 mod data_deletion;
 mod docs;
+mod message_parsing;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -29,10 +29,11 @@ fn used(quota: &Object, new: &Object) -> String {
 #[test]
 fn a_quota_error_starts_with_the_kubernetes_message() {
     let stated = "{name: b, resources: {requests: {cpu: 300m, memory: 450Mi}}}";
-    for (hard, containers, want) in [
+    for (hard, containers, is_exceeded, want) in [
         (
             "cpu: 200m, memory: 400Mi, pods: '1'",
             stated.to_owned(),
+            true,
             "exceeded quota: a, requested: cpu=300m,memory=450Mi, used: cpu=0,memory=0, limited: cpu=200m,memory=400Mi \
              - exceeded quota: a: cpu: 0 of 200m are used, and this needs 300m more; memory: 0 of 400Mi are used, and \
              this needs 450Mi more",
@@ -40,16 +41,16 @@ fn a_quota_error_starts_with_the_kubernetes_message() {
         (
             "requests.cpu: '1', limits.memory: 1Gi",
             format!("{{name: c}}, {stated}"),
+            false,
             "failed quota: a: must specify limits.memory for: b,c; requests.cpu for: c - failed quota: a: container c \
              must state resources.limits.memory",
         ),
     ] {
         let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}}}"));
         let pod = object(Kind::Pod, &format!("{{containers: [{containers}]}}"));
-        assert_eq!(
-            charge(&quota, (None, &pod.into()), Cluster::default().context().view),
-            Err(QuotaError::Uncountable(want.to_owned()))
-        );
+        let error = charge(&quota, (None, &pod.into()), Cluster::default().context().view).expect_err("a rejection");
+        assert_eq!(matches!(error, QuotaError::Exceeded(_)), is_exceeded);
+        assert_eq!(error.into_message(), want);
     }
 }
 

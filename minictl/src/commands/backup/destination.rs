@@ -166,7 +166,7 @@ async fn save(
     match (save_with(connection, options, &plan.first).await, plan.fallback) {
         (Err(error), Some(fallback @ PasswordChange::MoveToNamespaces(_))) => {
             // A destination that is merely unreachable must not become read-only, even briefly.
-            if !is_about_password(&error) {
+            if error.reason() != Some(ErrorReason::BackupPasswordInvalid) {
                 return Err(error);
             }
 

@@ -32,7 +32,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use minipod_podshim::cgroup::JoinFiles;
-use minipod_podshim::protocol::{ContainerSpec, IdRange, MountKind, SandboxSpec, Sysctl, Window};
+use minipod_podshim::protocol::{ContainerSpec, IdRange, MountKind, Refused, SandboxSpec, Sysctl, Window};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sched::{CloneFlags, setns, unshare};
@@ -41,7 +41,6 @@ use nix::unistd::{chdir, execve, setsid, write};
 
 use self::report::{ChildReport, Context as _, Reporter, SetupError, SetupResult, c_string};
 use self::users::{UserNamespace, node_id};
-use crate::protocol::Refused;
 use crate::sys::Tree;
 use crate::{sys, terminal};
 

@@ -16,7 +16,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY};
-use minipod_podshim::protocol::{ContainerSpec, Mount, MountKind, Propagation};
+use minipod_podshim::protocol::{ContainerSpec, Mount, MountKind, Propagation, Refused};
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, ResolveFlag, open, openat};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -30,7 +30,6 @@ use super::paths::{MissingParts, is_dir, open_in_root, open_mount_point, open_or
 use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::users::{UserNamespace, node_id};
 use super::{devices, hooks};
-use crate::protocol::Refused;
 use crate::sys::{self, Tree};
 
 const RESTRICTED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
