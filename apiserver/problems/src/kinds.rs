@@ -254,7 +254,8 @@ impl TimeScale {
         TimeScale { divisor: divisor.max(1) }
     }
 
-    pub(crate) fn divisor(self) -> u32 {
+    #[must_use]
+    pub fn divisor(self) -> u32 {
         self.divisor
     }
 
