@@ -254,6 +254,7 @@ impl TimeScale {
         TimeScale { divisor: divisor.max(1) }
     }
 
+    /// The factor by which the thresholds are shorter.
     #[must_use]
     pub fn divisor(self) -> u32 {
         self.divisor
