@@ -68,7 +68,7 @@ impl RouteReport {
         let verdict = match self.findings.first().map(|worst| worst.level) {
             Some(Level::Error) => "NOT served as before",
             Some(Level::PossibleError) => {
-                "not known with your rights. Ask the cluster: minictl apply --dry-run=server, or minictl why"
+                "not known with your permissions. Ask the cluster: minictl apply --dry-run=server, or minictl why"
             }
             Some(Level::Warning) => "served, with differences",
             Some(Level::MissingObject) => "served as before, once its objects exist",
