@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{
     AgentHello, AgentMessage, BindBatchRequest, ConfigMap, ConfigMapEnvSource, EnvFromSource, EventReport, ExecFrame,
     ExecStart, Heartbeat, ImageInfo, ImageLoadRequest, ImageLoadResponse, ImageLoadStart, LogsRequest, Node,
@@ -758,13 +759,10 @@ async fn logs_exec_and_images_use_tunnels() {
     put(&send, Frame::Data("line 1\n".into())).await;
     let (mut chunks, mut access) = reading.await.expect("the reader goes on");
     assert_eq!(chunks.message().await.expect("open").expect("a chunk").data, "line 1\n");
-    put(
-        &send,
-        Frame::End(TunnelEnd { code: 9, message: "the container has not started".into(), ..TunnelEnd::default() }),
-    )
-    .await;
+    put(&send, not_started()).await;
     let ended = chunks.message().await.expect_err("an error");
     assert_eq!((ended.code(), ended.message()), (Grpc::FailedPrecondition, "the container has not started"));
+    assert_eq!(ErrorReason::of(&ended), Some(ErrorReason::NotRunning));
 
     let (input, frames) = mpsc::channel(4);
     let start = ExecStart {
@@ -897,13 +895,10 @@ async fn a_session_on_another_server_is_recognized_and_reachable() {
     put(&send, Frame::Data("line 1\n".into())).await;
     let (mut chunks, access) = reading.await.expect("the reader goes on");
     assert_eq!(chunks.message().await.expect("open").expect("a chunk").data, "line 1\n");
-    put(
-        &send,
-        Frame::End(TunnelEnd { code: 9, message: "the container has not started".into(), ..TunnelEnd::default() }),
-    )
-    .await;
+    put(&send, not_started()).await;
     let ended = chunks.message().await.expect_err("an error");
     assert_eq!((ended.code(), ended.message()), (Grpc::FailedPrecondition, "the container has not started"));
+    assert_eq!(ErrorReason::of(&ended), Some(ErrorReason::NotRunning));
     assert_eq!(inbound.message().await.expect("ended in order"), None);
 
     exec_is_relayed(&access, &second, &mut agent).await;
@@ -1179,4 +1174,12 @@ async fn a_node_with_pods_of_another_cluster_is_told_so() {
         async move { nodes.register(request).await.map(drop).map_err(|refused| refused.to_string()) }
     })
     .await;
+}
+
+/// The last frame of an agent whose container has not started.
+fn not_started() -> Frame {
+    let status = ErrorReason::NotRunning.attach(tonic::Status::failed_precondition("the container has not started"));
+    let details = status.details().to_vec().into();
+
+    Frame::End(TunnelEnd { code: status.code() as i32, message: status.message().to_owned(), details })
 }

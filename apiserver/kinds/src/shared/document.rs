@@ -16,9 +16,7 @@ use crate::ObjectDraft;
 /// When the content repeats one of them: a check could read one value while the datastore uses the other.
 pub fn check_content(new: &ObjectDraft) -> Result<(), RuleError> {
     match ["apiVersion", "kind", "metadata"].into_iter().find(|name| new.content().get(name).is_some()) {
-        Some(name) => {
-            Err(Problem::new("content", format!("found {name:?}: want it in the document's own field")).into())
-        }
+        Some(name) => Err(Problem::found("content", name, "want it in the document's own field").into()),
         None => Ok(()),
     }
 }
