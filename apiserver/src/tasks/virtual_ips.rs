@@ -153,8 +153,23 @@ fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_por
         return list;
     }
 
-    // Every API server derives the same key, which reveals nothing about the CA's key.
-    let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"virtual IPs");
+    let key = shared_key(pki.authority.key().as_bytes());
     let authority = pki.authority.certificate().to_owned();
     MovingAddresses { api_port: api_port.into(), authority, key: key.as_ref().to_vec().into(), ..list }
+}
+
+/// Derives the key that the nodes share. It reveals nothing about the CA's key. API servers of all releases must derive
+/// the same one, so the label never changes.
+fn shared_key(authority_key: &[u8]) -> hmac::Tag {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, authority_key), b"moving addresses")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shared_key_is_that_of_earlier_releases() {
+        assert_eq!(shared_key(b"key").as_ref()[..8], [164, 243, 134, 33, 74, 162, 171, 251]);
+    }
 }
