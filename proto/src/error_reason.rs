@@ -14,6 +14,8 @@ pub const DOMAIN: &str = "minipod.dev";
 pub const EVENT_REASON: &str = "minipod.dev/error-reason";
 /// Annotation on the same Event: the error message alone.
 pub const EVENT_MESSAGE: &str = "minipod.dev/error-message";
+/// The details repeat the message, and clients reject a response with more than 8 or 16 KiB of headers.
+const MAX_REPEATED_BYTES: usize = 2048;
 
 /// Why a request or a job failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,9 +108,14 @@ impl ErrorReason {
         }
     }
 
-    /// A status with the code and message of `status`, and with this reason as its detail.
+    /// A status with the code and message of `status`, and with this reason as its detail. A status with a very long
+    /// message gets no detail.
     #[must_use]
     pub fn attach(&self, status: Status) -> Status {
+        if status.message().len() > MAX_REPEATED_BYTES {
+            return status;
+        }
+
         let details = ErrorDetails::with_error_info(self.name(), DOMAIN, self.metadata());
         Status::with_error_details(status.code(), status.message(), details)
     }
@@ -180,6 +187,15 @@ mod tests {
             assert_eq!((received.code(), received.message()), (Code::Aborted, "second"));
             assert_eq!(ErrorReason::of(&received), Some(reason));
         }
+    }
+
+    #[test]
+    fn a_long_message_is_sent_only_once() {
+        let message = "a".repeat(10_000);
+        let status = ErrorReason::AdmissionDenied.attach(Status::aborted(message.clone()));
+
+        assert_eq!(status.message(), message);
+        assert!(status.details().is_empty());
     }
 
     #[test]

@@ -5,7 +5,8 @@ use std::fmt::{self, Write as _};
 
 use serde::Serialize;
 
-/// One problem: where it is, and what would be valid there.
+/// One problem: where it is, and what would be valid there. [`Problem::violation`] classifies it.
+// Users' programs build this struct with literals, so it cannot get another field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The 1-based manifest line; 0 if the object was not parsed from text.
@@ -14,8 +15,6 @@ pub struct Problem {
     pub path: String,
     /// The value that was found, and what would be valid.
     pub message: String,
-    /// The same error for programs, which must not parse `message`.
-    pub violation: Box<Violation>,
 }
 
 /// A validation error as Kubernetes classifies it.
@@ -50,23 +49,9 @@ impl fmt::Display for Violation {
 }
 
 impl Problem {
-    /// A problem without a line, of the type [`Reason::Invalid`].
+    /// A problem without a line.
     pub fn new(path: impl Into<String>, message: impl Into<String>) -> Problem {
-        let message: String = message.into();
-        Problem::with_reason(path, Reason::Invalid, &message).with_message(message)
-    }
-
-    /// Replaces the message for minipod's clients. Kubernetes' clients still get the [`Violation`].
-    #[must_use]
-    pub fn with_message(self, message: impl Into<String>) -> Problem {
-        Problem { message: message.into(), ..self }
-    }
-
-    /// Adds a finer classification.
-    #[must_use]
-    pub fn with_subtype(mut self, subtype: Subtype) -> Problem {
-        self.violation.subtype = Some(subtype);
-        self
+        Problem { line: 0, path: path.into(), message: message.into() }
     }
 
     /// A problem with a value. `wanted` describes a valid value. A long value is truncated.
@@ -76,20 +61,19 @@ impl Problem {
 
     /// Like [`Problem::found`], for a number or an already formatted value.
     pub fn found_unquoted(path: impl Into<String>, value: impl fmt::Display, wanted: impl fmt::Display) -> Problem {
-        let details = format!("{value}: {wanted}");
-        Problem::with_reason(path, Reason::Invalid, &details).with_message(format!("found {details}"))
+        Problem::new(path, format!("found {value}: {wanted}"))
     }
 
     /// Like [`Problem::required`], in minipod's wording.
     pub fn missing(path: impl Into<String>, advice: &str) -> Problem {
         let separator = if advice.is_empty() { "" } else { ": " };
-        Problem::required(path, advice).with_message(format!("missing{separator}{advice}"))
+        Problem::new(path, format!("missing{separator}{advice}"))
     }
 
     /// A problem in Kubernetes' format: the reason's phrase, followed by any details.
     pub fn with_reason(path: impl Into<String>, reason: Reason, details: impl fmt::Display) -> Problem {
-        let violation = Box::new(Violation { reason, details: details.to_string(), subtype: None });
-        Problem { line: 0, path: path.into(), message: violation.to_string(), violation }
+        let violation = Violation { reason, details: details.to_string(), subtype: None };
+        Problem::new(path, violation.to_string())
     }
 
     /// A field is missing. `advice` may be empty.
@@ -369,7 +353,7 @@ mod tests {
             (Problem::forbidden("a", "remove it"), "a: Forbidden: remove it", "FieldValueForbidden"),
         ] {
             assert_eq!(problem.to_string(), text);
-            assert_eq!(problem.violation.reason.cause(), cause);
+            assert_eq!(problem.violation().reason.cause(), cause);
             assert_eq!(Reason::of_message(&problem.message).map(Reason::cause), Some(cause));
         }
 

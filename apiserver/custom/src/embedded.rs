@@ -16,7 +16,7 @@ pub const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 /// Whether a validation error is about a value that Go clients could not decode.
 #[must_use]
 pub fn is_undecodable(problem: &Problem) -> bool {
-    problem.path.contains(".metadata") && problem.violation.subtype == Some(Subtype::Undecodable)
+    problem.path.contains(".metadata") && problem.violation().subtype == Some(Subtype::Undecodable)
 }
 
 /// Whether a name is a DNS label that begins with a letter (RFC 1035).
@@ -45,10 +45,8 @@ pub fn problems(at: Path, object: &Json) -> Vec<Problem> {
 
 /// Validates the name, namespace, labels and annotations in `metadata`.
 pub fn metadata_problems(at: Path, metadata: &Json) -> Vec<Problem> {
-    let undecodable = |at: Path, value, wanted| {
-        Problem::invalid(at, value, format!("cannot unmarshal the metadata: want {wanted}"))
-            .with_subtype(Subtype::Undecodable)
-    };
+    let undecodable =
+        |at: Path, value, wanted| Problem::invalid(at, value, format!("cannot unmarshal the metadata: want {wanted}"));
     if !metadata.is_object() {
         return Vec::from_iter((!metadata.is_null()).then(|| undecodable(at, metadata, "a map")));
     }

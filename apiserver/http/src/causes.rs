@@ -14,9 +14,10 @@ pub struct Cause {
 
 impl Cause {
     fn of(problem: &Problem) -> Cause {
+        let violation = problem.violation();
         Cause {
-            reason: problem.violation.reason.cause(),
-            message: escaped(&problem.violation.to_string()),
+            reason: violation.reason.cause(),
+            message: escaped(&violation.to_string()),
             field: escaped(&problem.path),
         }
     }
@@ -58,14 +59,19 @@ mod tests {
 
     #[test]
     fn every_problem_gets_a_reason_and_its_phrase() {
-        let reworded = Problem::not_supported("a", 1, &["X", "Y"]).with_message("any words");
+        let unlisted = Problem::found_unquoted("a", 1, "want one of X, Y");
 
         for (problem, reason, text) in [
             (Problem::forbidden("a.b", "remove it"), "Forbidden", "a.b: Forbidden: remove it"),
             (Problem::missing("a", "want a name"), "Required", "a: Required value: want a name"),
             (Problem::missing("a", ""), "Required", "a: Required value"),
             (Problem::found_unquoted("a", 0, "want at least 1"), "Invalid", "a: Invalid value: 0: want at least 1"),
-            (reworded, "NotSupported", r#"a: Unsupported value: 1: supported values: "X", "Y""#),
+            (unlisted, "NotSupported", r#"a: Unsupported value: 1: supported values: "X", "Y""#),
+            (
+                Problem::new("a", "does not change"),
+                "Invalid",
+                "a: Invalid value: field is immutable: it does not change",
+            ),
             (Problem::duplicate("a[1]", 2), "Duplicate", "a[1]: Duplicate value: 2"),
             (Problem::new("", "the patch fails: why"), "Invalid", "Invalid value: the patch fails: why"),
         ] {

@@ -130,7 +130,7 @@ fn undecodable(resource: &ApiResource, json: &Json) -> Vec<Problem> {
 
 /// The suggestion for an unknown field, such as `, did you mean command?`; empty if there is none.
 fn advice(unknown: &Problem) -> String {
-    match &unknown.violation.subtype {
+    match unknown.violation().subtype {
         Some(Subtype::Misspelled(meant)) => format!(", did you mean {meant}?"),
         _ => String::new(),
     }

@@ -185,7 +185,7 @@ impl ApiError {
             ApiError::Conflicts(_) => Some(ErrorReason::FieldManagerConflict),
             ApiError::Budget { .. } => Some(ErrorReason::DisruptionBudget),
             ApiError::Relayed(status) => ErrorReason::of(status),
-            ApiError::Invalid(problems) => problems.list.iter().find_map(|problem| match problem.violation.subtype {
+            ApiError::Invalid(problems) => problems.list.iter().find_map(|problem| match problem.violation().subtype {
                 Some(Subtype::NodePortAllocated(port)) => Some(ErrorReason::NodePortAllocated { port }),
                 _ => None,
             }),
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_status_keeps_the_reason_also_through_a_relay() {
-        let taken = Problem::new("port", "taken").with_subtype(Subtype::NodePortAllocated(30_080));
+        let taken = Problem::invalid("port", 30_080, "provided port is already allocated");
         let missing = ErrorReason::ObjectNotFound { kind: Kind::Node, key: "a".into() };
 
         for (error, expected) in [

@@ -151,9 +151,7 @@ fn value(collector: &mut ProblemCollector, field: &Field, json: &Json) {
         && !collector.is_in_status()
         && allowed.split(',').all(|one| json != one)
     {
-        let allowed: Vec<&str> = allowed.trim_start_matches(',').split(',').collect();
-        let message = format!("found {:.60}: want one of {}", json.to_string(), allowed.join(", "));
-        collector.record(|path| Problem::not_supported(path, json, &allowed).with_message(message));
+        collector.found(json, format_args!("one of {}", allowed.trim_start_matches(',').replace(',', ", ")));
     }
 }
 

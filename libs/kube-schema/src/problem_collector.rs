@@ -6,7 +6,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use minipod_proto::problem::{MAX_PROBLEMS, Problem, Subtype};
+use minipod_proto::problem::{MAX_PROBLEMS, Problem};
 use serde_json::Value as Json;
 
 /// The path of the field being visited, and the errors found so far.
@@ -79,8 +79,7 @@ impl ProblemCollector {
         // The search for a similar name is slow, and a body may have many unknown fields. `record` skips it if the
         // error list is full.
         self.record(|path| match minipod_proto::problem::near(name, known) {
-            Some(meant) => Problem::new(path, format!("unknown field, did you mean {meant}?"))
-                .with_subtype(Subtype::Misspelled(meant.to_owned())),
+            Some(meant) => Problem::new(path, format!("unknown field, did you mean {meant}?")),
             None => Problem::new(path, "unknown field"),
         });
     }

@@ -149,7 +149,7 @@ fn check_names_and_types(object: &Object) -> Vec<Problem> {
     let Some(schema) = object.kind_of().and_then(Message::of) else { return Vec::new() };
 
     let mut problems = check::problems(schema, &document.to_json());
-    problems.retain(|problem| problem.violation.reason != Reason::Required);
+    problems.retain(|problem| problem.violation().reason != Reason::Required);
     problems
 }
 

@@ -14,11 +14,7 @@ use minipod_decisions::{
     exposure::{ADDED_AT, Exposure},
     service_ranges::additional_ranges,
 };
-use minipod_proto::{
-    Kind,
-    problem::{Problem, Subtype},
-    v1::ObjectMeta,
-};
+use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
 
 use super::exposure;
@@ -257,8 +253,7 @@ async fn check_health_port(registry: &Registry, spec: &ServiceSpec, own: &BTreeS
     let requested = spec.health_check_node_port;
     if spec.ports.iter().any(|port| port.node_port == requested) {
         let why = "provided port is already allocated: it is a nodePort of this Service: want another one, or none";
-        let problem = Problem::invalid(field, requested, why).with_subtype(Subtype::NodePortAllocated(requested));
-        return Err(ApiError::invalid([problem]));
+        return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));
     }
     check_node_port(registry, field, requested, own).await
 }
@@ -297,20 +292,17 @@ async fn check_free(
         Ok(port) => ("port", Json::from(port)),
         Err(_) => ("IP", Json::from(requested)),
     };
-    let wrong = |why: String| Problem::invalid(field, &value, format!("provided {what} {why}"));
+    let wrong = |why: String| ApiError::invalid([Problem::invalid(field, &value, format!("provided {what} {why}"))]);
     let Some(number) = space.number(requested) else {
         let shown = |range: &Range<u32>| format!("{} to {}", space.text(range.start), space.text(range.end - 1));
         let wanted: Vec<String> = space.ranges().iter().map(shown).collect();
-        return Err(ApiError::invalid([wrong(format!("is not in the valid range: want {}", wanted.join(", or ")))]));
+        return Err(wrong(format!("is not in the valid range: want {}", wanted.join(", or "))));
     };
 
     match registry.storage.get(keys::service_address(&space.text(number))).await?.0 {
         Some(holder) => {
             let holder = String::from_utf8_lossy(&holder.value);
-            let mut problem =
-                wrong(format!("is already allocated: service {holder} has it: want another one, or none"));
-            problem.violation.subtype = value.as_i64().map(Subtype::NodePortAllocated);
-            Err(ApiError::invalid([problem]))
+            Err(wrong(format!("is already allocated: service {holder} has it: want another one, or none")))
         }
         None => Ok(number),
     }
