@@ -7,3 +7,4 @@ mod metrics;
 pub mod stats;
 pub mod streaks;
 mod traffic;
+mod usual_paths;

@@ -1,5 +1,5 @@
-//! Tracks consecutive failures for each backend of each rule of one Ingress or route. A success ends a *streak*, so a
-//! healthy route has no state here. No I/O and no clock.
+//! Tracks consecutive failures for each backend of each rule of one Ingress or route. A success ends a *streak*.
+//! No I/O and no clock.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -11,6 +11,7 @@ use minipod_routing::{
     traffic::{FailureReason, FailureStreak, MAX_STREAK_IDLE},
 };
 
+use super::usual_paths::UsualPaths;
 use crate::{
     message::local_reply::LocalReply,
     table::{Backend, CountedRoute},
@@ -20,6 +21,8 @@ use crate::{
 const MAX_STREAKS: usize = 32;
 /// Errors at this many different paths are not the fault of one odd path.
 const ENOUGH_PATHS: usize = 3;
+/// If a rule has never had a success, this many errors count at any path.
+const ENOUGH_FAILURES: u64 = 20;
 /// A client that leaves sooner has not given the backend a chance.
 const MIN_PATIENCE: Duration = Duration::from_millis(900);
 /// A streak survives a change of its endpoints if it fails again within this time.
@@ -92,6 +95,11 @@ impl<'a> BackendCall<'a> {
         };
         front.trim_end_matches('/') == path.trim_end_matches('/')
     }
+
+    /// Whether the front page has only sent the visitor on, perhaps to a login page that fails.
+    fn is_front_page_redirect(&self, path: &str, status: u16) -> bool {
+        matches!(status, 301..=303 | 307 | 308) && self.is_front_page(path)
+    }
 }
 
 /// Consecutive failures.
@@ -107,6 +115,8 @@ pub struct Streak {
     latest: Instant,
     longest_gap: Duration,
     has_front_page: bool,
+    /// Whether the failing paths are those that the rule's visitors use.
+    has_usual_paths: bool,
     /// The hashes of the first distinct paths.
     paths: [Option<u64>; ENOUGH_PATHS],
 }
@@ -115,7 +125,7 @@ impl Streak {
     /// The report, without the names. `None` if the backend has changed since the latest failure, and may be repaired.
     pub fn report(&self, epoch: u64, now: Instant) -> Option<FailureStreak> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let has_enough_paths = self.paths.iter().all(Option::is_some);
+        let has_enough_paths = self.has_usual_paths || self.paths.iter().all(Option::is_some);
 
         (self.epoch == epoch).then(|| FailureStreak {
             reason: self.reason,
@@ -141,6 +151,10 @@ impl Streak {
             return self.key.rule == call.key.rule && self.reason == FailureReason::AuthServerFailed;
         }
 
+        if call.is_front_page_redirect(path, status) {
+            return self.has_front_page || self.reason.is_independent_of_path();
+        }
+
         // A broken app may still respond with 404 to scanners and to requests for its icon.
         status < 400
             || self.reason.is_independent_of_path()
@@ -161,6 +175,7 @@ pub fn hash_of(value: impl Hash) -> u64 {
 pub struct Streaks {
     /// At most [`MAX_STREAKS`].
     pub all: Vec<Streak>,
+    usual_paths: UsualPaths,
 }
 
 impl Streaks {
@@ -168,6 +183,9 @@ impl Streaks {
     pub fn record(&mut self, call: &BackendCall<'_>, path: &str, status: u16, duration: Duration) {
         let reason = match call.result {
             CallResult::Responded if status < 500 => {
+                if status < 400 && !call.is_front_page_redirect(path, status) {
+                    self.usual_paths.record(call.key.rule, hash_of(path));
+                }
                 return self.all.retain(|streak| !streak.is_ended_by(call, path, status));
             }
             // The client has used a method or a protocol version that the app lacks.
@@ -179,7 +197,8 @@ impl Streaks {
         };
 
         let now = call.began + duration;
-        let streak = self.continue_or_begin(call, now);
+        let index = self.continue_or_begin(call, now);
+        let streak = &mut self.all[index];
         streak.epoch = call.epoch;
         streak.reason = reason;
         streak.status = status;
@@ -193,13 +212,20 @@ impl Streaks {
             if let Some(slot) = streak.paths.iter_mut().find(|slot| slot.is_none() || **slot == hash) {
                 *slot = hash;
             }
+
+            // Long polling ends in timeouts, always at the same path.
+            if reason != FailureReason::ResponseTimeout {
+                let are_usual = self.usual_paths.are_mostly(call.key.rule, &streak.paths);
+                streak.has_usual_paths |= are_usual.unwrap_or(streak.failures >= ENOUGH_FAILURES);
+            }
         }
     }
 
-    fn continue_or_begin(&mut self, call: &BackendCall<'_>, now: Instant) -> &mut Streak {
+    /// Returns the index of the streak.
+    fn continue_or_begin(&mut self, call: &BackendCall<'_>, now: Instant) -> usize {
         self.all.retain(|streak| streak.key != call.key || !streak.has_expired(call.epoch, now));
         if let Some(index) = self.all.iter().position(|streak| streak.key == call.key) {
-            return &mut self.all[index];
+            return index;
         }
 
         // The shortest streak makes room, so that some streaks grow even if very many rules fail.
@@ -220,9 +246,10 @@ impl Streaks {
             latest: now,
             longest_gap: Duration::ZERO,
             has_front_page: false,
+            has_usual_paths: false,
             paths: [None; ENOUGH_PATHS],
         });
-        &mut self.all[index]
+        index
     }
 }
 
@@ -278,6 +305,25 @@ mod tests {
 
         for rule_path in [PathMatch::Prefix("/api".into()), PathMatch::Pattern("/api(/|$)(.*)".into())] {
             assert_eq!([verdict(&rule_path, "/api/=500"), verdict(&rule_path, "/api/odd=500")], ["ServerError", ""]);
+        }
+    }
+
+    #[test]
+    fn errors_at_the_paths_that_visitors_use_count() {
+        let many = |request: &str| [request; 20].join(" ");
+        for (requests, want) in [
+            ("/graphql=200 /graphql=500", "ServerError"),
+            ("/a=200 /b=200 /a=500", ""),
+            ("/a=200 /b=200 /a=500 /b=500", "ServerError"),
+            ("/=302 /login=200 /=302 /login=500 /=302", "ServerError"),
+            ("/=500 /=302", ""),
+            ("/=refused /=302", ""),
+            ("/poll=200 /poll=waited", ""),
+            (many("/hook=500").as_str(), "ServerError"),
+            (format!("/=200 {}", many("/odd=500")).as_str(), ""),
+            (format!("{} {} /new=500", many("/old=200"), many("/new=200")).as_str(), "ServerError"),
+        ] {
+            assert_eq!(verdict(&PathMatch::default(), requests), want, "{requests}");
         }
     }
 
