@@ -82,7 +82,7 @@ impl World {
         world
     }
 
-    fn store(&mut self, object: Object) {
+    pub fn store(&mut self, object: Object) {
         self.objects.insert((object.kind_of().expect("a kind"), object.key()), SharedObject::from(object));
     }
 

@@ -7,10 +7,13 @@ use minipod_apiserver_ingress::{
 };
 use minipod_decisions::route_fault::{FaultEvidence, RouteFault};
 use minipod_proto::{
-    Kind,
-    v1::{FailingBackend, NodeWarnings, Time},
+    Kind, manifest,
+    v1::{Document, FailingBackend, NodeWarnings, Time},
 };
-use minipod_routing::traffic::{FailureReason, FailureStreak, RequestCounts};
+use minipod_routing::{
+    gateway_api::{GROUP, Source},
+    traffic::{FailureReason, FailureStreak, RequestCounts},
+};
 
 use crate::explain::{BACKEND, KEY, URL, World};
 
@@ -152,4 +155,52 @@ fn refused_connections_name_the_target_port_and_the_declared_ports() {
 
     world.policy("a/closed", "podSelector: {}");
     assert_eq!(reasons(&world), "Ingress NetworkPolicyDenies", "an earlier step is the better cause");
+}
+
+const ROUTE: &str = "a/HTTPRoute/web";
+
+/// Stores the Gateway API object `NAMESPACE/KIND/NAME`.
+fn put_api_object(world: &mut World, source: &str, spec: &str) {
+    let Source { kind, namespace, name } = Source::parse(source).expect("a source");
+    let mut document =
+        Document { kind: kind.name().into(), collection: format!("{GROUP}/{}/", kind.plural()), ..Document::default() };
+    document.meta_mut().namespace = namespace;
+    document.meta_mut().name = name;
+    document.set_content(manifest::parse_value(&format!("spec: {{{spec}}}")).expect("YAML"));
+    world.store(document.into());
+}
+
+#[test]
+fn a_route_without_a_controller_has_a_fault_that_reveals_no_other_namespace() {
+    let mut world = site();
+    put_api_object(&mut world, "/GatewayClass/other", "controllerName: example.org/other");
+    put_api_object(&mut world, "a/Gateway/foreign", "gatewayClassName: other");
+    put_api_object(&mut world, "a/Gateway/classless", "gatewayClassName: typo");
+    put_api_object(&mut world, "b/Gateway/classless", "gatewayClassName: typo");
+
+    for (parents, want, cause) in [
+        ("{name: gone}", "HTTPRoute GatewayMissing", "there is no Gateway a/gone"),
+        ("{name: classless}", "HTTPRoute ClassMissing", "typo"),
+        ("{namespace: b, name: classless}", "HTTPRoute GatewayMissing", "there is no Gateway b/classless"),
+        ("{name: foreign}", "", ""),
+        ("{name: gone}, {name: foreign}", "", ""),
+        ("{group: '', kind: Service, name: web}", "", ""),
+    ] {
+        put_api_object(&mut world, ROUTE, &format!("parentRefs: [{parents}]"));
+
+        assert_eq!(reasons(&world), want, "{parents}");
+        assert!(faults(&world).iter().all(|fault| fault.cause.contains(cause)), "{:?}", faults(&world));
+    }
+}
+
+#[test]
+fn a_rejected_listener_or_rule_is_the_fault_of_its_own_object() {
+    let mut world = site();
+    world.fatal("/GatewayClass/minipod", Stage::Listener, None, "invalid parameters");
+    world.fatal("a/Gateway/main", Stage::Listener, None, "unknown protocol");
+    world.fatal(ROUTE, Stage::Service, Some(BACKEND), "no port 80");
+    assert_eq!(reasons(&world), "Gateway Test, HTTPRoute Test");
+
+    let fault = faults(&world).remove(1);
+    assert_eq!([&fault.object.name, &fault.cause, &fault.workloads[0].name], ["web", "no port 80", "web-1"]);
 }

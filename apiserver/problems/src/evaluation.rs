@@ -9,7 +9,7 @@ use minipod_clock::Timers;
 use minipod_decisions::route_fault::RouteFault;
 use minipod_proto::v1::Time;
 
-use crate::{Problem, ProblemId, ProblemKind, ProblemObject, TimeScale, data::DataFacts};
+use crate::{FaultStarts, Problem, ProblemId, ProblemKind, ProblemObject, TimeScale, data::DataFacts};
 
 /// After the API server starts or its clock jumps, stored states may be stale. Nodes and controllers get at most this
 /// long to correct them.
@@ -28,6 +28,8 @@ pub struct ClusterFacts {
     pub data: DataFacts,
     /// The faults of routes and Services. Of one route's faults, those without a ready pod come last.
     pub routes: Vec<RouteFault>,
+    /// When the configuration faults among them began.
+    pub fault_starts: FaultStarts,
 }
 
 /// A bad state that an evaluation found, or could not rule out.

@@ -23,6 +23,7 @@
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `silences` | marks the problems that must not alert |
 //! | `routes.rs` | the rules for Ingresses, Gateway API routes and Services |
+//! | `fault_starts.rs` | remembers when routes and Services became misconfigured |
 //! | `scenario.rs` | plays the scripts in `testdata`, for tests |
 //! | `data` | the rules for volumes, backups, certificates, images, clocks and the datastore |
 #![forbid(unsafe_code)]
@@ -34,6 +35,7 @@ mod conditions;
 pub mod data;
 mod dependencies;
 mod evaluation;
+mod fault_starts;
 mod findings;
 mod kinds;
 mod node_services;
@@ -50,6 +52,7 @@ mod tracker;
 mod warnings;
 
 pub use evaluation::ClusterFacts;
+pub use fault_starts::FaultStarts;
 pub use kinds::{ProblemKind, Severity, TimeScale};
 pub use problem::{Problem, ProblemId, ProblemObject};
 pub use tracker::{ProblemReport, ProblemTracker};

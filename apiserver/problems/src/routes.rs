@@ -34,7 +34,7 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
         }
 
         match fault.evidence {
-            FaultEvidence::Configuration => evaluation.report(None, problem_of(fault)),
+            FaultEvidence::Configuration => report_misconfigured(evaluation, fault),
             FaultEvidence::NoReadyPod => report_unready(evaluation, fault, &known),
             FaultEvidence::Requests { since, span_s } => report_requests(evaluation, fault, &known, since, span_s),
         }
@@ -65,6 +65,16 @@ impl WorkloadProblems {
     fn behind(&self, fault: &RouteFault) -> Vec<&ProblemId> {
         fault.workloads.iter().filter_map(|workload| self.visible.get(&object_of(workload))).flatten().collect()
     }
+}
+
+fn report_misconfigured(evaluation: &mut Evaluation, fault: &RouteFault) {
+    let problem = problem_of(fault);
+    let start = evaluation.facts.fault_starts.of(&problem.id.object);
+
+    // A fault that predates the server must not look new, so it stays undated until it has certainly lasted.
+    let lasts_s = problem.id.kind.lasts_s();
+    let start = start.filter(|start| !start.predates_server || evaluation.has_passed(start.seen_at.unix_ms(), lasts_s));
+    evaluation.report(start.map(|start| start.seen_at), problem);
 }
 
 fn report_unready(evaluation: &mut Evaluation, fault: &RouteFault, known: &WorkloadProblems) {
@@ -140,6 +150,6 @@ fn problem_of(fault: &RouteFault) -> Problem {
     problem
 }
 
-fn object_of(subject: &ProblemSubject) -> ProblemObject {
+pub(crate) fn object_of(subject: &ProblemSubject) -> ProblemObject {
     ProblemObject { kind: subject.kind.clone(), namespace: subject.namespace.clone(), name: subject.name.clone() }
 }

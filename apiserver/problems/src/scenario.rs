@@ -228,7 +228,11 @@ impl Scenario {
             ["age", time] => {
                 assert_eq!(self.timers.now_ms - self.report.problems[0].since.unix_ms(), milliseconds(time));
             }
-            ["route", kind, state] => self.facts.routes = Vec::from_iter(route_fault(kind, state, self.now())),
+            ["route", kind, state] => {
+                let now = self.now();
+                self.facts.routes = Vec::from_iter(route_fault(kind, state, now));
+                self.facts.fault_starts.update(&self.facts.routes, now);
+            }
             ["concerns", kind] => assert!(self.report.problems[0].related.iter().any(|object| object.kind == kind)),
             ["leader"] => self.tracker = self.new_tracker(),
             ["skew", seconds] => self.skew_s = seconds.parse().expect("a number"),

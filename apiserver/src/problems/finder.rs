@@ -1,5 +1,5 @@
 //! Shares one scanner for cluster problems (persistent failures) among API requests, metrics scrapes and subscribers.
-//! While there are none, no scan runs and no state is kept.
+//! While there are none, no scan runs, and only the start times of route faults are kept.
 
 use std::{
     sync::{Arc, Mutex},
@@ -13,7 +13,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::scanner::{FoundProblems, ProblemScanner, ProblemSources};
+use super::scanner::{FoundProblems, ProblemScanner, ProblemSources, thread_cpu_time};
 
 /// How long an unused scanner is kept, so that the next scan is incremental. This exceeds the time that a state without
 /// a stored start time must last to become a problem.
@@ -22,6 +22,10 @@ const KEEP_UNUSED: Duration = Duration::from_secs(900);
 const OBSERVE_AFTER_REQUEST: Duration = Duration::from_secs(900);
 /// The minimum interval between scans for subscribers, which batches related changes.
 const DEBOUNCE: Duration = Duration::from_secs(1);
+/// The minimum interval between the searches that date route faults.
+const DATING_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after such a search, as a multiple of its CPU time. This limits them to 0.1 % of a core.
+const DATING_PAUSE_FACTOR: u32 = 1_000;
 
 /// A problem list, and how long it stays valid if no input changes.
 type CachedProblems = (Arc<FoundProblems>, Duration);
@@ -107,7 +111,34 @@ impl ProblemFinder {
 
     /// Runs the scans that no request or scrape starts.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.serve_subscribers(), self.observe_after_requests());
+        tokio::join!(self.serve_subscribers(), self.observe_after_requests(), self.date_route_faults());
+    }
+
+    /// Notes when routes and Services break, so that a later request knows how long that has lasted.
+    async fn date_route_faults(self: &Arc<Self>) {
+        let mut gateway = self.sources.gateway.clone();
+        if gateway.wait_for(Option::is_some).await.is_err() {
+            return;
+        }
+
+        let interval = DATING_INTERVAL / self.sources.time_scale.divisor();
+        loop {
+            let revision = self.cache().revision();
+            let finder = Arc::clone(self);
+            let search = tokio::task::spawn_blocking(move || {
+                let cpu_before = thread_cpu_time();
+                finder.sources.route_facts();
+                thread_cpu_time().saturating_sub(cpu_before)
+            });
+            let cpu_time = search.await.unwrap_or_default();
+            sleep(interval.max(cpu_time * DATING_PAUSE_FACTOR)).await;
+
+            // Both arms are cancel safe.
+            tokio::select! {
+                () = self.cache().wait_past_revision(revision) => {}
+                Ok(()) = gateway.changed() => {}
+            }
+        }
     }
 
     async fn observe_after_requests(&self) {
@@ -179,6 +210,7 @@ mod tests {
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
         let sources = ProblemSources {
             gateway: watch::channel(None).1,
+            fault_starts: Mutex::default(),
             cache,
             sessions,
             data,

@@ -4,7 +4,7 @@
 //! revisions instead, which adds no work for the reflector and reads each object once however often it changed.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -13,10 +13,11 @@ use minipod_apiserver_grpc::explaining::SchedulerLink;
 use minipod_apiserver_ingress::explain;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_problems::{
-    ClusterFacts, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale, data::DataFacts,
+    ClusterFacts, FaultStarts, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale, data::DataFacts,
 };
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_clock::Timers;
+use minipod_component_base::lock;
 use minipod_proto::{Kind, v1::Problem};
 use nix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
@@ -111,6 +112,7 @@ pub struct ProblemSources {
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
     pub gateway: GatewayTables,
+    pub fault_starts: Mutex<FaultStarts>,
     pub time_scale: TimeScale,
     /// See [`ProblemSources::restart_ms`].
     pub restarted_ms: Option<i64>,
@@ -121,6 +123,18 @@ impl ProblemSources {
     pub fn restart_ms() -> Option<i64> {
         let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).ok()?;
         (uptime > BOOT_WINDOW).then(|| Timers::now().steady_since_ms)
+    }
+
+    /// Searches for the faults of routes and Services, and records when each was first seen. Other facts are unset.
+    pub(super) fn route_facts(&self) -> ClusterFacts {
+        // The lock keeps an older search from overwriting a newer one.
+        let mut starts = lock(&self.fault_starts);
+        let Some(table) = self.gateway.borrow().clone() else { return ClusterFacts::default() };
+
+        let now = minipod_clock::now().into();
+        let routes = explain::faults(&*self.cache, &table, now);
+        starts.update(&routes, now);
+        ClusterFacts { routes, fault_starts: starts.clone(), ..ClusterFacts::default() }
     }
 
     /// Whether every node's agent has been connected to some API server since this time.
@@ -170,10 +184,8 @@ impl ScanInputs {
             SchedulerLink::LeftAt(time) => (Some(false), Some(time)),
         };
         let is_mere_restart = sources.restarted_ms == Some(self.steady_since_ms);
-        let table = sources.gateway.borrow().clone();
-        let routes =
-            table.map_or_else(Vec::new, |table| explain::faults(&*sources.cache, &table, minipod_clock::now().into()));
-        ClusterFacts { routes, has_scheduler, scheduler_left_at, is_mere_restart, data: DataFacts::clone(&self.data) }
+        let data = DataFacts::clone(&self.data);
+        ClusterFacts { has_scheduler, scheduler_left_at, is_mere_restart, data, ..sources.route_facts() }
     }
 }
 
@@ -268,6 +280,6 @@ fn may_be_suspect(entry: &CachedObject) -> bool {
 }
 
 /// The wall clock would also count the time in which a busy machine runs other threads.
-fn thread_cpu_time() -> Duration {
+pub(super) fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }

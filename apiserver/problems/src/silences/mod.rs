@@ -44,6 +44,11 @@ pub(crate) fn apply(report: &mut ProblemReport, view: &dyn ClusterView, now_ms: 
         }
     }
 
+    // A caveat fails `problems --check`, and the age of a silenced problem does not matter.
+    let silenced = report.pending.iter().filter(|problem| problem.silence.is_some());
+    let silenced = BTreeSet::from_iter(silenced.map(|problem| &problem.id));
+    report.unproven.retain(|id| !silenced.contains(id));
+
     let next_change = finder.next_change_ms.map(Time::from_unix_ms);
     report.reevaluate_at = report.reevaluate_at.into_iter().chain(next_change).min_by_key(Time::unix_ms);
 }

@@ -131,3 +131,19 @@ fn the_tracker_evaluates_again_when_a_silence_expires() {
     let after = tracker.evaluate(&objects, &ClusterFacts::default(), Timers::steady(end_ms));
     assert_eq!(after.problems[0].silence, None);
 }
+
+#[test]
+fn a_silenced_problem_of_unknown_age_leaves_the_list_complete() {
+    let mut objects = Objects::default();
+    put(&mut objects, "Ingress/shop/silenced", json!({"metadata": {"annotations": {WORK: FOR_AN_HOUR}}}));
+
+    let mut report = ProblemReport::default();
+    for name in ["Ingress/shop/silenced", "Ingress/shop/other"] {
+        let problem = Problem::new(ProblemKind::RouteFailing, named(name), "broken", String::new());
+        report.unproven.push(problem.id.clone());
+        report.pending.push(problem);
+    }
+    apply(&mut report, &objects, NOW_MS);
+
+    assert_eq!(Vec::from_iter(report.unproven.iter().map(|id| id.object.name.as_str())), ["other"]);
+}
