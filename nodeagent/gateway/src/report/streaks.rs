@@ -21,7 +21,7 @@ use crate::{
 const MAX_STREAKS: usize = 32;
 /// Errors at this many different paths are not the fault of one odd path.
 const ENOUGH_PATHS: usize = 3;
-/// If a rule has never had a success, this many errors count at any path.
+/// If a rule has never had a success, this many errors count at two paths. A single one may still be an odd path.
 const ENOUGH_FAILURES: u64 = 20;
 /// A client that leaves sooner has not given the backend a chance.
 const MIN_PATIENCE: Duration = Duration::from_millis(900);
@@ -216,7 +216,8 @@ impl Streaks {
             // Long polling ends in timeouts, always at the same path.
             if reason != FailureReason::ResponseTimeout {
                 let are_usual = self.usual_paths.are_mostly(call.key.rule, &streak.paths);
-                streak.has_usual_paths |= are_usual.unwrap_or(streak.failures >= ENOUGH_FAILURES);
+                let are_many = streak.failures >= ENOUGH_FAILURES && streak.paths[1].is_some();
+                streak.has_usual_paths |= are_usual.unwrap_or(are_many);
             }
         }
     }
@@ -319,8 +320,9 @@ mod tests {
             ("/=500 /=302", ""),
             ("/=refused /=302", ""),
             ("/poll=200 /poll=waited", ""),
-            (many("/hook=500").as_str(), "ServerError"),
-            (format!("/=200 {}", many("/odd=500")).as_str(), ""),
+            (many("/a=500 /b=500").as_str(), "ServerError"),
+            (many("/odd=500").as_str(), ""),
+            (format!("/=200 {}", many("/a=500 /b=500")).as_str(), ""),
             (format!("{} {} /new=500", many("/old=200"), many("/new=200")).as_str(), "ServerError"),
         ] {
             assert_eq!(verdict(&PathMatch::default(), requests), want, "{requests}");
