@@ -9,7 +9,7 @@ use minipod_clock::Timers;
 use minipod_decisions::route_fault::RouteFault;
 use minipod_proto::v1::Time;
 
-use crate::{FaultStarts, Problem, ProblemId, ProblemKind, ProblemObject, TimeScale, data::DataFacts};
+use crate::{FaultStarts, Problem, ProblemId, ProblemKind, ProblemObject, TimeScale, data::DataFacts, silences};
 
 /// After the API server starts or its clock jumps, stored states may be stale. Nodes and controllers get at most this
 /// long to correct them.
@@ -149,9 +149,14 @@ impl Evaluation<'_> {
         self.found.get(id).is_some_and(|observation| observation.listed.is_some())
     }
 
-    /// Whether this evaluation has listed a lasting problem of the object.
+    /// Whether a silence names this problem's kind. Such a problem sends no alert, so it must not hide an outage.
+    pub fn is_tolerated(&self, id: &ProblemId) -> bool {
+        silences::names_kind_of(id, self.view, self.timers.now_ms)
+    }
+
+    /// Whether this evaluation has listed a lasting problem of the object, other than a tolerated one.
     pub fn has_lasting_problem(&self, object: &ProblemObject) -> bool {
-        self.problems_of(object).any(|problem| self.is_listed(&problem.id))
+        self.problems_of(object).any(|problem| self.is_listed(&problem.id) && !self.is_tolerated(&problem.id))
     }
 
     /// The start to report for a state that no object dates. Only a first evaluation needs the estimate, because later

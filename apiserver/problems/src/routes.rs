@@ -84,6 +84,11 @@ fn report_unready(evaluation: &mut Evaluation, fault: &RouteFault, known: &Workl
     if evaluation.found.contains_key(&problem.id) {
         return;
     }
+
+    let has_only_tolerated_causes = !causes.is_empty() && causes.iter().all(|id| evaluation.is_tolerated(id));
+    if has_only_tolerated_causes && problem.id.kind == ProblemKind::RouteFailing {
+        return evaluation.report(None, problem);
+    }
     if !causes.is_empty() || fault.workloads.iter().any(|workload| known.observed.contains(&object_of(workload))) {
         return evaluation.hide(problem.id);
     }
@@ -112,7 +117,7 @@ fn report_requests(
     // These requests went to ready pods, so a pod that cannot start does not explain them, and neither does one crash.
     let mut causes = known.behind(fault);
     causes.retain(|id| matches!(id.kind, ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory));
-    causes.retain(|id| !has_lasted || evaluation.is_listed(id));
+    causes.retain(|id| !has_lasted || (evaluation.is_listed(id) && !evaluation.is_tolerated(id)));
 
     if evaluation.has_begun(&problem.id) || (has_lasted && causes.is_empty()) {
         evaluation.list(since, problem);

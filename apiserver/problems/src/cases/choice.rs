@@ -8,7 +8,7 @@ use super::{BLOCKED_S, Case, PodSymptom, description::describe, pending};
 use crate::{
     ProblemId, ProblemKind, ProblemObject,
     evaluation::Evaluation,
-    findings::{Finding, Relation},
+    findings::{Finding, PodCounts, Relation},
     pods::Symptom,
     warnings::Warnings,
 };
@@ -50,7 +50,10 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
     }
 
     case.findings.iter().for_each(|finding| evaluation.report_early(&finding.problem));
-    let chosen = choose(subject, case, evaluation);
+    let mut chosen = choose(subject, case, evaluation);
+    let outage = unreported_outage(subject, case, &chosen, evaluation);
+    chosen.extend(outage.filter(|found| has_lasted(found, evaluation)).map(Candidate::Found));
+
     for candidate in &chosen {
         // Pods that a lost node blocked need a moment to recover after it returns.
         let is_cause = matches!(candidate, Candidate::Found(finding) if finding.relation == Relation::Cause);
@@ -67,7 +70,25 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
         evaluation.report_pending(since, problem);
     }
 
-    await_more(subject, case, case.is_explained || !chosen.is_empty(), evaluation);
+    await_more(subject, case, case.is_explained || (!chosen.is_empty() && outage.is_none()), evaluation);
+}
+
+/// The finding that a workload has no ready pod, if only tolerated problems would stand for it. The failure of a
+/// workload's only pod is that same outage, so its silence covers it.
+fn unreported_outage<'a>(
+    subject: &ProblemObject,
+    case: &'a Case,
+    chosen: &[Candidate],
+    evaluation: &Evaluation,
+) -> Option<&'a Finding> {
+    let outage = case.findings.iter().find(|finding| finding.problem.id.kind == ProblemKind::NoReadyPod)?;
+    let is_tolerated = |kind| kind != ProblemKind::NoReadyPod && evaluation.is_tolerated(&id_of(subject, kind));
+    if case.is_explained || chosen.is_empty() || !chosen.iter().map(Candidate::kind).all(is_tolerated) {
+        return None;
+    }
+
+    let counts = PodCounts::of(&subject.get(evaluation.view)?)?;
+    (counts.wanted > 1 || chosen.iter().any(|candidate| matches!(candidate, Candidate::Found(_)))).then_some(outage)
 }
 
 fn id_of(subject: &ProblemObject, kind: ProblemKind) -> ProblemId {
@@ -91,8 +112,16 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluati
     // pod's state.
     let begun = effects.iter().copied().find(|effect| refusal.is_none() && evaluation.has_begun(&effect.problem.id));
     if let Some(explaining) = cause.or(begun) {
-        of_pods.iter().for_each(|hidden| evaluation.hide(id_of(subject, hidden.kind())));
-        return vec![Candidate::Found(explaining)];
+        let mut chosen = vec![Candidate::Found(explaining)];
+        for candidate in of_pods {
+            let id = id_of(subject, candidate.kind());
+            if evaluation.has_begun(&id) && evaluation.is_tolerated(&id) {
+                chosen.push(candidate);
+            } else {
+                evaluation.hide(id);
+            }
+        }
+        return chosen;
     }
 
     let roots: Vec<Candidate> = refusal.map(Candidate::Found).into_iter().chain(of_pods).collect();

@@ -16,7 +16,7 @@ use minipod_proto::{
     v1::{Node, Pod, ProblemSilence, Time},
 };
 
-use crate::{Problem, ProblemKind, ProblemObject, ProblemReport};
+use crate::{Problem, ProblemId, ProblemKind, ProblemObject, ProblemReport};
 
 /// Whether objects of this kind can hold silences.
 pub(crate) fn follows(kind: Kind) -> bool {
@@ -51,6 +51,33 @@ pub(crate) fn apply(report: &mut ProblemReport, view: &dyn ClusterView, now_ms: 
 
     let next_change = finder.next_change_ms.map(Time::from_unix_ms);
     report.reevaluate_at = report.reevaluate_at.into_iter().chain(next_change).min_by_key(Time::unix_ms);
+}
+
+/// Whether an active silence names the kind of a built-in object's problem.
+pub(crate) fn names_kind_of(id: &ProblemId, view: &dyn ClusterView, now_ms: i64) -> bool {
+    holders_for(&id.object).into_iter().any(|(holder, scope)| {
+        let silence = holder.get(view).and_then(|stored| silence_on(&stored, scope, id.kind.name()));
+        silence.is_some_and(|silence| silence.state(now_ms) == SilenceState::Active)
+    })
+}
+
+/// Where the silences of an object's own problems can be.
+fn holders_for(object: &ProblemObject) -> [(ProblemObject, SilenceScope); 3] {
+    [
+        (ProblemObject::of_cluster(Kind::Namespace.name(), CLUSTER_NAMESPACE), SilenceScope::Cluster),
+        (ProblemObject::of_cluster(Kind::Namespace.name(), &object.namespace), SilenceScope::Object),
+        (object.clone(), SilenceScope::Object),
+    ]
+}
+
+/// The silence in one annotation, if it is valid.
+fn silence_on(stored: &SharedObject, scope: SilenceScope, problem_kind: &str) -> Option<Silence> {
+    let value = stored.meta().annotations.get(&scope.key(problem_kind))?;
+    if !scope.is_valid_on(stored.kind_of()?, stored.meta()) {
+        return None;
+    }
+
+    Silence::parse(problem_kind, value).ok()
 }
 
 struct SilenceFinder<'a> {
@@ -100,13 +127,7 @@ impl<'a> SilenceFinder<'a> {
 
     /// The silence in one annotation, if it is valid and in effect.
     fn active(&mut self, holder: &ProblemObject, scope: SilenceScope, problem_kind: &str) -> Option<ProblemSilence> {
-        let stored = self.stored(holder)?;
-        let value = stored.meta().annotations.get(&scope.key(problem_kind))?;
-        if !scope.is_valid_on(stored.kind_of()?, stored.meta()) {
-            return None;
-        }
-
-        let silence = Silence::parse(problem_kind, value).ok()?;
+        let silence = silence_on(&self.stored(holder)?, scope, problem_kind)?;
         self.next_change_ms = self.next_change_ms.into_iter().chain(silence.next_change_ms(self.now_ms)).min();
         if silence.state(self.now_ms) != SilenceState::Active {
             return None;
@@ -117,15 +138,10 @@ impl<'a> SilenceFinder<'a> {
 
     /// The longest silence of the problem's object, its namespace and the cluster.
     fn direct(&mut self, problem: &Problem) -> Option<ProblemSilence> {
-        let object = &problem.id.object;
-        let namespace = ProblemObject::of_cluster(Kind::Namespace.name(), &object.namespace);
-        let cluster = ProblemObject::of_cluster(Kind::Namespace.name(), CLUSTER_NAMESPACE);
-
         let mut found = Vec::new();
-        for problem_kind in [problem.id.kind.name(), ALL_KINDS] {
-            found.extend(self.active(&cluster, SilenceScope::Cluster, problem_kind));
-            found.extend(self.active(&namespace, SilenceScope::Object, problem_kind));
-            found.extend(self.active(object, SilenceScope::Object, problem_kind));
+        for (holder, scope) in holders_for(&problem.id.object) {
+            found.extend(self.active(&holder, scope, problem.id.kind.name()));
+            found.extend(self.active(&holder, scope, ALL_KINDS));
         }
         found.into_iter().max_by_key(|silence| silence.until.map_or(i64::MAX, |until| until.seconds))
     }

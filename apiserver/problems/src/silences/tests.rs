@@ -6,7 +6,7 @@ use minipod_proto::v1::{Document, Object};
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::{ClusterFacts, ProblemId, ProblemTracker, TimeScale};
+use crate::{ClusterFacts, ProblemTracker, TimeScale};
 
 /// 2027-01-15T08:00:00Z.
 const NOW_MS: i64 = 1_800_000_000_000;

@@ -49,6 +49,11 @@ fn each_problem_kind_opens_in_time_with_its_cause_and_resolves() {
 }
 
 #[test]
+fn a_silence_of_one_kind_hides_no_outage() {
+    play(include_str!("../../testdata/silences.txt"), "+0s");
+}
+
+#[test]
 fn a_healthy_cluster_has_no_problem() {
     play(include_str!("../../testdata/healthy.txt"), "+2h; news 0");
 }
