@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `findings` | selects the problems that concern one target |
 //! | `tracker` | which of a target's alerts are firing or resolved, and when a message is due |
-//! | `reminders` | when a critical alert is sent again |
+//! | `reminders`, `relapses` | when a critical alert is sent again |
 //! | `notifier` | the next step for one target: which API server sends, when it stores, and when it retries |
 //! | `format` | the request for each kind of receiver |
 //! | `receiver` | sends a request or an e-mail, and interprets the response without revealing the URL |
@@ -21,6 +21,7 @@ mod findings;
 mod format;
 mod notifier;
 mod receiver;
+mod relapses;
 mod reminders;
 #[cfg(test)]
 mod tests;

@@ -15,6 +15,7 @@ use minipod_proto::alarms::Alarm;
 use crate::{
     Moment, TargetProblems,
     findings::{CRITICAL, WARNING},
+    relapses::Relapses,
     reminders::Reminders,
 };
 
@@ -59,6 +60,7 @@ pub(crate) struct AlertTracker {
     newest: HashMap<String, Alarm>,
     /// The ids of the listed problems that are critical and not silenced.
     critical: HashSet<String>,
+    relapses: Relapses,
     reminders: Reminders,
     /// Since when there have been unsent changes.
     changes: BTreeMap<Topic, Duration>,
@@ -88,6 +90,7 @@ impl AlertTracker {
         self.end(findings, now, unit, false);
         self.note_newest(findings);
         self.apply_silences(findings);
+        self.repeat_relapses(now, unit);
         self.remind(now, reminder_interval);
 
         let mut changes = BTreeMap::new();
@@ -141,6 +144,21 @@ impl AlertTracker {
             } else if findings.is_certain {
                 alert.reminder_due = false;
             }
+        }
+    }
+
+    /// Repeats a critical alert whose problem was a warning for a while, and is critical again.
+    fn repeat_relapses(&mut self, now: Moment, unit: Duration) {
+        let mut before = std::mem::take(&mut self.relapses);
+        for alert in self.alarms.iter_mut().filter(|alert| alert.announced && alert.severity == CRITICAL) {
+            let Some(newest) = self.newest.get(&alert.id) else { continue };
+            let mut relapse = before.remove(&alert.id).unwrap_or_default();
+            if self.critical.contains(&alert.id) {
+                alert.reminder_due |= relapse.rise(now.running, unit * RESOLVE_UNITS, unit * FLAP_UNITS);
+            } else if newest.severity != CRITICAL {
+                relapse.ease(now.running);
+            }
+            self.relapses.insert(alert.id.clone(), relapse);
         }
     }
 

@@ -13,7 +13,7 @@ fn a_rise_in_severity_resolves_the_warning_and_fires_a_critical_alert() {
     let mut world = World::with(1, target(AlarmFormat::Alertmanager));
     assert_eq!(world.have(&[problem("PodCrashing", "a")], 11), ["+a"]);
     assert_eq!(world.have(&[critical("a")], 11), ["+a"]);
-    assert_eq!(world.have(&[problem("PodCrashing", "a")], 100), SILENCE);
+    assert_eq!(world.have(&[problem("PodCrashing", "a")], 30), SILENCE);
     assert_eq!(world.have(&[critical("a")], 100), SILENCE, "the receiver still has the critical alert");
     assert_eq!(world.have(&[], 100), ["-a"]);
 
@@ -34,6 +34,16 @@ fn a_rise_in_severity_resolves_the_warning_and_fires_a_critical_alert() {
     ]);
     assert_eq!(Json::from(states), wanted);
     assert!(fingerprints[0] == fingerprints[1] && fingerprints[2] == fingerprints[3]);
+}
+
+#[test]
+fn a_second_outage_is_sent_but_an_oscillating_severity_is_not() {
+    let mut world = World::new(1);
+    assert_eq!(world.have(&[critical("a")], 20), ["+a"]);
+    for (eased_s, messages) in [(30, 0), (100, 1), (100, 0), (1_700, 0), (1_900, 1)] {
+        assert_eq!(world.have(&[problem("PodCrashing", "a")], eased_s), SILENCE);
+        assert_eq!(world.have(&[critical("a")], 20), vec!["*a"; messages], "after {eased_s} s as a warning");
+    }
 }
 
 #[test]
