@@ -5,7 +5,7 @@ use minipod_client::{ClientError, HttpRequest, Query};
 use minipod_kube_schema::elements;
 use minipod_proto::Kind;
 use minipod_proto::silences::{HOLDER_KINDS, Silence, SilenceScope, SilenceState, parse_key};
-use minipod_proto::v1::{Object, ObjectMeta, Time};
+use minipod_proto::v1::{ObjectMeta, Time};
 use serde::Serialize;
 
 use super::{holder::display_name, server_time};
@@ -15,6 +15,9 @@ use crate::console::{print_json_items, print_note, print_table_or, print_warning
 use crate::error::CliError;
 use crate::resources::{self, HttpResource};
 use crate::view::table::Table;
+
+const METADATA_ONLY: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
+const PAGE_SIZE: &str = "500";
 
 #[derive(Debug, Args)]
 pub struct ListSilencesArgs {
@@ -43,15 +46,15 @@ pub(super) async fn run(connection: &Connection, options: &ListSilencesArgs) -> 
     let now = server_time(connection).await?;
     let mut namespace = connection.scope(options.all_namespaces || !connection.has_namespace_flag);
     let deployments = HttpResource::of(Kind::Deployment);
-    if namespace.is_empty() && objects(connection, Kind::Deployment, &deployments, "").await?.is_none() {
+    if namespace.is_empty() && list_metadata(connection, Kind::Deployment, &deployments, "").await?.is_none() {
         namespace = &connection.namespace;
         print_note!("you may not list all namespaces, so this shows only {namespace}");
     }
 
     let mut listed = Vec::new();
     for (kind, resource) in holder_resources(connection).await {
-        for object in objects(connection, kind, &resource, namespace).await?.unwrap_or_default() {
-            listed.extend(silences_of(kind, &resource, object.meta(), now));
+        for meta in list_metadata(connection, kind, &resource, namespace).await?.unwrap_or_default() {
+            listed.extend(silences_of(kind, &resource, &meta, now));
         }
     }
     listed.retain(|entry| {
@@ -91,25 +94,52 @@ async fn holder_resources(connection: &Connection) -> Vec<(Kind, HttpResource)> 
     built_in.chain(custom.map(|resource| (Kind::Custom, resource))).collect()
 }
 
-/// `None` if the user may not list them.
-async fn objects(
+/// `None` if the user may not list the objects.
+async fn list_metadata(
     connection: &Connection,
     kind: Kind,
     resource: &HttpResource,
     namespace: &str,
-) -> Result<Option<Vec<Object>>, CliError> {
-    let response = if kind == Kind::Custom {
-        let list = resource.send(connection, "list", "", &HttpRequest::get(resource.path(namespace, "", &[]))).await;
-        list.map(|list| elements(&list["items"]).iter().filter_map(|item| resources::object(item).ok()).collect())
-    } else {
-        let query = Query::namespace(if kind.namespaced() { namespace } else { "" });
-        connection.client.list_objects(kind, &query).await.map(|list| list.items)
+) -> Result<Option<Vec<ObjectMeta>>, CliError> {
+    let response = match read_metadata_pages(connection, resource, namespace).await {
+        // The gRPC API has only whole objects, and the data of Secrets must not travel for this command.
+        Err(ClientError::Unsupported { .. }) if !matches!(kind, Kind::Secret | Kind::Custom) => {
+            let query = Query::namespace(if kind.namespaced() { namespace } else { "" });
+            let list = connection.client.list_objects(kind, &query).await;
+            list.map(|list| list.items.iter().map(|object| object.meta().clone()).collect())
+        }
+        response => response,
     };
 
     match response {
-        Ok(objects) => Ok(Some(objects)),
+        Ok(found) => Ok(Some(found)),
         Err(ClientError::Denied { .. }) => Ok(None),
+        Err(error) if matches!(kind, Kind::Secret | Kind::Custom) => {
+            print_warning!("the silences of {} are not shown: {error}", resource.plural);
+            Ok(None)
+        }
         Err(error) => Err(error.into()),
+    }
+}
+
+async fn read_metadata_pages(
+    connection: &Connection,
+    resource: &HttpResource,
+    namespace: &str,
+) -> Result<Vec<ObjectMeta>, ClientError> {
+    let mut found = Vec::new();
+    let mut token = String::new();
+    loop {
+        let path = resource.path(namespace, "", &[("limit", PAGE_SIZE), ("continue", &token)]);
+        let request = HttpRequest { media_type: METADATA_ONLY, ..HttpRequest::get(path) };
+        let page = resource.send(connection, "list", "", &request).await?;
+        let objects = elements(&page["items"]).iter().filter_map(|item| resources::object(item).ok());
+        found.extend(objects.map(|object| object.meta().clone()));
+
+        page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut token);
+        if token.is_empty() {
+            return Ok(found);
+        }
     }
 }
 
