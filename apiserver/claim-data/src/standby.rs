@@ -15,6 +15,7 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::{Role, Standby, StandbyProblem},
     claim_work::{CopyName, Order, Report, Work},
+    error_reason::ErrorReason,
     v1::PersistentVolumeClaim as Claim,
 };
 
@@ -181,7 +182,7 @@ pub async fn first_with_space(
         }
     }
 
-    Err(unreachable.unwrap_or_else(|| JobError::fail(ranking.no_fit_message())))
+    Err(unreachable.unwrap_or_else(|| JobError::fail(ranking.no_fit_message()).with_reason(ErrorReason::NoNodeFits)))
 }
 
 /// What a round sends.
